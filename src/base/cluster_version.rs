@@ -74,6 +74,11 @@ impl ClusterVersion {
         self.0 >= Self::FOURTH.0
     }
 
+    /// Whether the shard master gathers and spreads slots, and maps say so.
+    pub const fn has_layouts(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether the writes of a committed transaction are free of every limit.
     pub const fn commits_without_limits(self) -> bool {
         self.0 >= Self::FIFTH.0

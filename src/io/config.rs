@@ -28,6 +28,8 @@ pub struct NodeConfig {
     pub smp: usize,
     /// The CPUs to pin cores to, in order of cores; unused when `overprovisioned`.
     pub cpuset: Vec<usize>,
+    /// How many CPUs the process may keep busy, if its control groups limit that.
+    pub cpu_quota: Option<usize>,
     /// Share the CPUs with others: no pinning, no busy polling.
     pub overprovisioned: bool,
     /// Bytes of state the node may hold, divided evenly among its cores.
@@ -37,6 +39,8 @@ pub struct NodeConfig {
     pub shard_map: ShardMap,
     /// Groups of the cluster at its first start; 0 if the node joined later.
     pub groups: u32,
+    /// Whether this node lets the cluster gather and spread its slots by itself.
+    pub auto_placement: bool,
     /// The highest version that the cluster is to go by.
     pub version_max: ClusterVersion,
     /// How long a follower waits for its leader.
@@ -150,10 +154,12 @@ impl Default for NodeConfig {
             admin_addr: None,
             smp: 2,
             cpuset: Vec::new(),
+            cpu_quota: None,
             overprovisioned: true,
             memory: 1 << 30,
             shard_map: ShardMap::initial(vec![node], 2).expect("one node, two groups"),
             groups: 2,
+            auto_placement: false,
             version_max: ClusterVersion::NEWEST,
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
@@ -171,6 +177,12 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
+    /// Whether a cluster that this node founds gathers its slots: its Redis clients may use any keys together.
+    pub(super) fn gathers(&self) -> bool {
+        self.auto_placement
+            && self.resp.as_ref().is_some_and(|resp| resp.listeners().any(|(_, forwards)| forwards))
+    }
+
     /// Cores, as ids count them.
     ///
     /// # Panics

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Index, Micros, NodeId, Term};
-use sunstar_placement::SlotRange;
+use sunstar_placement::{Forecast, SlotRange};
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::report::CoreReport;
@@ -24,6 +24,9 @@ pub struct Digest {
     pub(crate) groups: Vec<Leadership>,
     /// The slots that these are still to receive or to give up.
     pub(crate) in_transit: Vec<SlotRange>,
+    /// What the shard master last told it of spreading.
+    #[serde(skip)]
+    pub(crate) forecast: Option<Forecast>,
     /// The first few of each rule.
     pub(crate) problems: Vec<Problem>,
     /// The full number for each rule that has any.
@@ -175,6 +178,7 @@ impl Digest {
                 cross_group: CrossLoad::of(span),
                 redis_listeners: Some(redis_listeners.to_vec()),
             },
+            forecast: report.keys.forecast,
             groups: report.led().map(Leadership::of).collect(),
             in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
             ..Self::default()

@@ -230,6 +230,16 @@ const DATA: &[Family] = &[
         "State mismatches found between replicas",
         Sum(|it| it.status.divergences),
     ),
+    gauge(
+        "sunstar_slot_owners",
+        "Groups that own slots",
+        Node(|it| (it.report.keys.groups.len() as u64).into()),
+    ),
+    gauge(
+        "sunstar_spreading_forecast_percent",
+        "Inputs and result of the forecast by which gathered slots are spread",
+        Labelled(&["figure"], forecast),
+    ),
 ];
 
 const CORES: &[Family] = &[
@@ -237,6 +247,11 @@ const CORES: &[Family] = &[
         "sunstar_core_busy_seconds",
         "CPU time without idle polling; its rate is the busy share",
         Core(|it| it.meters.busy.into()),
+    ),
+    counter(
+        "sunstar_core_queued_seconds",
+        "Time in which the core had work and waited for a CPU",
+        Core(|it| it.meters.queued.into()),
     ),
     counter(
         "sunstar_core_turns",
@@ -442,6 +457,11 @@ const fn gauge(name: &'static str, help: &'static str, source: Source) -> Family
 
 const fn histogram(name: &'static str, help: &'static str, source: Source) -> Family {
     Family { name, help, kind: MetricType::Histogram, source }
+}
+
+fn forecast(sample: &Sample) -> Vec<Series> {
+    let figures = sample.report.keys.forecast.into_iter().flat_map(|it| it.figures());
+    figures.map(|(name, percent)| (vec![name.to_owned()], u64::from(percent).into())).collect()
 }
 
 fn build_info(Sample { report, .. }: &Sample) -> Vec<Series> {

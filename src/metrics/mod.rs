@@ -16,6 +16,7 @@ mod commands;
 mod digest;
 mod exposition;
 mod families;
+mod keys;
 mod monitor;
 mod overview;
 mod report;
@@ -27,6 +28,7 @@ mod tests;
 
 pub use digest::{Digest, Problem, RedisListener};
 pub use exposition::Scrape;
+pub use keys::KeysReport;
 pub use monitor::{Monitor, SAMPLE_INTERVAL};
 pub use overview::{Overview, Survey};
 pub use report::{

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use sunstar_base::{Micros, NodeId, Time, WallTime};
+use sunstar_placement::NodeLoad;
 
 use crate::digest::{Digest, Event, Problem, Rates, RedisListener, rates_of};
+use crate::keys::load_of;
 use crate::rules::{self, Facts, Finding, Rule, Severity};
 use crate::sample::{Sample, Span};
 
@@ -73,6 +75,12 @@ impl Monitor {
         };
         rules::all().for_each(|rule| self.list_problems(now, rule, &mut digest));
         digest.shifted(wall.0.wrapping_sub(now.0).cast_signed() / 1_000)
+    }
+
+    /// The load between the last sample and this next one, if the cluster may spread its slots by itself.
+    pub fn load_until(&self, now: Time, sample: &Sample) -> Option<NodeLoad> {
+        let (at, from) = self.last.as_ref().filter(|_| sample.report.map.layout.is_automatic())?;
+        Some(load_of(&Span { from, to: sample, length: now.since(*at) }))
     }
 
     fn take_sample(&mut self, now: Time, wall: WallTime, sample: &Arc<Sample>) {

@@ -10,6 +10,7 @@ use sunstar_placement::{GroupInfo, NodeInfo, ShardMap, SlotRange};
 
 use crate::causes;
 use crate::digest::{ADDITIVE_RATES, Digest, Event, Leadership, Load, Problem, Rates};
+use crate::keys::KeysReport;
 use crate::monitor::{NAMED_MAX, POINTS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
@@ -52,6 +53,7 @@ pub struct Overview {
     abridged: Vec<String>,
     nodes: Vec<NodeRow>,
     groups: Vec<GroupRow>,
+    keys: KeysReport,
     slots: Vec<SlotRange>,
     in_transit: Vec<SlotRange>,
     /// Oldest first, at equal distances; without rates where no node has a sample.
@@ -108,6 +110,7 @@ impl Survey {
             abridged,
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
+            keys: KeysReport::new(&self.map, self.own.forecast),
             slots: self.map.ranges(),
             in_transit: in_transit(&parts),
             history: history(&parts, at_ms),

@@ -7,9 +7,10 @@ use sunstar_base::histogram::Histogram;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::ShardMap;
-use sunstar_reactor::{CoreStatus, GroupMembers, GroupStatus};
+use sunstar_reactor::{CoreStatus, GroupMembers, GroupStatus, Locality};
 use sunstar_wire::map::SlotRun;
 
+use crate::keys::KeysReport;
 use crate::requests::NativeCounts;
 
 /// What became of a node that the shard map names no longer.
@@ -49,6 +50,11 @@ pub struct NodeReport {
     /// The shard map that the node follows.
     #[serde(skip)]
     pub map: Arc<ShardMap>,
+    /// Where that map has the keys, and why.
+    pub keys: KeysReport,
+    /// The cluster is new, and its next map will gather the slots.
+    #[serde(skip)]
+    pub awaits_gathering: bool,
     /// It sends Redis clients to the leaders, and so needs their addresses.
     #[serde(skip)]
     pub redirects_redis: bool,
@@ -88,6 +94,12 @@ pub struct CoreReport {
 pub struct CoreMeters {
     /// CPU time of its thread, without polling for work.
     pub busy: Micros,
+    /// Time spent polling for work.
+    pub polled: Micros,
+    /// Time in which its thread waited for a CPU.
+    pub queued: Micros,
+    /// How its commands are distributed over slots.
+    pub locality: Locality,
     /// Messages sent to other cores.
     pub letters: u64,
     /// How long log writes took.

@@ -22,6 +22,12 @@ pub struct Host {
     pub started: WallTime,
     /// User and system time of all threads.
     pub cpu: Micros,
+    /// How many CPUs it may keep busy, if its control groups limit that.
+    pub cpu_quota: Option<usize>,
+    /// The idle time of the CPUs that it may use.
+    pub idle: Micros,
+    /// The same for all processes on its machine.
+    pub machine: u32,
     /// Resident memory.
     pub resident_bytes: u64,
     /// The limit on open files, if there is one.

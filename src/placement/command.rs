@@ -5,7 +5,7 @@ use std::fmt;
 use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
-use super::{GROUPS_MAX, Losses, NodeInfo};
+use super::{GROUPS_MAX, Layout, Losses, NodeInfo};
 
 /// What an administrator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +59,8 @@ pub enum Command {
         /// The member.
         leader: NodeId,
     },
+    /// The slots are to be gathered or spread.
+    Arrange(Layout),
 }
 
 /// Why a command changes nothing.
@@ -206,6 +208,8 @@ pub enum Reason {
     },
     /// [`Master::reconcile`](super::Master::reconcile).
     Recover(Losses),
+    /// [`Command::Arrange`].
+    Arrange(Layout),
 }
 
 impl fmt::Display for Reason {
@@ -224,6 +228,7 @@ impl fmt::Display for Reason {
             Self::Forget(group) => write!(f, "forget {group}"),
             Self::SetMembers(group) => write!(f, "members of {group} set by hand"),
             Self::SetLeader { group, leader } => write!(f, "{group} led by {leader} by hand"),
+            Self::Arrange(layout) => write!(f, "slots {layout}"),
             Self::Recover(losses) => write!(f, "recovery; {losses}"),
         }
     }

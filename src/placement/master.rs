@@ -20,8 +20,8 @@ use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable, WallTime};
 use super::balance::{even_out, keep_meta, place_lanes, spread_leaders, spread_replicas};
 use super::past::Past;
 use super::{
-    Change, Command, GroupInfo, Losses, META, MapParts, NodeInfo, PlacementError, REPLICAS, Reason,
-    Refusal, ShardMap,
+    Change, Command, GroupInfo, Layout, Losses, META, MapParts, NodeInfo, PlacementError, REPLICAS,
+    Reason, Refusal, ShardMap,
 };
 
 /// Groups that a cluster may have, at most.
@@ -237,6 +237,7 @@ impl Draft {
                 self.set_members(*group, members, *since)
             }
             Command::SetLeader { group, leader } => self.set_leader(*group, *leader),
+            Command::Arrange(layout) => self.arrange(*layout),
         }
     }
 
@@ -317,6 +318,7 @@ impl Draft {
         if self.map.leaving.contains(&to) {
             return Err(Refusal::Leaving(to));
         }
+        self.map.layout = Layout::Manual;
         let mut moved = 0;
         for slot in slots {
             let owner = &mut self.map.owners_mut()[slot.position()];
@@ -324,6 +326,16 @@ impl Draft {
             *owner = to;
         }
         if moved == 0 { Err(Refusal::NoChange) } else { Ok(Reason::Move { slots: moved, to }) }
+    }
+
+    fn arrange(&mut self, layout: Layout) -> Result<Reason, Refusal> {
+        let owners = layout.owners_after(&self.map).ok_or(Refusal::NoChange)?;
+        if layout == self.map.layout && owners == self.map.owning_groups() {
+            return Err(Refusal::NoChange);
+        }
+        even_out(self.map.owners_mut(), &owners);
+        self.map.layout = layout;
+        Ok(Reason::Arrange(layout))
     }
 
     fn add_node(&mut self, node: &NodeInfo) -> Result<Reason, Refusal> {
@@ -498,8 +510,8 @@ impl Draft {
 
     /// The slots are to be even over the groups that may own some.
     fn even_slots(&mut self) {
-        let serving = self.map.groups.iter().map(|group| group.id);
-        let serving: Vec<GroupId> = serving.filter(|id| !self.map.leaving.contains(id)).collect();
+        let serving: Vec<GroupId> = self.map.staying().map(|group| group.id).collect();
+        self.map.layout = Layout::Manual;
         even_out(self.map.owners_mut(), &serving);
     }
 }

@@ -16,7 +16,7 @@ use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, Slot, WallTime};
 
 use super::shard_map::{check_members, checked_groups, checked_nodes, ids_of};
-use super::{GroupInfo, META, NodeInfo, PlacementError, Reason, ShardMap, SlotRange};
+use super::{GroupInfo, Layout, META, NodeInfo, PlacementError, Reason, ShardMap, SlotRange};
 
 /// Runs of slots, groups and nodes in all changes that are remembered, at most.
 pub const PIECES_KEPT: usize = 1 << 15;
@@ -44,6 +44,8 @@ pub struct Change {
     pub draining: Vec<NodeId>,
     /// The groups that were leaving and no longer are, or the other way round.
     pub leaving: Vec<GroupId>,
+    /// The layout before.
+    pub layout: Layout,
 }
 
 /// How a list, ascending by id, was before.
@@ -67,6 +69,7 @@ impl Change {
             at,
             reason,
             author: None,
+            layout: before.layout,
             ranges: former_owners(before, after),
             nodes: Former::between(&before.nodes, &after.nodes, |node| node.id),
             groups: Former::between(&before.listed(), &after.listed(), |group| group.id),
@@ -102,6 +105,7 @@ impl Change {
         }
         map.handovers.undo(map.epoch);
         map.epoch -= 1;
+        map.layout = self.layout;
         toggle(&mut map.draining, &self.draining);
         toggle(&mut map.leaving, &self.leaving);
         if let Some(meta) = &self.meta {

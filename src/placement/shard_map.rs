@@ -1,13 +1,13 @@
 //! The shard map of one epoch, and the questions asked of it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::handovers::{Handover, Handovers};
-use super::{FIRST_EPOCH, META, PlacementError, initial};
+use super::{FIRST_EPOCH, Layout, META, PlacementError, initial};
 
 /// A node and where it listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +73,8 @@ pub struct ShardMap {
     pub draining: BTreeSet<NodeId>,
     /// The groups that are to own nothing; each is in `groups`.
     pub leaving: BTreeSet<GroupId>,
+    /// How the slots came to be where they are.
+    pub layout: Layout,
     /// The owner of each slot, `SLOT_COUNT` of them; each is in `groups`.
     slots: Vec<GroupId>,
     /// What changed hands in the latest epochs, this one included.
@@ -94,6 +96,8 @@ pub struct MapParts {
     pub draining: Vec<NodeId>,
     /// In any order.
     pub leaving: Vec<GroupId>,
+    /// See [`ShardMap::layout`].
+    pub layout: Layout,
     /// As [`ShardMap::ranges`] gives them, in any order.
     pub ranges: Vec<SlotRange>,
     /// See [`ShardMap::handovers`].
@@ -129,7 +133,8 @@ impl ShardMap {
         let (meta, draining, leaving) =
             (initial::meta(&ids, &groups), BTreeSet::new(), BTreeSet::new());
         let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), Handovers::default());
-        Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, slots, handovers })
+        let layout = Layout::Manual;
+        Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers })
     }
 
     /// A map as another node told it.
@@ -138,8 +143,17 @@ impl ShardMap {
     /// As for [`ShardMap::initial`]; also if something names a node or a group that is not listed, or
     /// the ranges do not give each slot to exactly one listed group.
     pub fn from_parts(parts: MapParts) -> Result<Self, PlacementError> {
-        let MapParts { epoch, nodes, mut meta, groups, draining, leaving, ranges, handovers } =
-            parts;
+        let MapParts {
+            epoch,
+            nodes,
+            mut meta,
+            groups,
+            draining,
+            leaving,
+            layout,
+            ranges,
+            handovers,
+        } = parts;
         if !(1..=EPOCH_MAX).contains(&epoch) {
             return Err(PlacementError::Epoch(epoch));
         }
@@ -152,18 +166,19 @@ impl ShardMap {
         let slots = checked_slots(&ranges, &groups)?;
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
         let handovers = Handovers::leading_to(epoch, handovers)?;
-        let map = Self { epoch, nodes, meta, groups, lanes, draining, leaving, slots, handovers };
+        let map =
+            Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers };
         map.check_on_the_way_out()?;
         Ok(map)
     }
 
     /// What [`ShardMap::from_parts`] makes the same map of.
     pub fn parts(&self) -> MapParts {
-        let Self { epoch, nodes, meta, draining, leaving, .. } = self.clone();
+        let Self { epoch, nodes, meta, draining, leaving, layout, .. } = self.clone();
         let groups = self.listed();
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
         let (ranges, handovers) = (self.ranges(), self.handovers().cloned().collect());
-        MapParts { epoch, nodes, meta, groups, draining, leaving, ranges, handovers }
+        MapParts { epoch, nodes, meta, groups, draining, leaving, layout, ranges, handovers }
     }
 
     /// The groups that may own slots, and all lanes; ascending.
@@ -241,6 +256,25 @@ impl ShardMap {
     /// The slots that `group` owns.
     pub fn owned(&self, group: GroupId) -> SlotSet {
         Slot::all().filter(|&slot| self.group_of(slot) == group).collect()
+    }
+
+    /// The groups that own a slot, ascending.
+    pub fn owning_groups(&self) -> Vec<GroupId> {
+        self.slot_counts().into_keys().collect()
+    }
+
+    /// How many slots each of those owns.
+    pub(super) fn slot_counts(&self) -> BTreeMap<GroupId, u16> {
+        let mut counts = BTreeMap::new();
+        for (first, last, owner) in self.ranges() {
+            *counts.entry(owner).or_default() += last - first + 1;
+        }
+        counts
+    }
+
+    /// The groups that may be given slots, ascending.
+    pub(super) fn staying(&self) -> impl Iterator<Item = &GroupInfo> {
+        self.groups.iter().filter(|group| !self.leaving.contains(&group.id))
     }
 
     /// The slots as runs of one owner each, ascending: first slot, last slot (included), owner.

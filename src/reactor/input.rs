@@ -173,6 +173,8 @@ pub enum Input<'a> {
         /// Which.
         newest: ClusterVersion,
     },
+    /// If this node founds the shard master, the new cluster is to gather its slots. To be said before the first turn.
+    GatherAtFirstStart,
     /// In a larger cluster, nodes that share nothing stop watching each other (`Effects::strangers`). Without this
     /// input there is no limit. The nodes that hold group 0 must have it if any node has.
     LimitMesh {

@@ -96,6 +96,7 @@ pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
 pub use state::catching_up::Replay;
+pub use state::clients::locality::Locality;
 pub use state::current_entry::CurrentEntry;
 pub use state::skipping::{CommandId, NotACommandId};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};

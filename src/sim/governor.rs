@@ -12,8 +12,10 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
-use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
-use sunstar_reactor::{AdminOutcome, GroupReason, Input, PlacementAnswer, PlacementOperation};
+use sunstar_placement::{NodeInfo, NodeLoad, REPLICAS, ShardMap};
+use sunstar_reactor::{
+    AdminOutcome, GroupReason, Input, MasterRequest, PlacementAnswer, PlacementOperation,
+};
 
 use super::clock::NodeClock;
 use super::event::Event;
@@ -135,6 +137,20 @@ impl World {
     pub(super) fn wish(&mut self, fault: Fault, operation: PlacementOperation) {
         self.governor.wants(Wish::Ask(Some(fault), operation), self.out.now);
         self.governor_round();
+    }
+
+    /// Every node that runs reports this load to the shard master. No intent awaits the answers.
+    pub(super) fn report_load(&mut self, load: &NodeLoad) {
+        for node in self.nodes.values_mut() {
+            node.answers.retain(|answer| answer.ticket != TICKET);
+            let Some(process) = &mut node.process else { continue };
+            let request = Box::new(MasterRequest::Report { node: node.id, load: load.clone() });
+            process.give(
+                &mut self.out,
+                CoreId(0),
+                Letter::Input(Input::AskMaster { ticket: TICKET, request }),
+            );
+        }
     }
 
     /// Whether all that was wanted of the shard master is answered.
@@ -340,13 +356,17 @@ impl World {
         }
     }
 
-    /// A few slots, most of them with something in them, half a group, or any run.
+    /// A few slots, most of them with something in them, half a group, any run, or all.
     fn some_move(&mut self, map: &ShardMap, staying: &[GroupId]) -> Option<PlacementOperation> {
         let named = self.governor.slots.clone();
         let random = self.swarm.random(Fault::Move);
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
         let any = |random: &mut fastrand::Rng| random.u16(0..SLOT_COUNT);
         let slots = match random.u32(0..10) {
+            3 if self.shape.gathers => {
+                return Some(PlacementOperation::Gather { auto: random.bool() });
+            }
+            4 if self.shape.gathers => return Some(PlacementOperation::Spread {}),
             0 => {
                 let owned: Vec<u16> = map
                     .owned(map.groups[random.usize(0..map.groups.len())].id)

@@ -114,6 +114,9 @@ impl Node {
             reactor.set_limits(shape.limits);
             reactor.step(now, Input::LimitMesh { nodes: shape.mesh_max });
             reactor.step(now, Input::HoldVersion { newest: out.version_max });
+            if shape.gathers {
+                reactor.step(now, Input::GatherAtFirstStart);
+            }
             started.push(Core::new(reactor, peering, transport));
         }
         if !std::mem::replace(&mut self.powered, true) {

@@ -49,8 +49,14 @@ const CHANGE_MAX: Micros = Micros::from_secs(20);
 pub(super) const AMPLE_WORK: u64 = 50_000_000;
 const AMPLE_WORK_IN: u8 = 32;
 
+/// Instructions that the clients of collections need.
+const COLLECTIONS_WORK: u64 = 3_000_000;
+
 /// One of so many runs has little memory, if its values are small and it has allowances from the start.
 const LITTLE_MEMORY_IN: u8 = 3;
+
+/// One of so many runs with forwarded Redis clients gathers its slots.
+const GATHERS_IN: u8 = 4;
 
 impl Plan {
     /// What `seed` chooses.
@@ -70,6 +76,7 @@ impl Plan {
         if upgrade_after.is_none() && habits.value_max < 1_000 {
             maybe_shrink_memory(&mut shape, &mut random);
         }
+        shape.gathers = gateways.is_some_and(|it| it.forward) && random.u8(..GATHERS_IN) == 0;
         Self { shape, habits, redis_habits, gateways, options, stormy, lifetime, upgrade_after }
     }
 
@@ -115,6 +122,17 @@ impl Plan {
         }
     }
 
+    /// Gives it all that the first spreading needs: one owner, idle groups, and pipelines that are ordered.
+    pub(super) fn make_spreading(&mut self) {
+        self.shape.cores.truncate(3);
+        (self.shape.groups, self.shape.gathers) = (self.shape.groups.max(2), true);
+        let patience = self.gateways.map_or(Micros::from_secs(4), |it| it.patience);
+        (self.gateways, self.upgrade_after) = (Some(Gateways { forward: true, patience }), None);
+        self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK);
+        self.stormy = Micros::from_secs(25);
+        self.redis_habits = self.habits.for_redis(2, 2 * self.stormy.0 / PIPELINE_PAUSES);
+    }
+
     /// Makes it long enough for so many changes of the shard map, and as large as they need it.
     pub(super) fn stretch(&mut self, changes: u64) {
         self.shape.groups = self.shape.groups.max(2);
@@ -148,7 +166,7 @@ fn shape(random: &mut fastrand::Rng) -> Shape {
 fn limits(seed: u64, has_collections: bool) -> Limits {
     let mut random = fastrand::Rng::with_seed(seed ^ 0x6c69_6d69_7473);
     let is_ample = random.u8(..AMPLE_WORK_IN) == 0;
-    let work_min = if has_collections { 3_000_000 } else { 200_000 };
+    let work_min = if has_collections { COLLECTIONS_WORK } else { 200_000 };
     let slice_bits = if is_ample {
         15..20
     } else if random.bool() {
@@ -253,6 +271,7 @@ impl fmt::Display for Plan {
             stormy.0 / 1_000_000,
             if shape.harsh_links { ", harsh links" } else { "" },
             match self.gateways {
+                Some(_) if shape.gathers => ", forwarded Redis clients, gathered slots",
                 Some(Gateways { forward: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",

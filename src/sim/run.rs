@@ -19,6 +19,7 @@ mod ending;
 mod leaving;
 mod memory;
 mod redis;
+mod spreading;
 mod trials;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Options;
 use sunstar_history::Outcome;
 
+use self::spreading::Spreading;
 use self::trials::{TAGS, Tester};
 use super::client::{Client, Records, owner};
 use super::faults::{Fault, Tally};
@@ -65,6 +67,9 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     if let Some(changes) = limits.map_changes {
         plan.stretch(changes);
     }
+    if limits.spreading {
+        plan.make_spreading();
+    }
     if limits.sparse {
         plan.shape.make_sparse();
     }
@@ -86,6 +91,7 @@ struct Run<'a, 'b> {
     bank: Bank,
     relay: Relay,
     samplers: Samplers,
+    spreading: Spreading,
     /// The mean pause of tellers, while they alone are busy.
     tellers_pause_us: Option<u64>,
     tester: Tester,
@@ -148,6 +154,7 @@ impl<'a, 'b> Run<'a, 'b> {
             bank: Bank::default(),
             relay: Relay::default(),
             samplers: Samplers::default(),
+            spreading: Spreading::default(),
             tellers_pause_us: None,
             tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
             ledger: Ledger::default(),
@@ -235,6 +242,7 @@ impl<'a, 'b> Run<'a, 'b> {
             }
             self.look_after_clients()?;
             self.look_after_trials()?;
+            self.look_after_spreading();
             self.check_overdraft()?;
             self.tell();
         }
@@ -434,7 +442,10 @@ fn end_of_ambushes(plan: &Plan, limits: &Limits) -> Time {
 /// Whether the storm of `seed` has transactions across groups from its start, as about one in seven has.
 pub fn crosses_groups(seed: u64) -> bool {
     let Plan { gateways, shape, upgrade_after, .. } = Plan::of(seed);
-    gateways.is_some_and(|it| it.forward) && shape.groups > 1 && upgrade_after.is_none()
+    gateways.is_some_and(|it| it.forward)
+        && shape.groups > 1
+        && !shape.gathers
+        && upgrade_after.is_none()
 }
 
 #[cfg(test)]

@@ -19,6 +19,8 @@ pub struct Shape {
     pub cores: Vec<u16>,
     /// Groups.
     pub groups: u32,
+    /// See `reactor::Input::GatherAtFirstStart`.
+    pub gathers: bool,
     /// Lanes of every second group, the first included; the others have one.
     pub lanes: u16,
     /// See `raft::RaftConfig`.
@@ -55,6 +57,7 @@ impl Shape {
         Self {
             cores: vec![1; nodes],
             groups,
+            gathers: false,
             lanes: 1,
             election_timeout: Micros::from_millis(1_000),
             heartbeat_interval: Micros::from_millis(100),

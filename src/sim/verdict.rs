@@ -25,6 +25,9 @@ pub struct Limits {
     /// The cluster has at least seven nodes, and those that share nothing do not watch each other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sparse: bool,
+    /// The cluster gathers its slots and spreads them under load, while Redis clients pipeline without a pause.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spreading: bool,
     /// Faults go on until so many changes of the shard map are made, and are those that matter to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,

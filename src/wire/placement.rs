@@ -6,6 +6,7 @@
 
 mod answer;
 mod command;
+mod layout;
 mod state;
 
 pub use answer::{Answer, decode_answer, encode_answer};
@@ -13,7 +14,7 @@ pub use command::{author_of_command, decode_command, encode_command, encode_comm
 pub use state::{decode_master, encode_master};
 // What is encoded, under the names of the schema's tables.
 pub use sunstar_placement::{
-    Change, Command, GroupInfo as Group, Handover, MapParts as Map, MasterParts as Master,
+    Change, Command, GroupInfo as Group, Handover, Layout, MapParts as Map, MasterParts as Master,
     NodeInfo as Node, Reason, Refusal,
 };
 
@@ -22,6 +23,7 @@ use sunstar_base::limits::{ADDRESS_MAX, EPOCHS_MAX, NODES_MAX};
 use sunstar_base::{AlignedBuf, GroupId, Incarnation, NodeId, SLOT_COUNT};
 use sunstar_placement::{PlacementError, ShardMap, SlotRange};
 
+use self::layout::{layout_built, layout_of};
 use super::WireError;
 use super::error::{check_count, verified_root};
 use super::generated::map as schema;
@@ -80,6 +82,7 @@ fn map_built(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
         draining: Some(node_ids_built(&map.draining, body)),
         leaving: Some(group_ids_built(&map.leaving, body)),
         handovers,
+        layout: layout_built(map.layout, body),
     };
     schema::Map::create(body, &args)
 }
@@ -94,6 +97,7 @@ fn map_of(map: &schema::Map<'_>) -> Result<Map, WireError> {
         draining: node_ids_of(Some(map.draining()))?,
         leaving: group_ids_of(Some(map.leaving()))?,
         handovers: handovers_of(map.handovers())?,
+        layout: layout_of(map.layout())?,
     })
 }
 

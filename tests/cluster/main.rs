@@ -11,6 +11,7 @@ mod cores;
 mod exactly_once;
 mod first_start;
 mod garbage;
+mod gathering;
 mod history;
 mod importing;
 mod inspect;

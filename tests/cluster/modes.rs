@@ -113,6 +113,7 @@ fn every_forwarding_node_lists_any_slot_in_the_order_of_a_pipeline() {
 fn a_mixed_cluster_is_reported_and_stays_healthy() {
     let mut cluster = testbed().prepare(Shape { nodes: 3, smp: 1 });
     let addresses = cluster.serve_resp();
+    cluster.set("auto-placement", false);
     cluster.node(2).config_mut().set("resp-forward", true);
     cluster.start_all();
     wait_until("health passes and names the difference", || {

@@ -15,6 +15,7 @@ use crate::support::testbed;
 fn serving(nodes: usize, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
     let mut cluster = testbed().prepare(Shape { nodes, smp: 1 });
     let resp = cluster.serve_resp();
+    cluster.set("auto-placement", false);
     cluster.pass(arguments);
     cluster.start_all();
     (cluster, resp)

@@ -16,6 +16,7 @@ pub(crate) fn start(shape: Shape, forward: bool) -> (Cluster, Vec<SocketAddr>) {
 pub(crate) fn start_with(shape: Shape, arguments: &[&str]) -> (Cluster, Vec<SocketAddr>) {
     let mut cluster = testbed().prepare(shape);
     let doors = cluster.serve_resp();
+    cluster.set("auto-placement", false);
     cluster.pass(arguments);
     cluster.start_all();
     (cluster, doors)

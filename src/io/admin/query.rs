@@ -7,6 +7,7 @@ use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
 use sunstar_metrics::{Digest, Host, NodeReport, Survey};
 use sunstar_peering::NoRoom;
+use sunstar_placement::{Forecast, NodeLoad};
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::rights::{Admission, Denied};
@@ -52,6 +53,8 @@ pub(crate) enum Query {
         author: String,
         asker: Asker<AdminOutcome>,
     },
+    /// To be reported to the shard master.
+    Load(NodeLoad, Asker<AdminOutcome>),
     Map(Asker<KeptMap>),
     /// The sampler's newest result, and its digest as other nodes get it.
     Publish {
@@ -77,6 +80,8 @@ pub(crate) enum Query {
 pub(crate) struct Observation {
     pub(crate) digest: Arc<Digest>,
     pub(super) host: Host,
+    /// The shard master's answer to its load.
+    pub(crate) forecast: Option<Forecast>,
 }
 
 /// Who a node is, and all groups; or nobody new can be let in.

@@ -1,4 +1,5 @@
-//! The thread that samples the node at intervals, applies the health rules and keeps the recent history.
+//! The thread that samples the node at intervals, applies the health rules, keeps the recent history and reports the
+//! load to the shard master.
 //!
 //! The cores only copy their counters. Everything else, including file system calls that may block, happens here.
 
@@ -12,16 +13,20 @@ use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
 use sunstar_base::{Micros, NodeId, WallTime};
 use sunstar_metrics::{Host, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume};
+use sunstar_placement::{Forecast, NodeLoad};
+use sunstar_reactor::AdminOutcome;
 
 use super::query::{Inbox, Observation, Query, post};
 use super::readmission;
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
-use crate::system::{Clock, process};
+use crate::system::{Clock, cpus, process};
 
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 /// How often the end of the recovery is looked for.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a sample waits for the shard master's forecast, which is only shown.
+const FORECAST_TIME: Duration = Duration::from_millis(250);
 
 /// Samples until it is dropped.
 pub(crate) struct Sampler {
@@ -32,6 +37,8 @@ struct Sampling {
     monitor: Monitor,
     host: Host,
     data_dir: PathBuf,
+    cpuset: Vec<usize>,
+    reports_load: bool,
     clock: Clock,
     inbox: Inbox,
     /// Takes the nodes that are refused.
@@ -49,8 +56,16 @@ impl Sampler {
         let started = WallTime(clock.wall(clock.now()).0.saturating_sub(uptime.0));
         let mut sampling = Sampling {
             monitor: Monitor::new(config.node).with_redis(redis_listeners(config)),
-            host: Host { started, segment_bytes: config.segment_bytes, ..Host::default() },
+            host: Host {
+                started,
+                segment_bytes: config.segment_bytes,
+                cpu_quota: config.cpu_quota,
+                machine: cpus::machine_id().unwrap_or_default(),
+                ..Host::default()
+            },
             data_dir: config.data_dir.clone(),
+            cpuset: config.cpuset.clone(),
+            reports_load: config.auto_placement,
             clock,
             readmission: readmission::start(inbox.clone())?,
             inbox,
@@ -90,11 +105,25 @@ impl Sampling {
         }
         let now = self.clock.now();
         let wall = self.clock.wall(now);
+        self.host.idle = cpus::idle_time(&self.cpuset).unwrap_or(self.host.idle);
         let host = with_usage(Host { volume: volume_of(&self.data_dir), ..self.host });
-        let digest = self.monitor.observe(now, wall, report.map(|it| Sample::new(it, host)));
+        let sample = report.map(|it| Sample::new(it, host));
+        let load = sample
+            .as_ref()
+            .filter(|_| self.reports_load)
+            .and_then(|it| self.monitor.load_until(now, it));
+        let forecast = load.and_then(|load| self.report_load(load));
+        let digest = self.monitor.observe(now, wall, sample);
         let encoded = digest.encode();
-        let observation = Arc::new(Observation { digest: Arc::new(digest), host });
+        let observation = Arc::new(Observation { digest: Arc::new(digest), host, forecast });
         self.inbox.post(Query::Publish { observation, encoded });
+    }
+
+    fn report_load(&self, load: NodeLoad) -> Option<Forecast> {
+        match post(&self.inbox, |asker| Query::Load(load, asker)).recv_timeout(FORECAST_TIME) {
+            Ok(AdminOutcome::Placement(Ok(view))) => view.forecast.map(|forecast| *forecast),
+            _ => None,
+        }
     }
 }
 

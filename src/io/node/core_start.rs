@@ -134,6 +134,9 @@ impl Start {
         let newest = node.config.version_max;
         reactor.step(node.clock.now(), Input::HoldVersion { newest });
         reactor.step(node.clock.now(), Input::LimitMesh { nodes: FIRST_NODES_MAX });
+        if node.config.gathers() {
+            reactor.step(node.clock.now(), Input::GatherAtFirstStart);
+        }
         reactor.step(node.clock.now(), Input::UsersFound { table: &self.users });
         let replay = reactor.replay();
         let state = if replay.left == 0 { "recovered" } else { "loaded: the log is applied next" };

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use sunstar_base::{CoreId, Incarnation, NodeId};
-use sunstar_metrics::{PeerReport, RefusedReport, Survey};
+use sunstar_metrics::{KeysReport, PeerReport, RefusedReport, Survey};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, Input, MasterRequest};
 
@@ -67,6 +67,13 @@ impl Core {
             Query::Master { operation, author, asker } => {
                 let ticket = self.questions().operations.issue(asker);
                 self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
+            }
+            Query::Load(load, asker) => {
+                let ticket = self.questions().operations.issue(asker);
+                self.ask_master(
+                    ticket,
+                    MasterRequest::Report { node: self.node.config.node, load },
+                );
             }
             Query::Map(asker) => {
                 let map = ShardMap::clone(self.peering.map());
@@ -149,6 +156,7 @@ impl Core {
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
         let map = self.shared_map();
+        let keys = KeysReport::new(&map, self.questions().observation.forecast);
         let config = &self.node.config;
         NodeReport {
             node: config.node,
@@ -166,6 +174,8 @@ impl Core {
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
             redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects),
             security: self.security_report(&cores),
+            keys,
+            awaits_gathering: self.reactor.awaits_gathering(),
             map,
             cores,
         }

@@ -12,6 +12,7 @@ use sunstar_resp::Gateway;
 use super::core::Core;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
+use crate::system::cpus;
 
 #[derive(Default)]
 pub(super) struct Meters {
@@ -20,6 +21,8 @@ pub(super) struct Meters {
     pub(super) polled: Micros,
     /// The busy time reported last. It is the difference of two clocks, and a counter must not fall.
     busy: Cell<Micros>,
+    /// The time without a CPU that was read last. Reading fails while descriptors are short.
+    queued: Cell<Micros>,
     dropped_clients: u64,
     protocol_errors: u64,
 }
@@ -46,6 +49,11 @@ impl Meters {
         self.busy.update(|before| before.max(Micros(cpu.saturating_sub(self.polled.0))));
         self.busy.get()
     }
+
+    fn queued(&self) -> Micros {
+        self.queued.update(|before| cpus::queued_time().unwrap_or(before));
+        self.queued.get()
+    }
 }
 
 impl Core {
@@ -53,6 +61,9 @@ impl Core {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         CoreMeters {
             busy: self.meters.busy(),
+            polled: self.meters.polled,
+            queued: self.meters.queued(),
+            locality: self.reactor.locality(),
             letters: self.mesh.sent,
             log_writes: self.disk.timer.durations,
             oldest_log_write: self.disk.timer.oldest(),

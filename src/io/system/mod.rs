@@ -4,6 +4,7 @@ mod bell;
 mod block_memory;
 pub(super) mod calls;
 mod clock;
+pub(super) mod cpus;
 mod failure;
 pub(super) mod fatal_signals;
 pub(super) mod process;

@@ -211,7 +211,9 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) fn check_served(&self, slot: Slot) -> Outcome {
-        self.has_strayed.set(self.has_strayed.get() || slot != self.slot);
+        if slot != self.slot && !self.has_strayed.replace(true) {
+            self.state().multi_slot_calls.update(|calls| calls + 1);
+        }
         match self.tables() {
             _ if self.run.as_ref().is_some_and(|run| !run.contains(&slot)) => {
                 Err(Failure::Elsewhere)

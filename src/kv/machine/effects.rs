@@ -34,6 +34,12 @@ impl Machine {
         self.state().lookups.take()
     }
 
+    /// How many calls have used keys of several slots since this was last asked. It is no part of the state.
+    #[inline]
+    pub fn take_multi_slot_calls(&self) -> u64 {
+        if self.is_suspended() { 0 } else { self.state().multi_slot_calls.take() }
+    }
+
     /// How many keys were removed for being due since this was last asked. It depends on where this replica
     /// began, and is no part of the state.
     pub fn take_expired(&mut self) -> u64 {

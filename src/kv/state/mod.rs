@@ -29,6 +29,8 @@ pub(crate) struct State {
     pub(crate) read_sources: RefCell<Sources>,
     /// What calls looked up since that was last asked.
     pub(crate) lookups: Cell<Lookups>,
+    /// Calls that have used keys of several slots, since the host last asked. Only for statistics.
+    pub(crate) multi_slot_calls: Cell<u64>,
     /// The token and reply of each waiter that the current entry has served.
     pub(crate) served: Vec<(u64, Vec<u8>)>,
     /// Hashes of the scripts that have exceeded a limit in the current entry.
@@ -58,6 +60,7 @@ impl State {
             sources: Sources::default(),
             read_sources: RefCell::default(),
             lookups: Cell::default(),
+            multi_slot_calls: Cell::default(),
             served: Vec::new(),
             overruns: Vec::new(),
             draws: Cell::default(),

@@ -182,6 +182,7 @@ function crossGroupRow({ node, load: { cross_group: work } }) {
 }
 
 function showSlots() {
+  fill("layout", [new Text(overview.keys.text)]);
   const owners = [...byOwner(overview.slots)].sort(([a], [b]) => a - b);
   const area = ([group, ranges]) =>
     svg("path", { fill: colourOf(group), d: bars(ranges, 0, 9) }, svg("title", {}, `g${group}: ${rangesText(ranges)}`));

@@ -6,6 +6,7 @@
 
 mod clients;
 mod groups;
+mod layout;
 mod nodes;
 mod resources;
 mod security;
@@ -136,7 +137,7 @@ enum Check {
 
 /// Every rule, causes before their effects.
 pub fn all() -> impl Iterator<Item = &'static Rule> {
-    [nodes::RULES, resources::RULES, groups::RULES, clients::RULES, security::RULES]
+    [nodes::RULES, resources::RULES, groups::RULES, layout::RULES, clients::RULES, security::RULES]
         .into_iter()
         .flatten()
 }

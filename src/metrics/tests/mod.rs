@@ -1,6 +1,7 @@
 //! Tests of the crate as a whole, on made-up reports. `tools/monitoring` tests it with real nodes.
 
 mod documents;
+mod layout;
 mod overview;
 mod requests;
 mod rules;
@@ -70,6 +71,8 @@ fn healthy() -> NodeReport {
         refused: Vec::new(),
         version_at_hand: ClusterVersion::NEWEST,
         map: map(3, 1),
+        keys: crate::KeysReport::default(),
+        awaits_gathering: false,
         redirects_redis: false,
         security: SecurityReport::default(),
         cores: vec![core],

@@ -154,6 +154,7 @@ fn parts_that_do_not_fit_are_refused_by_name() {
         groups,
         draining: vec![],
         leaving: vec![],
+        layout: Layout::Manual,
         ranges: ranges.to_vec(),
         handovers: vec![],
     };

@@ -44,6 +44,9 @@ impl Checks<'_> {
         let map = master.latest();
         match operation {
             PlacementOperation::Join { .. } => self.check_founders(map),
+            PlacementOperation::Gather { .. } | PlacementOperation::Spread {} => {
+                self.check_has_layouts()
+            }
             PlacementOperation::RemoveNode { node } => {
                 self.check_nothing_pends()?;
                 self.check_gone(map, *node)
@@ -54,6 +57,15 @@ impl Checks<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    fn check_has_layouts(&self) -> Result<(), GroupRefusal> {
+        if self.replica.machine.version().has_layouts() {
+            return Ok(());
+        }
+        let message = "gathering and spreading need version 5 of the cluster".to_owned();
+        let remedy = "finish the upgrade, or use `sunstar ctl move`".to_owned();
+        Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
     }
 
     /// Which incarnations the nodes of the newest map are, as far as is known here, ascending: a group that

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
-use sunstar_placement::{FIRST_EPOCH, ShardMap};
+use sunstar_placement::{FIRST_EPOCH, Planner, ShardMap};
 
 use super::returns::Census;
 use crate::admin::Asker;
@@ -40,6 +40,8 @@ pub(super) struct Leader {
     pub(super) census: Option<Census>,
     /// When to take it further.
     pub(super) census_at: Option<Time>,
+    /// The load that nodes have reported. Forgotten with the leadership.
+    pub(super) planner: Planner,
     /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
     authors: VecDeque<(GroupId, String, Time)>,
 }
@@ -61,6 +63,7 @@ impl Leader {
         self.told.clear();
         self.known.clear();
         self.authors.clear();
+        self.planner = Planner::default();
         (self.census, self.census_at) = (None, None);
         self.leads = leads;
         leads.is_some()
@@ -107,6 +110,15 @@ impl Leader {
     pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
         let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
         first.all(|info| self.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
+    }
+
+    /// Whether every group has said that its slots and replicas are where `map` has them.
+    pub(super) fn is_followed(&self, map: &ShardMap) -> bool {
+        map.groups.iter().all(|info| {
+            self.progress
+                .get(&info.id)
+                .is_some_and(|at| at.rests_in(map.epoch) && at.members_epoch >= info.members_epoch)
+        })
     }
 
     /// Whether it is for this node to tell every other one the newest map, again and again.

@@ -1,8 +1,8 @@
 //! What an administrator asks of the shard master: nodes, groups, and who owns which slots.
 //!
 //! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide `requests`, to
-//! store and spread each new `map`, to raise the cluster's version (`versions`), and to reconcile
-//! groups after a recovery (`census`).
+//! store and spread each new `map`, to raise the cluster's version (`versions`), to gather and spread slots
+//! (`arranging`), and to reconcile groups after a recovery (`census`).
 //!
 //! ```text
 //!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
@@ -13,6 +13,7 @@
 //! epoch there was when it was asked for. Group 0 begins without a shard master: its first leader
 //! has the log say which map it was started with.
 
+pub(crate) mod arranging;
 mod census;
 mod checks;
 mod leader;
@@ -42,6 +43,8 @@ pub(crate) struct Placement {
     raising: BTreeSet<usize>,
     /// What the shard master was asked, and what is told of it.
     leader: Leader,
+    /// If this node founds the shard master, the slots are to be gathered.
+    gathers: bool,
 }
 
 impl Placement {

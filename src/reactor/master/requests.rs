@@ -62,6 +62,11 @@ impl Placement {
                     Ok(PlacementView::default()),
                 );
             }
+            (Some(i), _, MasterRequest::Report { node, load }) => {
+                let forecast = self.load_reported(host, now, i, (node, load)).map(Box::new);
+                let view = PlacementView { forecast, ..PlacementView::default() };
+                return administration.answer_placement(&mut host.core, asker, Ok(view));
+            }
             (None, Asker::Here(ticket), request) => {
                 administration.ask_leader(host, question(ticket), &request)
             }
@@ -147,7 +152,7 @@ impl Placement {
         if !wanted || self.leader.founded_in == Some(term) || host.core.persistence.is_full() {
             return;
         }
-        let map = encode_map(&host.core.map);
+        let map = encode_map(&self.founding_map(&host.core));
         if host.propose_order(now, i, &Order::FoundMaster { map: &map }).is_ok() {
             self.leader.founded_in = Some(term);
         }

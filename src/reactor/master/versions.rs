@@ -125,7 +125,7 @@ pub(crate) fn version_at_hand(core: &Core, now: Time) -> ClusterVersion {
     }
 }
 
-fn known_by_all(core: &Core, map: &ShardMap) -> ClusterVersion {
+pub(super) fn known_by_all(core: &Core, map: &ShardMap) -> ClusterVersion {
     let others = map.nodes.iter().filter(|node| node.id != core.config.node);
     let known = others.map(|node| core.peers.known_by(node.id));
     known.fold(core.peers.versions.knows, ClusterVersion::min)

@@ -53,6 +53,7 @@ impl Leader {
             meta: self.group_view(&map, &map.meta),
             groups: map.groups.iter().map(|info| self.group_view(&map, info)).collect(),
             history,
+            forecast: None,
         })
     }
 

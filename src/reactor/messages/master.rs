@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
-use sunstar_placement::{Command, NodeInfo, Refusal};
+use sunstar_placement::{Command, Forecast, Layout, NodeInfo, NodeLoad, Refusal};
 
 use super::admin::{GroupReason, GroupRefusal, refusal};
 
@@ -30,6 +30,13 @@ pub enum MasterRequest {
         author: String,
         /// The group has refused, so the earlier request of this kind does not count.
         is_withdrawn: bool,
+    },
+    /// A node's recent load. Not logged; answered with a view that has only a forecast.
+    Report {
+        /// The node.
+        node: NodeId,
+        /// What it has measured.
+        load: NodeLoad,
     },
 }
 
@@ -68,6 +75,14 @@ pub enum PlacementOperation {
         /// Whose they become.
         to: GroupId,
     },
+    /// Give all slots to as few groups as fill the nodes evenly.
+    Gather {
+        /// Whether the cluster may spread them again by itself.
+        #[serde(default)]
+        auto: bool,
+    },
+    /// Give every group an even share of the slots.
+    Spread {},
     /// Add a node, or say where one listens now.
     AddNode {
         /// The node.
@@ -112,6 +127,9 @@ pub struct PlacementView {
     pub groups: Vec<GroupPlacement>,
     /// What the latest epochs changed, if that was asked for; the latest last.
     pub history: Vec<EpochView>,
+    /// What spreading would gain, in the answer to a report of load.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<Box<Forecast>>,
 }
 
 /// A node, as the shard master sees it.
@@ -158,9 +176,7 @@ impl PlacementView {
     pub fn is_followed(&self) -> bool {
         self.groups.iter().all(|group| {
             group.progress.is_some_and(|at| {
-                at.epoch >= self.epoch
-                    && at.members_epoch >= group.members_epoch
-                    && at.arriving + at.leaving == 0
+                at.rests_in(self.epoch) && at.members_epoch >= group.members_epoch
             })
         })
     }
@@ -180,6 +196,11 @@ pub struct GroupProgress {
 }
 
 impl GroupProgress {
+    /// Whether the group has reached `epoch`, and has no slot in transit.
+    pub(crate) const fn rests_in(&self, epoch: u64) -> bool {
+        self.epoch >= epoch && self.arriving + self.leaving == 0
+    }
+
     /// Whether a group that was as far as `other` came to be so later: within an epoch slots only come and go.
     pub(crate) fn is_later_than(&self, other: &Self) -> bool {
         let place = |it: &Self| (it.epoch, it.members_epoch, Reverse(it.arriving + it.leaving));
@@ -233,6 +254,9 @@ pub(crate) fn command_of(
                 peer_address: peer_address.clone(),
             })
         }
+        PlacementOperation::Gather { auto: true } => Command::Arrange(Layout::Gathered),
+        PlacementOperation::Gather { auto: false } => Command::Arrange(Layout::Pinned),
+        PlacementOperation::Spread {} => Command::Arrange(Layout::Spread),
         PlacementOperation::Drain { node } => Command::Drain(*node),
         PlacementOperation::Undrain { node } => Command::Undrain(*node),
         PlacementOperation::RemoveNode { node } => Command::RemoveNode(*node),

@@ -3,7 +3,7 @@
 use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
 use sunstar_kv::Machine;
-use sunstar_placement::{Command, Losses, META, Master, Refusal};
+use sunstar_placement::{Command, Layout, Losses, META, Master, Refusal};
 
 use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
@@ -16,6 +16,9 @@ pub(crate) struct MasterState {
     pub master: Option<Box<Master>>,
     /// What became of requests to the shard master that were applied this turn.
     pub decisions: Vec<Decision>,
+    /// The founder has asked for the slots to be gathered, and the log has not tried yet. No part of the state: only
+    /// leaders act on it, and a snapshot forgets it.
+    pub is_to_gather: bool,
 }
 
 impl MasterState {
@@ -28,6 +31,7 @@ impl MasterState {
 
     /// Another machine takes the place of the replica's. Decisions that are not answered yet remain.
     pub(crate) fn reload(&mut self, machine: &Machine) {
+        self.is_to_gather = false;
         self.master = master_of(machine).expect("an annex is read where it is taken in");
     }
 
@@ -55,7 +59,8 @@ impl MasterState {
             return;
         }
         match decode_map(map) {
-            Ok(map) => {
+            Ok(mut map) => {
+                self.is_to_gather = std::mem::take(&mut map.layout) == Layout::New;
                 self.master = Some(Box::new(Master::new(map)));
                 self.keep(machine);
             }
@@ -76,7 +81,12 @@ impl MasterState {
                 Ok(command) if exceeds_version(master, &command, machine.version()) => {
                     Err(Refusal::TooManyNodes)
                 }
-                Ok(command) => master.apply_by(&command, at, author.as_deref()).map(Some),
+                // Older programs cannot read it, and pass it over.
+                Ok(Command::Arrange(_)) if !machine.version().has_layouts() => return,
+                Ok(command) => {
+                    self.is_to_gather &= !matches!(command, Command::Arrange(_));
+                    master.apply_by(&command, at, author.as_deref()).map(Some)
+                }
                 Err(error) => {
                     return tracing::error!(%index, %error, "a command that is none is passed over");
                 }

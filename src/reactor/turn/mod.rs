@@ -24,6 +24,7 @@ use crate::images::Images;
 use crate::input::Input;
 use crate::leadership::Handovers;
 use crate::master::Placement;
+use crate::master::arranging::gather_new_cluster;
 use crate::master::versions::hold_version;
 use crate::members::Reviews;
 use crate::members::presence::snapshots_removed;
@@ -116,6 +117,7 @@ impl Reactor {
                 broker.take_from_gateway(nodes, now, message);
             }
             Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
+            Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => {
                 self.alarms.wall_clock_set(&mut self.host.core, now, offset);
@@ -141,6 +143,7 @@ impl Reactor {
         self.placement.found_master(&mut self.host, now);
         self.placement.take_census(&mut self.host, &mut self.movement, now);
         self.placement.raise_versions(&mut self.host, now);
+        gather_new_cluster(&mut self.host, now);
         self.alarms.correct_dates(&mut self.host, now);
         self.propose(now);
         restore_received(&mut self.host);

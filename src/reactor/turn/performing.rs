@@ -45,6 +45,7 @@ impl Replica {
         self.heal(core, now);
         self.confirm_reads(core);
         self.answer_reads(core, now);
+        core.outbox.answers.locality.multi_slot += self.machine.take_multi_slot_calls();
         self.end_transfers_of_other_terms(core);
         core.retention.read_back(self.group, &mut self.output);
         for request in std::mem::take(&mut self.output.snapshots) {

@@ -12,6 +12,7 @@ use crate::members::operations::describe_members;
 use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
 use crate::state::catching_up::Replay;
+use crate::state::clients::locality::Locality;
 use crate::state::movement::state::runs_of;
 use crate::state::skipping::{CommandId, Skips};
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
@@ -142,6 +143,16 @@ impl Reactor {
     /// Whether, after `Input::HandOver`, every group led here is led elsewhere or cannot be.
     pub fn has_handed_over(&self) -> bool {
         self.host.replicas.iter().all(Replica::has_handed_over)
+    }
+
+    /// Whether the first map is about to be replaced by one that gathers the slots. On core 0 only.
+    pub fn awaits_gathering(&self) -> bool {
+        self.placement.awaits_gathering(&self.host)
+    }
+
+    /// How the commands that were executed here are distributed over slots.
+    pub const fn locality(&self) -> Locality {
+        self.host.core.outbox.answers.locality
     }
 
     /// The epoch of the map that this core goes by.

@@ -45,6 +45,8 @@ pub(crate) struct Burst {
     pub(super) is_deferred: bool,
     /// The last commands that came together could not go together by themselves, so the next burst is deferred.
     scatters: bool,
+    /// How many of its commands may have another slot than the first.
+    elsewhere: usize,
     /// That of the first command, if it has only one.
     slot: Option<Slot>,
     /// Bytes of replies so far.
@@ -68,6 +70,7 @@ impl Default for Burst {
             is_deferred: false,
             scatters: false,
             slot: None,
+            elsewhere: 0,
             replied: 0,
             expected: 0,
             reads_max: READS_FIRST,
@@ -124,15 +127,21 @@ impl Burst {
 
     pub(super) fn add(&mut self, reach: Reach) {
         if self.in_flight == 0 {
-            (self.slot, self.replied) = (reach.slot, 0);
+            (self.slot, self.elsewhere, self.replied) = (reach.slot, 0, 0);
             (self.is_deferred, self.scatters) = (false, false);
             self.notes.clear();
             self.reached.clear();
-        } else if self.is_deferred {
-            self.scatters |= !self.has_slot(reach);
+        } else if !self.has_slot(reach) {
+            self.scatters |= self.is_deferred;
+            self.elsewhere += 1;
         }
         self.reached.add(self.as_ordered(reach));
         self.in_flight += 1;
+    }
+
+    /// How many commands in flight are kept in order between slots.
+    pub(crate) fn ordered_across_slots(&self) -> usize {
+        if self.elsewhere > 0 && self.order != Order::None { self.in_flight } else { 0 }
     }
 
     /// One of the commands has its outcome, for which `fill` makes the reply.

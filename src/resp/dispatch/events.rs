@@ -386,7 +386,7 @@ impl Gateway {
 
     /// Its work across groups.
     pub fn cross_totals(&self) -> CrossTotals {
-        self.router.coordination.totals()
+        CrossTotals { pipelined: self.cx.stats.pipelined, ..self.router.coordination.totals() }
     }
 
     /// From now on refuses what cannot be atomic because its keys are in several groups.

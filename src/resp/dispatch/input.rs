@@ -225,6 +225,7 @@ impl Gateway {
             }
         }
         state.input.executed += taken;
+        self.cx.stats.pipelined += state.burst.ordered_across_slots() as u64;
         if taken == bytes.len() {
             parser.relax();
         }

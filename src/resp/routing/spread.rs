@@ -92,7 +92,7 @@ impl Router {
             if split.is_none() && !self.has_warned.replace(true) {
                 tracing::warn!(
                     "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
-                     or run the cluster with one group (docs/transactions.md)"
+                     or run `sunstar ctl gather` (docs/transactions.md)"
                 );
             }
             (Some(split?), !work.watched.is_empty())

@@ -84,6 +84,8 @@ pub struct Totals {
 pub struct CrossTotals {
     /// Transactions that have reached their end.
     pub committed: u64,
+    /// Pipelined commands that were kept in order between slots, also within one group.
+    pub pipelined: u64,
     /// Reads that needed no hold.
     pub reads: u64,
     /// Times that one found a slot held, or was taken for abandoned.

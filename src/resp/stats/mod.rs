@@ -1,4 +1,4 @@
-//! What a core counts for `INFO`, `SLOWLOG`, `LATENCY` and metrics. No decision depends on it.
+//! What a core counts for `INFO`, `SLOWLOG`, `LATENCY` and metrics. No decision of the gateway depends on it.
 
 mod counters;
 mod latency;

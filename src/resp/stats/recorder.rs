@@ -19,6 +19,8 @@ pub(crate) struct Stats {
     pub(crate) latencies: Latencies,
     /// The most bytes of state that the node was seen to hold.
     pub(crate) peak_bytes: u64,
+    /// See `CrossTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
+    pub(crate) pipelined: u64,
 }
 
 impl Stats {
@@ -29,6 +31,7 @@ impl Stats {
             slow_log: SlowLog::new(core, smp),
             latencies: Latencies::default(),
             peak_bytes: 0,
+            pipelined: 0,
         }
     }
 

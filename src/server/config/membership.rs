@@ -80,6 +80,9 @@ impl Membership {
         };
         let Some(through) = settings.join.clone() else {
             let first = first_nodes(here, settings, layers)?;
+            // Whoever asks for a number of groups wants them used.
+            settings.node.auto_placement &=
+                first.groups_follow_cpus || layers.is_set("cluster.auto_placement");
             settings.groups = Some(first.groups);
             return Ok(Self::First(Box::new(first)));
         };

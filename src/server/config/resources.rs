@@ -20,6 +20,7 @@ pub(super) fn fit(
         let cause = format!("CPU {cpu} is not allowed to this process: it may use {allowed}");
         return Err(layers.error("reactor.cpuset", &cause));
     }
+    node.cpu_quota = machine.quota;
     fit_sharing(node, layers, machine)?;
     let (cpus, smp) = (node.cpuset.len(), node.smp);
     if smp == 0 {

@@ -300,6 +300,16 @@ pub static SETTINGS: &[Setting] = &[
                initial nodes × smp",
     },
     Setting {
+        name: "cluster.auto_placement",
+        flag: "auto-placement",
+        placeholder: "BOOL",
+        value: &Field(SWITCH, |it| &mut it.node.auto_placement),
+        default: "true",
+        reloads: false,
+        help: "Keep the keys of a new cluster that forwards Redis commands in as few groups as \
+               possible, and spread them when that pays. With --groups the default is false",
+    },
+    Setting {
         name: "cluster.version_max",
         flag: "cluster-version-max",
         placeholder: "VERSION",

@@ -64,6 +64,8 @@ pub(crate) fn command() -> Command {
                 .args([addresses("Admin addresses of the nodes to reload"), output()]),
         )
         .subcommand(moves())
+        .subcommand(gather())
+        .subcommand(change("spread", "Give every group an even share of the slots, to use all cores"))
         .subcommand(
             change("drain", "Move all replicas off a node, so that it can be stopped").arg(node()),
         )
@@ -161,6 +163,14 @@ fn timeout() -> Arg {
 
 fn node() -> Arg {
     Arg::new("node").value_name("NODE").required(true).help("The node, such as n2")
+}
+
+fn gather() -> Command {
+    let auto = Arg::new("auto")
+        .long("auto")
+        .action(ArgAction::SetTrue)
+        .help("Let the cluster spread them again when that pays");
+    change("gather", "Move all slots into as few groups as fill the nodes evenly").arg(auto)
 }
 
 fn moves() -> Command {

@@ -1,4 +1,4 @@
-//! `sunstar ctl join|leave|forget|move|drain|undrain|decommission`: changing who owns what.
+//! `sunstar ctl join|leave|forget|move|gather|spread|drain|undrain|decommission`: changing who owns what.
 //!
 //! The shard master decides, and is done at once: a new epoch has begun. What that takes, the groups do by
 //! themselves; whoever wants to see it done waits here, and loses nothing by going away.
@@ -71,6 +71,10 @@ impl ChangeCommand {
                     Wanted::Operation(PlacementOperation::Move { slots, to })
                 }
             }
+            "gather" => {
+                Wanted::Operation(PlacementOperation::Gather { auto: matches.get_flag("auto") })
+            }
+            "spread" => Wanted::Operation(PlacementOperation::Spread {}),
             "drain" => Wanted::Operation(PlacementOperation::Drain { node: node()? }),
             "undrain" => Wanted::Operation(PlacementOperation::Undrain { node: node()? }),
             "decommission" => Wanted::Decommission(node()?),

@@ -97,7 +97,15 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     groups[1..].sort_by_key(by_group);
     lanes[1..].sort_by_key(by_group);
     let lanes = if lanes.len() > 1 { format!("\n{}", aligned(&lanes)) } else { String::new() };
-    format!("{}{refused}\n{}{lanes}{errors}", aligned(&nodes), aligned(&groups))
+    let keys = where_keys_are(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()))
+        .unwrap_or_default();
+    format!("{}{refused}{keys}\n{}{lanes}{errors}", aligned(&nodes), aligned(&groups))
+}
+
+/// As the node with the newest map says. Older releases say nothing.
+fn where_keys_are<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
+    let newest = nodes.max_by_key(|status| status.json["epoch"].as_u64())?;
+    Some(format!("\n{}\n", newest.json["keys"]["text"].as_str()?))
 }
 
 /// Clocks that are farther apart are worth a word: groups with several leaders wait as long.

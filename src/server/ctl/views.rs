@@ -315,6 +315,7 @@ pub(super) mod tests {
             ..GroupPlacement::default()
         };
         let mut view = PlacementView {
+            forecast: None,
             epoch: 7,
             nodes: vec![node(1), node(2)],
             meta: GroupPlacement { progress: None, ..group(0, &[1, 2], &[]) },

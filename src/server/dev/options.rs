@@ -23,11 +23,11 @@ pub(crate) struct Options {
     /// Cores per node
     #[arg(long, value_name = "CORES", default_value = "1")]
     pub(crate) smp: u64,
-    /// Raft groups [default: one per core]. One is fastest on few CPUs, but `redis-benchmark --cluster` needs several
+    /// Raft groups to spread the keys over, as `redis-benchmark --cluster` needs [default: one per core, with all keys in
+    /// one until spreading pays]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..=16_384))]
     pub(crate) groups: Option<u64>,
-    /// Serve plain clients at --resp-port, like one Redis server, and cluster clients at the other ports. The default
-    /// of --groups is then 1
+    /// Serve plain clients at --resp-port, like one Redis server, and cluster clients at the other ports
     #[arg(long)]
     pub(crate) resp_forward: bool,
     /// Exit after the benchmark, with 0 only if every command was answered

@@ -165,18 +165,20 @@ fn file_text(
     node: &NodeInfo,
     OwnPorts { admin, plain, cluster }: OwnPorts,
     nodes: &[NodeInfo],
-    &Options { smp, groups, resp_forward, .. }: &Options,
+    &Options { smp, groups, .. }: &Options,
     memory: u64,
 ) -> String {
+    let auto_placement = groups.is_none();
     // Said, they need not ask each other for it.
-    let groups = groups.unwrap_or(if resp_forward { 1 } else { smp * nodes.len() as u64 });
+    let groups = groups.unwrap_or(smp * nodes.len() as u64);
     let data_dir = toml::Value::String(folder.join(node.id.to_string()).display().to_string());
     format!(
         "# Written by `sunstar dev`.\n\
          [node]\nid = \"{}\"\ndata_dir = {data_dir}\n\n\
          [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"127.0.0.1:{admin}\"\n\n\
          [resp]\nplain_addr = \"127.0.0.1:{plain}\"\naddr = \"127.0.0.1:{cluster}\"\n\n\
-         [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n\n\
+         [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n\
+         auto_placement = {auto_placement}\n\n\
          [security]\nprotected_mode = true\n\n\
          [reactor]\nsmp = {smp}\noverprovisioned = true\nmemory = \"{}\"\n",
         node.id,
@@ -211,14 +213,24 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarding_cluster_has_one_group_and_plain_clients_at_the_named_ports() {
+    fn a_forwarding_cluster_has_plain_clients_at_the_named_ports() {
         let folder = tempfile::tempdir().expect("a folder");
         let with =
             |groups| plan(folder.path(), &Options { groups, resp_forward: true, ..options(1) });
-        assert!(with(None).is_ok() && with(Some(1)).is_ok() && with(Some(3)).is_err());
         let first = &with(None).expect("read")[0];
         assert_eq!(first.plain_address, "127.0.0.1:20100".parse().ok());
         assert!(first.cluster_address.is_some());
+    }
+
+    #[test]
+    fn keys_are_gathered_unless_groups_are_asked_for() {
+        for (groups, gathers) in [(None, true), (Some(3), false)] {
+            let (folder, mut layers) = (tempfile::tempdir().expect("made"), Layers::new());
+            let plans = plan(folder.path(), &Options { groups, ..options(1) }).expect("planned");
+            add_file(&mut layers, &plans[0].config_path).expect("written");
+            let config = Config::read(&layers, &Machine::look()).expect("valid");
+            assert_eq!(config.settings.node.auto_placement, gathers);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use sunstar_base::{ConnectionId, Micros, NodeId, Slot, Time, decimal};
 use sunstar_client::Reply;
+use sunstar_placement::Layout;
 
 use super::connection::{Awaited, Connection};
 use super::ledger::Ledger;
@@ -127,6 +128,12 @@ impl Relay {
         let lap = self.runners[at].handle(happened, world, ledger);
         let Some(lap) = lap.filter(|lap| world.out.unordered_at < lap.began) else { return Ok(()) };
         ledger.count("pipeline across slots");
+        if let Some(event) = rearrangement(world) {
+            ledger.count(event);
+            if lap.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
+                ledger.count("error while gathering or spreading");
+            }
+        }
         self.judge(at, &lap).map_err(|detail| ("a pipeline takes effect out of order", detail))
     }
 
@@ -245,6 +252,16 @@ impl Runner {
         }
         self.lap = None;
     }
+}
+
+/// What a pipeline counts as if the cluster is moving slots by itself.
+fn rearrangement(world: &World) -> Option<&'static str> {
+    let event = match world.out.map.layout {
+        Layout::New => "pipeline while gathering",
+        Layout::Outgrown { .. } => "pipeline while spreading",
+        _ => return None,
+    };
+    (!world.invariants.moving().is_empty()).then_some(event)
 }
 
 fn key(leg: usize) -> String {

@@ -11,12 +11,116 @@ pub mod map {
 
 
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MIN_ORDER: u8 = 0;
+pub const ENUM_MIN_LAYOUT_KIND: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_ORDER: u8 = 10;
+pub const ENUM_MAX_LAYOUT_KIND: u8 = 6;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_ORDER: [Order; 11] = [
+pub const ENUM_VALUES_LAYOUT_KIND: [LayoutKind; 7] = [
+  LayoutKind::Manual,
+  LayoutKind::New,
+  LayoutKind::Gathered,
+  LayoutKind::Pinned,
+  LayoutKind::Widened,
+  LayoutKind::Spread,
+  LayoutKind::Outgrown,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[repr(transparent)]
+pub struct LayoutKind(pub u8);
+#[allow(non_upper_case_globals)]
+impl LayoutKind {
+  pub const Manual: Self = Self(0);
+  pub const New: Self = Self(1);
+  pub const Gathered: Self = Self(2);
+  pub const Pinned: Self = Self(3);
+  pub const Widened: Self = Self(4);
+  pub const Spread: Self = Self(5);
+  pub const Outgrown: Self = Self(6);
+
+  pub const ENUM_MIN: u8 = 0;
+  pub const ENUM_MAX: u8 = 6;
+  pub const ENUM_VALUES: &'static [Self] = &[
+    Self::Manual,
+    Self::New,
+    Self::Gathered,
+    Self::Pinned,
+    Self::Widened,
+    Self::Spread,
+    Self::Outgrown,
+  ];
+  /// Returns the variant's name or "" if unknown.
+  pub fn variant_name(self) -> Option<&'static str> {
+    match self {
+      Self::Manual => Some("Manual"),
+      Self::New => Some("New"),
+      Self::Gathered => Some("Gathered"),
+      Self::Pinned => Some("Pinned"),
+      Self::Widened => Some("Widened"),
+      Self::Spread => Some("Spread"),
+      Self::Outgrown => Some("Outgrown"),
+      _ => None,
+    }
+  }
+}
+impl ::core::fmt::Debug for LayoutKind {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    if let Some(name) = self.variant_name() {
+      f.write_str(name)
+    } else {
+      f.write_fmt(format_args!("<UNKNOWN {:?}>", self.0))
+    }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for LayoutKind {
+  type Inner = Self;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    let b = unsafe { ::flatbuffers::read_scalar_at::<u8>(buf, loc) };
+    Self(b)
+  }
+}
+
+impl ::flatbuffers::Push for LayoutKind {
+    type Output = LayoutKind;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        unsafe { ::flatbuffers::emplace_scalar::<u8>(dst, self.0) };
+    }
+}
+
+impl ::flatbuffers::EndianScalar for LayoutKind {
+  type Scalar = u8;
+  #[inline]
+  fn to_little_endian(self) -> u8 {
+    self.0.to_le()
+  }
+  #[inline]
+  #[allow(clippy::wrong_self_convention)]
+  fn from_little_endian(v: u8) -> Self {
+    let b = u8::from_le(v);
+    Self(b)
+  }
+}
+
+impl<'a> ::flatbuffers::Verifiable for LayoutKind {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    u8::run_verifier(v, pos)
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for LayoutKind {}
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MIN_ORDER: u8 = 0;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MAX_ORDER: u8 = 11;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+#[allow(non_camel_case_types)]
+pub const ENUM_VALUES_ORDER: [Order; 12] = [
   Order::NONE,
   Order::Join,
   Order::Leave,
@@ -28,6 +132,7 @@ pub const ENUM_VALUES_ORDER: [Order; 11] = [
   Order::Forget,
   Order::SetMembers,
   Order::SetLeader,
+  Order::Arrange,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -46,9 +151,10 @@ impl Order {
   pub const Forget: Self = Self(8);
   pub const SetMembers: Self = Self(9);
   pub const SetLeader: Self = Self(10);
+  pub const Arrange: Self = Self(11);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 10;
+  pub const ENUM_MAX: u8 = 11;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::Join,
@@ -61,6 +167,7 @@ impl Order {
     Self::Forget,
     Self::SetMembers,
     Self::SetLeader,
+    Self::Arrange,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -76,6 +183,7 @@ impl Order {
       Self::Forget => Some("Forget"),
       Self::SetMembers => Some("SetMembers"),
       Self::SetLeader => Some("SetLeader"),
+      Self::Arrange => Some("Arrange"),
       _ => None,
     }
   }
@@ -279,10 +387,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Refusal {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_REASON: u8 = 1;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_REASON: u8 = 11;
+pub const ENUM_MAX_REASON: u8 = 12;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_REASON: [Reason; 11] = [
+pub const ENUM_VALUES_REASON: [Reason; 12] = [
   Reason::Join,
   Reason::Leave,
   Reason::Move,
@@ -294,6 +402,7 @@ pub const ENUM_VALUES_REASON: [Reason; 11] = [
   Reason::SetMembers,
   Reason::SetLeader,
   Reason::Recover,
+  Reason::Arrange,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -312,9 +421,10 @@ impl Reason {
   pub const SetMembers: Self = Self(9);
   pub const SetLeader: Self = Self(10);
   pub const Recover: Self = Self(11);
+  pub const Arrange: Self = Self(12);
 
   pub const ENUM_MIN: u8 = 1;
-  pub const ENUM_MAX: u8 = 11;
+  pub const ENUM_MAX: u8 = 12;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Join,
     Self::Leave,
@@ -327,6 +437,7 @@ impl Reason {
     Self::SetMembers,
     Self::SetLeader,
     Self::Recover,
+    Self::Arrange,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -342,6 +453,7 @@ impl Reason {
       Self::SetMembers => Some("SetMembers"),
       Self::SetLeader => Some("SetLeader"),
       Self::Recover => Some("Recover"),
+      Self::Arrange => Some("Arrange"),
       _ => None,
     }
   }
@@ -1254,6 +1366,136 @@ impl ::core::fmt::Debug for Handover<'_> {
       ds.finish()
   }
 }
+pub enum LayoutOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Layout<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Layout<'a> {
+  type Inner = Layout<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Layout<'a> {
+  pub const VT_KIND: ::flatbuffers::VOffsetT = 4;
+  pub const VT_BUSY_PERCENT: ::flatbuffers::VOffsetT = 6;
+  pub const VT_THROUGHPUT_PERCENT: ::flatbuffers::VOffsetT = 8;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Layout { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args LayoutArgs
+  ) -> ::flatbuffers::WIPOffset<Layout<'bldr>> {
+    let mut builder = LayoutBuilder::new(_fbb);
+    builder.add_throughput_percent(args.throughput_percent);
+    builder.add_busy_percent(args.busy_percent);
+    builder.add_kind(args.kind);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn kind(&self) -> LayoutKind {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<LayoutKind>(Layout::VT_KIND, Some(LayoutKind::Manual)).unwrap()}
+  }
+  #[inline]
+  pub fn busy_percent(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Layout::VT_BUSY_PERCENT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn throughput_percent(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Layout::VT_THROUGHPUT_PERCENT, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Layout<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<LayoutKind>("kind", Self::VT_KIND, false)?
+     .visit_field::<u32>("busy_percent", Self::VT_BUSY_PERCENT, false)?
+     .visit_field::<u32>("throughput_percent", Self::VT_THROUGHPUT_PERCENT, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct LayoutArgs {
+    pub kind: LayoutKind,
+    pub busy_percent: u32,
+    pub throughput_percent: u32,
+}
+impl<'a> Default for LayoutArgs {
+  #[inline]
+  fn default() -> Self {
+    LayoutArgs {
+      kind: LayoutKind::Manual,
+      busy_percent: 0,
+      throughput_percent: 0,
+    }
+  }
+}
+
+pub struct LayoutBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> LayoutBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_kind(&mut self, kind: LayoutKind) {
+    self.fbb_.push_slot::<LayoutKind>(Layout::VT_KIND, kind, LayoutKind::Manual);
+  }
+  #[inline]
+  pub fn add_busy_percent(&mut self, busy_percent: u32) {
+    self.fbb_.push_slot::<u32>(Layout::VT_BUSY_PERCENT, busy_percent, 0);
+  }
+  #[inline]
+  pub fn add_throughput_percent(&mut self, throughput_percent: u32) {
+    self.fbb_.push_slot::<u32>(Layout::VT_THROUGHPUT_PERCENT, throughput_percent, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> LayoutBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    LayoutBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Layout<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Layout<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Layout");
+      ds.field("kind", &self.kind());
+      ds.field("busy_percent", &self.busy_percent());
+      ds.field("throughput_percent", &self.throughput_percent());
+      ds.finish()
+  }
+}
 pub enum MapOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -1278,6 +1520,7 @@ impl<'a> Map<'a> {
   pub const VT_DRAINING: ::flatbuffers::VOffsetT = 14;
   pub const VT_LEAVING: ::flatbuffers::VOffsetT = 16;
   pub const VT_HANDOVERS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_LAYOUT: ::flatbuffers::VOffsetT = 20;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1290,6 +1533,7 @@ impl<'a> Map<'a> {
   ) -> ::flatbuffers::WIPOffset<Map<'bldr>> {
     let mut builder = MapBuilder::new(_fbb);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.layout { builder.add_layout(x); }
     if let Some(x) = args.handovers { builder.add_handovers(x); }
     if let Some(x) = args.leaving { builder.add_leaving(x); }
     if let Some(x) = args.draining { builder.add_draining(x); }
@@ -1357,6 +1601,13 @@ impl<'a> Map<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Handover>>>>(Map::VT_HANDOVERS, None)}
   }
+  #[inline]
+  pub fn layout(&self) -> Option<Layout<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Layout>>(Map::VT_LAYOUT, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Map<'_> {
@@ -1373,6 +1624,7 @@ impl ::flatbuffers::Verifiable for Map<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("draining", Self::VT_DRAINING, true)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("leaving", Self::VT_LEAVING, true)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Handover>>>>("handovers", Self::VT_HANDOVERS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("layout", Self::VT_LAYOUT, false)?
      .finish();
     Ok(())
   }
@@ -1386,6 +1638,7 @@ pub struct MapArgs<'a> {
     pub draining: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
     pub leaving: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
     pub handovers: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Handover<'a>>>>>,
+    pub layout: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
 }
 impl<'a> Default for MapArgs<'a> {
   #[inline]
@@ -1399,6 +1652,7 @@ impl<'a> Default for MapArgs<'a> {
       draining: None, // required field
       leaving: None, // required field
       handovers: None,
+      layout: None,
     }
   }
 }
@@ -1441,6 +1695,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MapBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Map::VT_HANDOVERS, handovers);
   }
   #[inline]
+  pub fn add_layout(&mut self, layout: ::flatbuffers::WIPOffset<Layout<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Layout>>(Map::VT_LAYOUT, layout);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> MapBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     MapBuilder {
@@ -1472,6 +1730,7 @@ impl ::core::fmt::Debug for Map<'_> {
       ds.field("draining", &self.draining());
       ds.field("leaving", &self.leaving());
       ds.field("handovers", &self.handovers());
+      ds.field("layout", &self.layout());
       ds.finish()
   }
 }
@@ -2541,6 +2800,102 @@ impl ::core::fmt::Debug for SetLeader<'_> {
       ds.finish()
   }
 }
+pub enum ArrangeOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Arrange<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Arrange<'a> {
+  type Inner = Arrange<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Arrange<'a> {
+  pub const VT_LAYOUT: ::flatbuffers::VOffsetT = 4;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Arrange { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ArrangeArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Arrange<'bldr>> {
+    let mut builder = ArrangeBuilder::new(_fbb);
+    if let Some(x) = args.layout { builder.add_layout(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn layout(&self) -> Option<Layout<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Layout>>(Arrange::VT_LAYOUT, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Arrange<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("layout", Self::VT_LAYOUT, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ArrangeArgs<'a> {
+    pub layout: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
+}
+impl<'a> Default for ArrangeArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ArrangeArgs {
+      layout: None,
+    }
+  }
+}
+
+pub struct ArrangeBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ArrangeBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_layout(&mut self, layout: ::flatbuffers::WIPOffset<Layout<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Layout>>(Arrange::VT_LAYOUT, layout);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ArrangeBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ArrangeBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Arrange<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Arrange<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Arrange");
+      ds.field("layout", &self.layout());
+      ds.finish()
+  }
+}
 pub enum CommandOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -2739,6 +3094,20 @@ impl<'a> Command<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn order_as_arrange(&self) -> Option<Arrange<'a>> {
+    if self.order_type() == Order::Arrange {
+      let u = self.order();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { Arrange::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Command<'_> {
@@ -2759,6 +3128,7 @@ impl ::flatbuffers::Verifiable for Command<'_> {
           Order::Forget => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Forget>>("Order::Forget", pos),
           Order::SetMembers => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SetMembers>>("Order::SetMembers", pos),
           Order::SetLeader => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SetLeader>>("Order::SetLeader", pos),
+          Order::Arrange => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Arrange>>("Order::Arrange", pos),
           _ => Ok(()),
         }
      })?
@@ -2886,6 +3256,13 @@ impl ::core::fmt::Debug for Command<'_> {
         },
         Order::SetLeader => {
           if let Some(x) = self.order_as_set_leader() {
+            ds.field("order", &x)
+          } else {
+            ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Order::Arrange => {
+          if let Some(x) = self.order_as_arrange() {
             ds.field("order", &x)
           } else {
             ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
@@ -3133,6 +3510,8 @@ impl<'a> Change<'a> {
   pub const VT_DOUBTED: ::flatbuffers::VOffsetT = 36;
   pub const VT_EMPTIED: ::flatbuffers::VOffsetT = 38;
   pub const VT_TORN: ::flatbuffers::VOffsetT = 40;
+  pub const VT_LAYOUT: ::flatbuffers::VOffsetT = 42;
+  pub const VT_ARRANGED: ::flatbuffers::VOffsetT = 44;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3147,6 +3526,8 @@ impl<'a> Change<'a> {
     builder.add_node(args.node);
     builder.add_at(args.at);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.arranged { builder.add_arranged(x); }
+    if let Some(x) = args.layout { builder.add_layout(x); }
     if let Some(x) = args.torn { builder.add_torn(x); }
     if let Some(x) = args.emptied { builder.add_emptied(x); }
     if let Some(x) = args.doubted { builder.add_doubted(x); }
@@ -3300,6 +3681,20 @@ impl<'a> Change<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, SlotRun>>>(Change::VT_TORN, None)}
   }
+  #[inline]
+  pub fn layout(&self) -> Option<Layout<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Layout>>(Change::VT_LAYOUT, None)}
+  }
+  #[inline]
+  pub fn arranged(&self) -> Option<Layout<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Layout>>(Change::VT_ARRANGED, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Change<'_> {
@@ -3327,6 +3722,8 @@ impl ::flatbuffers::Verifiable for Change<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("doubted", Self::VT_DOUBTED, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("emptied", Self::VT_EMPTIED, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("torn", Self::VT_TORN, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("layout", Self::VT_LAYOUT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("arranged", Self::VT_ARRANGED, false)?
      .finish();
     Ok(())
   }
@@ -3351,6 +3748,8 @@ pub struct ChangeArgs<'a> {
     pub doubted: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
     pub emptied: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
     pub torn: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
+    pub layout: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
+    pub arranged: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
 }
 impl<'a> Default for ChangeArgs<'a> {
   #[inline]
@@ -3375,6 +3774,8 @@ impl<'a> Default for ChangeArgs<'a> {
       doubted: None,
       emptied: None,
       torn: None,
+      layout: None,
+      arranged: None,
     }
   }
 }
@@ -3461,6 +3862,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_TORN, torn);
   }
   #[inline]
+  pub fn add_layout(&mut self, layout: ::flatbuffers::WIPOffset<Layout<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Layout>>(Change::VT_LAYOUT, layout);
+  }
+  #[inline]
+  pub fn add_arranged(&mut self, arranged: ::flatbuffers::WIPOffset<Layout<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Layout>>(Change::VT_ARRANGED, arranged);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ChangeBuilder {
@@ -3497,6 +3906,8 @@ impl ::core::fmt::Debug for Change<'_> {
       ds.field("doubted", &self.doubted());
       ds.field("emptied", &self.emptied());
       ds.field("torn", &self.torn());
+      ds.field("layout", &self.layout());
+      ds.field("arranged", &self.arranged());
       ds.finish()
   }
 }

@@ -3,6 +3,7 @@
 use flatbuffers::{UnionWIPOffset, Vector, WIPOffset};
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 
+use super::layout::{layout_built, layout_of};
 use super::{
     Body, Command, MapBytesError, SLOTS_MAX, aligned, finish, group_ids_built, group_ids_of,
     identities_built, identities_of, node_built, node_ids_built, node_ids_of, node_of,
@@ -89,6 +90,10 @@ fn order_built(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<
             let order = schema::SetLeader::create(body, &schema::SetLeaderArgs { group, leader });
             (Order::SetLeader, order.as_union_value())
         }
+        &Command::Arrange(layout) => {
+            let args = schema::ArrangeArgs { layout: layout_built(layout, body) };
+            (Order::Arrange, schema::Arrange::create(body, &args).as_union_value())
+        }
     }
 }
 
@@ -130,6 +135,9 @@ fn command_of(command: &schema::Command<'_>) -> Result<Command, WireError> {
         schema::Order::SetLeader => {
             let order = command.order_as_set_leader().expect(THERE);
             Command::SetLeader { group: GroupId(order.group()), leader: NodeId(order.leader()) }
+        }
+        schema::Order::Arrange => {
+            Command::Arrange(layout_of(command.order_as_arrange().expect(THERE).layout())?)
         }
         other => {
             let what = "the shard master's command";

@@ -5,6 +5,7 @@ use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
 use sunstar_placement::{Change, Former, Losses, Master, MasterParts, Reason};
 
+use super::layout::{layout_built, layout_of};
 use super::{
     Body, Map, MapBytesError, aligned, finish, group_built, group_ids_built, group_ids_of,
     group_of, groups_built, groups_of, map_built, map_of, node_ids_built, node_ids_of, nodes_built,
@@ -92,6 +93,7 @@ fn change_built(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'s
         draining: unless_empty(&change.draining, body, node_ids_built),
         leaving: unless_empty(&change.leaving, body, group_ids_built),
         author: change.author.as_deref().map(|author| body.create_string(author)),
+        layout: layout_built(change.layout, body),
         ..reason
     };
     schema::Change::create(body, &args)
@@ -112,6 +114,7 @@ fn change_of(change: schema::Change<'_>) -> Result<Change, WireError> {
         meta: change.meta().map(|meta| group_of(&meta)).transpose()?,
         draining: node_ids_of(change.draining())?,
         leaving: group_ids_of(change.leaving())?,
+        layout: layout_of(change.layout())?,
     })
 }
 
@@ -131,6 +134,9 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
             torn: unless_empty(torn, body, runs_built),
             ..plain(Code::Recover)
         },
+        Reason::Arrange(layout) => {
+            ChangeArgs { arranged: layout_built(layout, body), ..plain(Code::Arrange) }
+        }
         Reason::AddNode(node) => of_node(Code::AddNode, node),
         Reason::Drain(node) => of_node(Code::Drain, node),
         Reason::Undrain(node) => of_node(Code::Undrain, node),
@@ -155,6 +161,7 @@ fn reason_of(change: &schema::Change<'_>) -> Result<Reason, WireError> {
             emptied: runs_of(change.emptied())?,
             torn: runs_of(change.torn())?,
         }),
+        Code::Arrange => Reason::Arrange(layout_of(change.arranged())?),
         Code::AddNode => Reason::AddNode(node),
         Code::Drain => Reason::Drain(node),
         Code::Undrain => Reason::Undrain(node),

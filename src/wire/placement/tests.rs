@@ -33,6 +33,7 @@ fn map() -> Map {
         ranges: vec![run(0, 99, 4), run(100, SLOT_COUNT - 1, 1)],
         draining: vec![NodeId(2)],
         leaving: vec![GroupId(4)],
+        layout: Layout::Manual,
         handovers: vec![
             Handover { epoch: 3, ranges: vec![run(7, 9, 5), run(20, 20, 4)] },
             Handover { epoch: 7, ranges: vec![run(0, 50, 1)] },
@@ -42,6 +43,7 @@ fn map() -> Map {
 
 fn change() -> Change {
     Change {
+        layout: Layout::Manual,
         author: Some("ann@10.0.0.9:1".to_owned()),
         epoch: 7,
         at: WallTime(1 << 50),
@@ -57,6 +59,7 @@ fn change() -> Change {
 
 fn empty_change() -> Change {
     Change {
+        layout: Layout::Manual,
         epoch: 2,
         at: WallTime(0),
         author: None,

@@ -44,6 +44,7 @@ impl Site {
         prepare(&site);
         site.cluster.set("config", site.file("node.toml").display());
         site.cluster.set("resp-forward", true);
+        site.cluster.set("auto-placement", false);
         site.cluster.nodes().iter_mut().for_each(Node::start);
         site.await_ready();
         site

@@ -78,6 +78,7 @@ impl Nodes {
         cluster.set("config", config.display());
         if layout == Layout::Forwarding {
             cluster.set("resp-forward", true);
+            cluster.set("groups", NODES);
         }
         let (mut doors, mut proxies) = (cluster.serve_resp(), Vec::new());
         for (node, door) in cluster.nodes().iter_mut().zip(&mut doors) {

@@ -378,6 +378,8 @@ fn steps(wish: Wish) -> VecDeque<Step> {
             vec![ask(format!("move {first}-{last} --to g{to} --wait"))]
         }
         Wish::MoveHalf { of, to } => vec![ask(format!("move --half-of g{of} --to g{to} --wait"))],
+        Wish::Gather => vec![ask("gather --wait".to_owned())],
+        Wish::Spread => vec![ask("spread --wait".to_owned())],
         Wish::JoinGroup { lanes } => vec![ask(format!("join --lanes {lanes} --wait"))],
         Wish::LeaveGroup(group) => {
             vec![ask(format!("leave g{group} --wait")), ask(format!("forget g{group}"))]

@@ -51,6 +51,8 @@ pub(crate) fn config(shape: &Shape, position: usize, room: &Path, network: &Path
     let entry = |at| format!("{}={}/{}", name(at), address(at, PEER_PORT), client_address(at));
     let initial: Vec<_> = (0..shape.nodes).map(entry).collect();
     config.set("smp", shape.smp).set("cluster-name", "nemesis").set("resp-forward", true);
+    // Transactions are to cross groups from the start. The governor gathers and spreads.
+    config.set("auto-placement", false);
     config.set("initial-nodes", initial.join(","));
     config
 }

@@ -23,6 +23,10 @@ pub(crate) enum Wish {
         of: u32,
         to: u32,
     },
+    /// All slots go to as few groups as possible.
+    Gather,
+    /// All groups get an even share.
+    Spread,
     /// A group that so many of its nodes lead at once.
     JoinGroup {
         lanes: u16,
@@ -78,6 +82,12 @@ impl Wish {
 }
 
 fn choose_move(known: &Known, serving: &[u32], random: &mut Rng) -> Option<Wish> {
+    let has_idle_group = known.map.serving().iter().any(|group| group.slot_count == 0);
+    match random.u8(..6) {
+        0..4 if has_idle_group => return Some(Wish::Spread),
+        0 => return Some(Wish::Gather),
+        _ => {}
+    }
     let to = random.choice(serving.iter().copied())?;
     if random.bool() {
         let groups = known.map.groups().iter();
@@ -98,6 +108,8 @@ impl fmt::Display for Wish {
             Self::JoinGroup { lanes: 1 } => f.write_str("join a group"),
             Self::JoinGroup { lanes } => write!(f, "join a group with {lanes} leaders"),
             Self::LeaveGroup(group) => write!(f, "g{group} leaves"),
+            Self::Gather => f.write_str("gather the slots"),
+            Self::Spread => f.write_str("spread the slots"),
             Self::JoinNode => f.write_str("join a node"),
             Self::DrainNode(node) => write!(f, "drain {}", name(*node)),
         }

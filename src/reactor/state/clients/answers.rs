@@ -9,6 +9,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
+use super::locality::Locality;
 use super::replies::Replies;
 use super::waits::Waits;
 use crate::messages::requests::Waiting;
@@ -34,6 +35,7 @@ pub(crate) struct Answers {
     pub limits: Limits,
     pub skips: Skips,
     pub counters: Counters,
+    pub locality: Locality,
     pub waits: Waits,
 }
 

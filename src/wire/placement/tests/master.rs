@@ -164,6 +164,7 @@ fn the_largest_state_fits_where_it_is_kept() {
     let changes = EPOCHS_MAX - 1;
     let groups = u32::try_from(PIECES_KEPT / changes).expect("few") - 1;
     let change = |epoch| Change {
+        layout: Layout::Widened,
         author: Some("a".repeat(AUTHOR_MAX)),
         epoch,
         at: WallTime(1),
@@ -184,6 +185,7 @@ fn the_largest_state_fits_where_it_is_kept() {
         ranges: (0..runs).map(|slot| (slot, slot, GroupId(1 + u32::from(slot)))).collect(),
     };
     let map = MapParts {
+        layout: Layout::Widened,
         epoch: 1 << 20,
         nodes: (1..=256).map(|id| old_node(NodeId(id))).collect(),
         meta: old_group(0),
@@ -202,4 +204,17 @@ fn the_largest_state_fits_where_it_is_kept() {
         None,
     );
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
+}
+
+#[test]
+fn layouts_are_read_back_in_commands_maps_and_the_history() {
+    let map = ShardMap::initial(vec![node(1)], 4).unwrap();
+    let mut master = Master::new(map);
+    let outgrown = Layout::Outgrown { busy_percent: 97, throughput_percent: 410 };
+    for layout in [Layout::New, outgrown, Layout::Pinned, Layout::Spread, Layout::Gathered] {
+        let command = Command::Arrange(layout);
+        assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
+        master.apply(&command, WallTime(0)).unwrap();
+        assert_eq!(decode_master(&encode_master(&master)).unwrap(), master);
+    }
 }

@@ -99,6 +99,9 @@ impl Answers {
         rest: Option<ReadRest>,
     ) -> Progress<Read, ReadRest> {
         let batch = batch_of(frame);
+        if rest.is_none() {
+            self.locality.note(batch.operations());
+        }
         let progress = if let Some(ReadRest(task)) = rest {
             task.resume(machine)
         } else if batch.operations().any(|operation| operation.kind == OperationKind::Call) {

@@ -1,0 +1,45 @@
+//! Whether the machine's CPUs have time to spare. Each function returns nothing where the system does not tell.
+
+use std::fs::read_to_string;
+
+use sunstar_base::Micros;
+
+/// How long this thread has been ready to run without a CPU, because others had them or its quota was used up.
+///
+/// Source: the kernel's `scheduler/sched-stats`.
+pub(crate) fn queued_time() -> Option<Micros> {
+    let text = read_to_string("/proc/thread-self/schedstat").ok()?;
+    Some(Micros(text.split(' ').nth(1)?.parse::<u64>().ok()? / 1_000))
+}
+
+/// How long these CPUs have been idle, in sum.
+pub(crate) fn idle_time(cpus: &[usize]) -> Option<Micros> {
+    let ticks = idle_ticks_in(&read_to_string("/proc/stat").ok()?, cpus);
+    Some(Micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second()))
+}
+
+/// A number that all processes under this kernel share, also in containers.
+pub(crate) fn machine_id() -> Option<u32> {
+    u32::from_str_radix(read_to_string("/proc/sys/kernel/random/boot_id").ok()?.get(..8)?, 16).ok()
+}
+
+/// Source: `idle` and `iowait` in `proc_stat(5)`.
+fn idle_ticks_in(text: &str, cpus: &[usize]) -> u64 {
+    let idle = |line: &str| -> Option<u64> {
+        let (cpu, times) = line.strip_prefix("cpu")?.split_once(' ')?;
+        cpus.contains(&cpu.parse().ok()?).then_some(())?;
+        times.split(' ').skip(3).take(2).map(|ticks| ticks.parse::<u64>().ok()).sum()
+    };
+    text.lines().filter_map(idle).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_named_cpus_count() {
+        let text = "cpu  9 9 9 700 70 9\ncpu0 3 3 3 100 10 3\ncpu1 3 3 3 200 20 3\ncpu2 3 3 3 400 40 3\nintr 5";
+        assert_eq!(idle_ticks_in(text, &[0, 2]), 550);
+    }
+}

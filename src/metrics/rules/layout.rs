@@ -1,0 +1,57 @@
+//! Rules about gathering the slots.
+
+use sunstar_placement::{FIRST_EPOCH, Layout, META};
+use sunstar_reactor::GroupStatus;
+
+use super::Severity::Notice;
+use super::{Check, Facts, Found, Rule, about};
+use crate::report::{CoreReport, NodeReport};
+
+pub(super) const RULES: &[Rule] = &[
+    Rule {
+        name: "slots_gathering",
+        severity: Notice,
+        grace_s: 4,
+        alert_after: None,
+        condition: "A new cluster is gathering its empty slots",
+        remedy: "Wait a moment.",
+        check: Check::Readiness(gathering),
+    },
+    Rule {
+        name: "keys_apart",
+        severity: Notice,
+        grace_s: 30,
+        alert_after: None,
+        condition: "A quarter of the commands in a minute crossed groups, at least 1,000, and fewer groups could hold the keys",
+        remedy: "Run `sunstar ctl gather`, which makes such work faster.",
+        check: Check::Node(keys_apart),
+    },
+];
+
+fn gathering(report: &NodeReport) -> Found {
+    let moves = |it: &GroupStatus| {
+        let has_slots = it.group != META && it.group.lane() == 0;
+        has_slots && (it.epoch < report.epoch || it.arriving + it.leaving > 0)
+    };
+    let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
+    let gathers = report.awaits_gathering || has_begun && report.replicas().any(moves);
+    // A node that has clients already is not taken away from them.
+    let waits = gathers && report.replicas().all(|it| it.keys == 0);
+    about(META, waits.then(|| "the new cluster is gathering its slots".to_owned()))
+        .into_iter()
+        .collect()
+}
+
+fn keys_apart(Facts { node, report, minute, .. }: &Facts<'_>) -> Option<String> {
+    let of_core = |core: &CoreReport| {
+        let cross = &core.meters.cross;
+        cross.committed + cross.reads + cross.pipelined
+    };
+    let crossing = minute.growth(|it| it.report.sum(of_core));
+    if crossing < 1_000 || crossing < minute.growth(|it| it.commands.count()) / 4 {
+        return None;
+    }
+    let (owners, fewest) =
+        (report.keys.groups.len(), Layout::Pinned.owners_after(&report.map)?.len());
+    (fewest < owners).then(|| format!("{crossing} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
+}

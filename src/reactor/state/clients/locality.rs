@@ -1,0 +1,35 @@
+//! How a core's commands are distributed over slots, which decides whether more groups would serve them faster.
+
+use sunstar_base::Slot;
+use sunstar_wire::client::Operations;
+
+/// Commands between two samples, at least: a sample hashes a key.
+const SAMPLE_EVERY: usize = 16;
+
+/// Counts since the core started.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Locality {
+    /// Calls that used keys of several slots, declared or not.
+    pub multi_slot: u64,
+    /// Commands whose slots were sampled.
+    pub samples: u64,
+    /// Samples with the same slot as the one before.
+    pub repeats: u64,
+    last: Option<Slot>,
+    /// Commands since `last` was sampled.
+    passed: usize,
+}
+
+impl Locality {
+    /// Takes note of a frame's commands.
+    #[inline]
+    pub(super) fn note(&mut self, mut operations: Operations<'_>) {
+        self.passed += operations.len();
+        if self.passed >= SAMPLE_EVERY {
+            let slot = operations.next().and_then(|operation| operation.slot());
+            self.samples += 1;
+            self.repeats += u64::from(slot == self.last);
+            (self.last, self.passed) = (slot, 0);
+        }
+    }
+}

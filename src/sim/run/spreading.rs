@@ -1,0 +1,46 @@
+//! The part of a run in which a gathered cluster outgrows its core.
+//!
+//! Virtual cores are never full, so nodes report a load that is made up. All that follows from it is the real thing.
+
+use sunstar_base::{Micros, Time};
+use sunstar_placement::{CoreLoad, NodeLoad, ShardMap};
+
+use super::Run;
+
+const REPORT_EVERY: Micros = Micros::from_secs(2);
+
+/// Cores that each node claims to have.
+const CORES: u16 = 8;
+
+/// The mean pauses of the relay's runners while slots are at rest, and while they move: a handover takes milliseconds.
+const PAUSE_US: u64 = 25_000;
+const MOVING_PAUSE_US: u64 = 1_000;
+
+#[derive(Default)]
+pub(super) struct Spreading {
+    report_at: Time,
+    /// In the place of the usual pause.
+    pub(super) relay_pause_us: Option<u64>,
+}
+
+impl Run<'_, '_> {
+    pub(super) fn look_after_spreading(&mut self) {
+        let (now, map) = (self.world.now(), self.world.out.map.clone());
+        self.spreading.relay_pause_us = (self.limits.spreading && self.busy).then(|| {
+            if self.world.invariants.moving().is_empty() { PAUSE_US } else { MOVING_PAUSE_US }
+        });
+        if map.layout.is_automatic() && self.busy && self.spreading.report_at <= now {
+            self.spreading.report_at = now + REPORT_EVERY;
+            self.world.report_load(&full_core(&map));
+        }
+    }
+}
+
+/// Commands on random single keys fill the core of the first owner.
+fn full_core(map: &ShardMap) -> NodeLoad {
+    let mut cores = vec![CoreLoad::default(); CORES.into()];
+    let home = ShardMap::home_core(map.owning_groups()[0], CORES);
+    cores[usize::from(home.0)] =
+        CoreLoad { cpu: 1_000_000, commands: 100_000, samples: 1_000, ..CoreLoad::default() };
+    NodeLoad { cores, spare_cpu: u32::MAX, ..NodeLoad::default() }
+}

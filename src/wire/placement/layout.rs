@@ -1,0 +1,44 @@
+//! Whether slots are gathered or spread, in maps, commands and changes.
+
+use flatbuffers::WIPOffset;
+
+use super::{Body, Layout};
+use crate::WireError;
+use crate::generated::map::{self as schema, LayoutArgs, LayoutKind as Kind};
+
+/// `Manual` is left out, so the bytes of earlier cluster versions stay as they were.
+pub(super) fn layout_built(
+    layout: Layout,
+    body: &mut Body,
+) -> Option<WIPOffset<schema::Layout<'static>>> {
+    let plain = |kind| LayoutArgs { kind, ..LayoutArgs::default() };
+    let args = match layout {
+        Layout::Manual => return None,
+        Layout::New => plain(Kind::New),
+        Layout::Gathered => plain(Kind::Gathered),
+        Layout::Pinned => plain(Kind::Pinned),
+        Layout::Widened => plain(Kind::Widened),
+        Layout::Spread => plain(Kind::Spread),
+        Layout::Outgrown { busy_percent, throughput_percent } => {
+            LayoutArgs { kind: Kind::Outgrown, busy_percent, throughput_percent }
+        }
+    };
+    Some(schema::Layout::create(body, &args))
+}
+
+pub(super) fn layout_of(layout: Option<schema::Layout<'_>>) -> Result<Layout, WireError> {
+    let Some(layout) = layout else { return Ok(Layout::Manual) };
+    Ok(match layout.kind() {
+        Kind::Manual => Layout::Manual,
+        Kind::New => Layout::New,
+        Kind::Gathered => Layout::Gathered,
+        Kind::Pinned => Layout::Pinned,
+        Kind::Widened => Layout::Widened,
+        Kind::Spread => Layout::Spread,
+        Kind::Outgrown => Layout::Outgrown {
+            busy_percent: layout.busy_percent(),
+            throughput_percent: layout.throughput_percent(),
+        },
+        Kind(number) => return Err(WireError::Unknown { what: "the layout of slots", number }),
+    })
+}

@@ -1,0 +1,17 @@
+//! A new cluster gathers its slots and spreads them under load, while pipelines are checked for their order.
+
+use sunstar::base::Micros;
+use sunstar::sim::{Limits, Watch, run};
+
+#[test]
+fn pipelines_keep_their_order_and_meet_no_error_through_the_first_spreading() {
+    let limits = Limits { spreading: true, faults_until: Some(Micros(0)), ..Limits::default() };
+    for seed in 0..2 {
+        let report = run(seed, &limits, &mut Watch { lines: false, see: &mut |_| {} });
+        assert_eq!(report.failure, None, "seed {seed}");
+        let count = |event| report.redis.get(event).copied().unwrap_or(0);
+        assert!(count("pipeline while gathering") > 20, "{report:?}");
+        assert!(count("pipeline while spreading") > 20, "{report:?}");
+        assert_eq!(count("error while gathering or spreading"), 0, "{report:?}");
+    }
+}
