@@ -69,6 +69,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("ReadsNotCompared", &["redis::across::a_read"]),
     ("ClaimsIgnored", &["redis::across_pipelines::a_command_waits"]),
     ("LapsedClaimEntered", &["redis::across_pipelines::a_command_whose"]),
+    ("ChainGoesOn", &["redis::one_group::"]),
     ("AgesIgnored", &["redis::across_pipelines::reads_behind"]),
     ("RunOverHeldSlots", &["redis::across_keyspace::a_held_run"]),
     ("HeldRunFrozen", &["redis::across_keyspace::a_held_run"]),

@@ -99,8 +99,8 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
-    /// Whether a client's commands stay in order behind one that meets a hold.
-    pub const fn keeps_order_behind_holds(self) -> bool {
+    /// Whether a group runs no command that follows one which it cannot run now.
+    pub const fn stops_chains(self) -> bool {
         self.0 >= Self::FIFTH.0
     }
 }

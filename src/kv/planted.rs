@@ -71,4 +71,6 @@ sunstar_base::planted_bugs! {
     HeldPopWaits,
     /// The writes of a committed transaction meet a limit, and nobody learns of it.
     CommitMeetsLimit,
+    /// A command runs although the one that it follows could not.
+    ChainGoesOn,
 }

@@ -9,6 +9,9 @@ use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
 /// Stands for the first byte of [`Answer::Committed`] where `LOCAL` has used another slot than its own.
 pub const STRAYED: u8 = 13;
 
+/// The encoding of [`Answer::Foreign`]. No reply of a command is the same.
+pub const FOREIGN: &[u8] = &[1];
+
 /// What a step is answered. No reply of RESP begins like one of these, so no script can feign one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
@@ -44,7 +47,7 @@ impl<'a> Answer<'a> {
     /// Its encoding. The last bytes of `Stamped`, `Receipt` and `Committed` may as well be written behind it.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
-            Self::Foreign => vec![1],
+            Self::Foreign => FOREIGN.to_vec(),
             Self::Stamped(stamp, reply) => [&[2][..], &stamp.to_le_bytes(), reply].concat(),
             Self::Needs(fence, needs) => {
                 let mut bytes = [&[3][..], &fence.to_le_bytes()].concat();

@@ -26,7 +26,7 @@ mod step;
 pub mod traces;
 mod transaction;
 
-pub use answer::{Answer, STRAYED};
+pub use answer::{Answer, FOREIGN, STRAYED};
 pub use planted::PLANTED_BUGS;
 pub use slot_ranges::SlotRanges;
 pub use step::{CLAIMED_MAX, CROSS, EACH, RUNS, Step, WITHIN};

@@ -129,6 +129,31 @@ impl Door {
         door
     }
 
+    /// The gateway learns of the newest map.
+    pub(crate) fn update_view(&mut self) {
+        let map = self.cluster.map_of(self.gateway.view().node).into();
+        self.gateway.see(View { map, ..view(&self.cluster) });
+    }
+
+    /// Milliseconds until commands are answered, and the answers.
+    pub(crate) fn time(&mut self, client: ConnectionId, commands: &str) -> (u64, String) {
+        let before = self.cluster.now;
+        let replies = self.say(client, commands);
+        (self.cluster.now.since(before).0 / 1_000, replies)
+    }
+
+    /// The same with the number of frames that they take.
+    pub(crate) fn count_frames(&mut self, client: ConnectionId, commands: &str) -> (usize, String) {
+        let before = self.frames.len();
+        let replies = self.say(client, commands);
+        (trusted_frames(&AlignedBuf::copy_of(&self.frames[before..])).count(), replies)
+    }
+
+    /// Whether a frame has contained these bytes.
+    pub(crate) fn has_sent(&self, part: &[u8]) -> bool {
+        contains(&self.frames, Some(part))
+    }
+
     /// As [`say`](Self::say), for a tenth of a second.
     pub(crate) fn say_briefly(&mut self, client: ConnectionId, commands: &str) -> String {
         self.ask(client, commands);

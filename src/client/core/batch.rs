@@ -3,7 +3,9 @@
 use std::fmt;
 
 use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
-use sunstar_wire::client::{Operation, Request, RequestBuilder, SealedRequest, parse_request};
+use sunstar_wire::client::{
+    FOLLOWS, Operation, Request, RequestBuilder, SealedRequest, parse_request,
+};
 use sunstar_wire::frame::scan_trusted;
 
 use super::fields::Fields;
@@ -134,7 +136,7 @@ pub(super) fn strays_of(frame: &SealedRequest, callers: &[Caller], strays: &mut 
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        Fields { kind, flags, key, value, tail: None, expected, reads }
+        Fields { kind, flags: flags & !FOLLOWS, key, value, tail: None, expected, reads }
     });
     if atomic {
         strays.push(Stray::new(&fields.collect::<Vec<_>>(), callers[0]));

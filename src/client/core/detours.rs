@@ -13,8 +13,7 @@
 //! lasts is left now and then for the group that the map names, and the map is fetched again: it names a former
 //! owner while the new one has no leader.
 //!
-//! A group that names itself has the slot, and a transaction holds it. Where commands keep their order between slots,
-//! all slots then pause together, under the name `None`.
+//! A group that names itself has the slot, and a transaction holds it.
 //!
 //! An answer from a group that is not asked for the slot any more turns nobody: of many commands
 //! that come back together, the first turns the slot and the others follow.
@@ -29,7 +28,7 @@ use super::stray::Stray;
 #[derive(Debug, Default)]
 pub(super) struct Detours {
     /// Emptied by each newer map. At most one per slot.
-    by_slot: BTreeMap<Option<Slot>, Detour>,
+    by_slot: BTreeMap<Slot, Detour>,
     /// When the first pause ends; may be too early, never too late. `None`: nothing waits.
     release_at: Option<Time>,
 }
@@ -82,7 +81,7 @@ const PAUSE_MAX: Micros = Micros::from_millis(5);
 impl Detours {
     /// The channel to ask for `slot`, if it is another matter than the map's.
     pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
-        self.by_slot.get(&Some(slot)).map(|detour| detour.channel)
+        self.by_slot.get(&slot).map(|detour| detour.channel)
     }
 
     /// Whether commands may be waiting for a pause to end.
@@ -92,7 +91,7 @@ impl Detours {
     }
 
     /// Whether nobody is to be asked for `slot` just now.
-    pub(super) fn is_paused(&self, slot: Option<Slot>, now: Time) -> bool {
+    pub(super) fn is_paused(&self, slot: Slot, now: Time) -> bool {
         self.by_slot.get(&slot).is_some_and(|detour| now < detour.resume_at)
     }
 
@@ -100,7 +99,7 @@ impl Detours {
     /// that is a circle that lasts.
     pub(super) fn turn(
         &mut self,
-        slot: Option<Slot>,
+        slot: Slot,
         turn: Turn,
         now: Time,
         random: &mut fastrand::Rng,
@@ -135,14 +134,14 @@ impl Detours {
 
     /// The group asked for `slot` names none: what the map says holds again.
     pub(super) fn forget(&mut self, slot: Slot) -> Vec<Stray> {
-        self.by_slot.remove(&Some(slot)).map_or_else(Vec::new, |detour| detour.waiting)
+        self.by_slot.remove(&slot).map_or_else(Vec::new, |detour| detour.waiting)
     }
 
     /// Keeps a command until the pause of its slot is over; when that is.
     ///
     /// # Panics
     /// If the slot is not paused: a bug of ours.
-    pub(super) fn hold(&mut self, slot: Option<Slot>, stray: Stray) -> Time {
+    pub(super) fn hold(&mut self, slot: Slot, stray: Stray) -> Time {
         let detour = self.by_slot.get_mut(&slot).expect("only a detour is paused");
         detour.waiting.push(stray);
         let resume_at = detour.resume_at;
@@ -212,9 +211,9 @@ mod tests {
         let mut now = Time(0);
         for &(at, asked, named) in moments {
             now = Time(0) + Micros::from_millis(at);
-            detours.turn(Some(SLOT), Turn { asked, named, mapped: Some(9) }, now, &mut random);
+            detours.turn(SLOT, Turn { asked, named, mapped: Some(9) }, now, &mut random);
         }
-        (detours.channel_of(SLOT), detours.is_paused(Some(SLOT), now))
+        (detours.channel_of(SLOT), detours.is_paused(SLOT, now))
     }
 
     #[test]

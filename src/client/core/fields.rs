@@ -182,7 +182,7 @@ pub(crate) struct Owned {
     key: Vec<u8>,
     pub(super) value: Vec<u8>,
     expected: Vec<u8>,
-    reads: bool,
+    pub(super) reads: bool,
 }
 
 impl Owned {

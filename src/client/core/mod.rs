@@ -38,3 +38,5 @@ pub use machine::Core;
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
 pub use shared::Counters;
+#[doc(hidden)]
+pub use stray::Parked;

@@ -23,6 +23,8 @@ pub(super) struct Shared {
     pub(super) options: Options,
     /// Whether the time in which a group says that it is busy does not count towards `operation_timeout`.
     pub(super) outwaits_long_calls: bool,
+    /// Whether writes that follow others say so to their groups.
+    pub(super) marks_chains: bool,
     /// The newest moment that the driver named; never goes back.
     pub(super) now: Time,
     /// The earliest moment at which something may have run out; may be too early, never too late.
@@ -97,6 +99,7 @@ impl Shared {
             random: fastrand::Rng::with_seed(seed),
             options,
             outwaits_long_calls: false,
+            marks_chains: true,
             routing: None,
             map_stale: true,
             links: BTreeMap::new(),
@@ -116,11 +119,6 @@ impl Shared {
             spare_callers: Vec::new(),
             counters: Counters::default(),
         }
-    }
-
-    /// Whether commands keep their order between slots too, because one group has all of them.
-    pub(super) fn has_one_line(&self) -> bool {
-        self.options.in_order && self.routing.as_ref().is_some_and(|it| it.runs.len() == 1)
     }
 
     /// Time passed; it never goes back.

@@ -26,6 +26,31 @@ pub(super) struct Caller {
     pub(super) deadline: Time,
     /// With `Options::in_order`, counts submissions: strays are routed in this order. Otherwise zero.
     pub(super) serial: u64,
+    /// It is sent only right behind the command with the serial before its own (`machine/chains`).
+    pub(super) follows: bool,
+    /// Its reply is that of a call, not a value.
+    pub(super) is_call: bool,
+}
+
+/// A command that has had no effect, and is not sent until its caller resumes it.
+#[derive(Debug)]
+pub struct Parked(pub(super) Stray);
+
+impl Parked {
+    /// As given to `submit`.
+    pub const fn ticket(&self) -> u64 {
+        self.0.caller.ticket
+    }
+
+    /// The slot that it is sent to.
+    pub fn slot(&self) -> Slot {
+        self.0.slot()
+    }
+
+    /// It is a call that changes nothing, and is to be sent as a read.
+    pub fn keep_out_of_log(&mut self) {
+        self.0.commands[0].reads = true;
+    }
 }
 
 impl Caller {

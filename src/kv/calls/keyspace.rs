@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, SLOT_COUNT, Slot, sources};
+use sunstar_base::{ClusterVersion, GroupId, Slot, sources};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
@@ -276,8 +276,7 @@ impl<'a> Keyspace<'a> {
     /// Fails unless every key of the database is in scope.
     pub(crate) fn check_all_slots(&self) -> Outcome {
         let tables = self.tables();
-        let has_all = tables.ownership().served_count() == u32::from(SLOT_COUNT);
-        if !(self.scope.is_across && has_all) || self.remote.is_some() {
+        if !(self.scope.is_across && tables.has_all_slots()) || self.remote.is_some() {
             return Err(Failure::Elsewhere);
         }
         if tables.has_holds() && !makes(Mistake::KeyspaceIgnoresHolds) {
@@ -579,6 +578,11 @@ impl<'a> Keyspace<'a> {
     /// The same, to change them. Panics as [`Self::state_mut`] does.
     pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
         &mut self.state_mut().tables
+    }
+
+    /// Whether the call runs between entries.
+    pub(crate) const fn is_read(&self) -> bool {
+        matches!(self.access, Access::Read(_))
     }
 
     /// All that is held.

@@ -5,6 +5,7 @@ use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, sources};
 use sunstar_store::slots::{AHEAD, fetch};
 use sunstar_store::table::Located;
+use sunstar_txn::FOREIGN;
 
 use super::{Content, Machine, SUSPENDED};
 use crate::api::allowance::{Grant, Room, Shortage};
@@ -13,7 +14,7 @@ use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::Origin;
 use crate::commands::entry;
-use crate::commands::native::execute::{Outcome, execute, execute_at, waits_in_line};
+use crate::commands::native::execute::{Outcome, execute, execute_at};
 use crate::planted::{Mistake, makes};
 use crate::state::State;
 use crate::state::applied::Applied;
@@ -22,9 +23,6 @@ use crate::state::session::{Recall, Remembered, Session, Sums};
 /// Due keys that each command removes, beyond those that its entry does. A command sets one key, as a rule, so
 /// due keys cannot pile up.
 const DUE_PER_COMMAND: usize = 2;
-
-/// The outcome of a command that is to ask this group again.
-const HELD: Outcome = (Status::WrongSlot, 1);
 
 /// The reply to a call that is skipped. Sessions remember it, so replicas of all releases must have the same bytes.
 const SKIPPED: &[u8] =
@@ -52,8 +50,10 @@ pub struct Batch<'a> {
     replied: usize,
     /// A command had to be put off for want of room or of a source, so what follows it is not executed either.
     is_full: bool,
-    /// The same of one that has met a hold: see `SlotTables::stops_frames`.
+    /// The last command could not run here and now, or followed one that could not.
     is_stopped: bool,
+    /// Whether the command at a place follows the one before it.
+    follows: &'a dyn Fn(Place) -> bool,
     /// Whose its pieces are, if its client takes long replies.
     owner: Option<Owner>,
     /// Its calls extend no string beyond so many bytes.
@@ -92,6 +92,7 @@ impl Machine {
             replied: 0,
             is_full: false,
             is_stopped: false,
+            follows: &|_| false,
             owner: None,
             string_max: usize::MAX,
             buffer: Vec::new(),
@@ -99,7 +100,14 @@ impl Machine {
     }
 }
 
-impl Batch<'_> {
+impl<'a> Batch<'a> {
+    /// From cluster version 5 on, a command that `follows` another is put off if that one cannot run here and now.
+    pub fn set_chains(&mut self, follows: &'a dyn Fn(Place) -> bool) {
+        if self.version.stops_chains() && !makes(Mistake::ChainGoesOn) {
+            self.follows = follows;
+        }
+    }
+
     /// Its client takes long replies, if it names their `owner`.
     pub const fn set_owner(&mut self, owner: Option<Owner>) {
         self.owner = owner;
@@ -211,21 +219,14 @@ impl Batch<'_> {
         let is_call = matches!(command.operation, Operation::Call { .. });
         self.is_full |= is_call && !self.has_room();
         let noted = self.state.tables.changes_mut().map_or(0, |changes| changes.position());
-        let may_stop = self.state.tables.stops_frames() && waits_in_line(&command.operation);
+        self.is_stopped = self.is_stopped && (self.follows)(place);
         let (outcome, reply) = match command.operation {
             // Remembered: a copy that comes late, when there is room, must not be executed either.
-            _ if self.is_full => ((Status::WindowExceeded, 0), None),
-            _ if self.is_stopped && waits_in_line(&command.operation) => (HELD, None),
+            _ if self.is_full || self.is_stopped => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call } => {
                 let bounds = (Origin { group: self.group, place }, self.limits, self.room());
                 let whose = (slot, self.owner, self.string_max);
                 match entry::execute(self.state, whose, call, bounds, &mut self.buffer) {
-                    // As a transaction across groups, it would lose its place.
-                    Ok(Status::Ok)
-                        if may_stop && self.buffer == sunstar_txn::Answer::Foreign.to_bytes() =>
-                    {
-                        (HELD, None)
-                    }
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
                     Ok(Status::WindowExceeded) => {
                         self.is_full = true;
@@ -245,7 +246,7 @@ impl Batch<'_> {
             }
             ref operation => (self.execute_near_limit(operation), None),
         };
-        self.is_stopped |= may_stop && outcome == HELD;
+        self.is_stopped |= outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN);
         let looked_up = if is_call { self.state.lookups.take().number() } else { 0 };
         let (Place { index, position }, (status, number)) = (place, outcome);
         if let Some(changes) = self.state.tables.changes_mut() {

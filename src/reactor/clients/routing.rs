@@ -6,8 +6,8 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, 
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
-    BY_SLOT, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local, parse_request,
-    route,
+    BY_SLOT, FOLLOWS, Operation, OperationKind, Outcome, Request, RequestBuilder, is_local,
+    parse_request, route,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
@@ -154,18 +154,21 @@ fn admit_write(
     None
 }
 
-/// Whether a frame names scripts by hash before the group knows how. Its gateway has heard that the cluster version is in
+/// Whether a frame has chains, or names scripts by hash, before the group knows how. Its gateway has heard that the cluster version is in
 /// force, so the group takes it up in a moment. Until then the frame's client sends it again, as when there is no room.
 #[inline]
 fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
-    if replica.machine.version().keeps_scripts() {
+    let version = replica.machine.version();
+    if version.stops_chains() {
         return false;
     }
-    let names =
-        |it: Operation<'_>| it.kind == OperationKind::Call && sources::split(it.value).is_some();
+    let is_new = |it: Operation<'_>| {
+        let names_script = it.kind == OperationKind::Call && sources::split(it.value).is_some();
+        it.flags & FOLLOWS != 0 || names_script && !version.keeps_scripts()
+    };
     match parse_request(frame) {
-        Ok(Request::Write(batch)) => batch.operations().any(names),
-        Ok(Request::Read(batch)) => batch.operations().any(names),
+        Ok(Request::Write(batch)) => batch.operations().any(is_new),
+        Ok(Request::Read(batch)) => batch.operations().any(is_new),
         _ => false,
     }
 }

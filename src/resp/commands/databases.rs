@@ -31,7 +31,7 @@ pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let mut words = vec!["SWAPSLOTS".to_owned(), args.text(1), args.text(2)];
     if gateway.router.is_strict {
-        if !gateway.cx.view.is_one_group(&Slot::all().collect::<Vec<_>>()) {
+        if !gateway.cx.has_one_owner {
             return gateway.cx.reject(state, command, CROSS_SLOT);
         }
         words.insert(0, "ACROSS".to_owned());

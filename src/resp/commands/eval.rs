@@ -84,7 +84,7 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
     };
     // Not only on its slot: it may use keys that it does not declare.
-    if !state.takes(way) {
+    if !state.takes(way.at(slot)) {
         return Verdict::Wait;
     }
     script.precede(&mut gateway.cx.calls.buffer);

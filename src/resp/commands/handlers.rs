@@ -148,7 +148,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::SCRIPT_EXISTS => Alone(script::exists),
         Id::SCRIPT_FLUSH => Alone(script::flush),
         Id::SCRIPT_LOAD => Alone(script::load),
-        Id::SELECT => Alone(databases::select),
+        Id::SELECT => Here(databases::select),
         Id::SESSION_OPEN => Alone(once::open),
         Id::SLOWLOG_GET => Alone(slow_log::get),
         Id::SLOWLOG_LEN => Alone(slow_log::length),

@@ -20,7 +20,8 @@ use crate::protocol::{Args, INNER, NOT_AN_INTEGER, Unfit, Verdict, keys, unknown
 use crate::routing::{Polled, has_patterns};
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !state.burst.defers(Way::Write.into()) && !state.takes(Way::Write) {
+    let reach = Way::Write.at(Slot::of_key(args.at(1)));
+    if !state.burst.defers(reach) && !state.takes(reach) {
         return Verdict::Wait;
     }
     let command = state.called().container();

@@ -10,7 +10,8 @@ use crate::pubsub::{SUBSCRIBE, Shape, UNSUBSCRIBE, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     // A subscriber must find what the publisher wrote before.
-    if !state.is_settled() && !state.is_alone() {
+    let is_held = !state.is_settled() && !state.is_alone();
+    if is_held && !gateway.pubsub.may_hold(state, args.size()) {
         return Verdict::Wait;
     }
     let (kind, audience) = if state.called().id == Id::PUBLISH {
@@ -26,6 +27,9 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
         return gateway.cx.postpone(state);
     }
     let request = Request::Publish(kind, args.at(1), args.at(2));
+    if is_held {
+        return state.hold_message(audience, request.into(), gateway.cx.now);
+    }
     gateway.pubsub.submit_command(
         &mut gateway.cx,
         state,

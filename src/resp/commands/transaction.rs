@@ -28,19 +28,24 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let Some(transaction) = &state.multi.queued else {
         return state.fail("ERR EXEC without MULTI");
     };
-    // It could overtake an earlier write that follows a moving slot.
-    let crosses = transaction.work.slots.windows(2).any(|pair| pair[0] != pair[1]);
-    let is_alone = (crosses || !state.multi.watched.is_empty())
-        && gateway.cx.view.map.groups.len() > 1
-        || transaction.work.may_divert && gateway.router.follows_keys(&gateway.cx, state.mode())
-        || transaction.work.is_wide
-        || transaction.work.needs_pacing()
-        || gateway.cx.is_staged(transaction.work.size() + state.multi.watched.bytes);
-    let is_one_call =
-        !is_alone && transaction.plain.is_empty() && !transaction.work.slots.is_empty();
-    let size = transaction.work.size();
-    let is_deferred = is_one_call && gateway.cx.defers(state, Way::Write.into(), || size);
-    if !is_deferred && !state.takes(if is_alone { Way::Node } else { Way::Write }) {
+    let (Gateway { router, cx, .. }, work) = (&*gateway, &transaction.work);
+    let (size, has_groups) = (work.size(), cx.view.map.groups.len() > 1);
+    let may_cross = has_groups && work.slots.windows(2).any(|pair| pair[0] != pair[1])
+        || work.may_divert && router.follows_keys(cx, state.mode());
+    // Outside a chain it could overtake an earlier write that follows a moving slot.
+    let is_alone = may_cross && !router.may_chain(cx, state.mode(), work)
+        || has_groups && !state.multi.watched.is_empty()
+        || work.is_wide
+        || work.needs_pacing()
+        || cx.is_staged(size + state.multi.watched.bytes);
+    let reach = match work.slots.first() {
+        _ if is_alone => Way::Node.into(),
+        Some(&slot) => Way::Write.at(slot),
+        None => Way::Write.into(),
+    };
+    let is_one_call = reach.home.is_some() && !may_cross && transaction.plain.is_empty();
+    let is_deferred = is_one_call && cx.defers(state, reach, || size);
+    if !is_deferred && !state.takes(reach) {
         return Verdict::Wait;
     }
     let command = state.called().container();

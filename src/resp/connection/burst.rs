@@ -1,11 +1,16 @@
 //! The commands that are in flight together, and how many they may be.
 
-use sunstar_base::Slot;
+use std::rc::Rc;
 
+use sunstar_base::Slot;
+use sunstar_placement::ShardMap;
+
+use super::chain::Chain;
 use super::deferred::Deferred;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
 use super::order::Order;
+use super::pending::HeldMessage;
 use super::replies::Replies;
 use crate::plan::{Reach, Reached, Way};
 
@@ -39,16 +44,22 @@ pub(crate) struct Burst {
     pub(crate) notes: Notes,
     /// Set before the first command.
     pub(crate) order: Order,
+    /// While commands join a chain that not all slots could.
+    map: Option<Rc<ShardMap>>,
+    /// Once commands were parked.
+    pub(crate) chain: Option<Box<Chain>>,
+    /// They count as in flight.
+    pub(crate) messages: Vec<HeldMessage>,
     /// Those that wait to be handed to the sequencer.
     pub(crate) deferred: Option<Box<Deferred>>,
     /// Its commands go that way.
     pub(super) is_deferred: bool,
     /// The last commands that came together could not go together by themselves, so the next burst is deferred.
     scatters: bool,
-    /// How many of its commands may have another slot than the first.
+    /// How many of its commands go to another slot than the first.
     elsewhere: usize,
-    /// That of the first command, if it has only one.
-    slot: Option<Slot>,
+    /// That of the first command.
+    first: Reach,
     /// Bytes of replies so far.
     replied: usize,
     /// Bytes of replies to the burst before, as far as they are reserved for this one.
@@ -66,10 +77,13 @@ impl Default for Burst {
             logged_reads: LoggedReads::default(),
             notes: Notes::default(),
             order: Order::None,
+            map: None,
+            chain: None,
+            messages: Vec::new(),
             deferred: None,
             is_deferred: false,
             scatters: false,
-            slot: None,
+            first: Way::Node.into(),
             elsewhere: 0,
             replied: 0,
             expected: 0,
@@ -79,29 +93,74 @@ impl Default for Burst {
     }
 }
 
+/// What is to be sent next, when no command of a burst is on its way.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Stall {
+    Failed,
+    Parked,
+    Messages,
+}
+
 impl Burst {
+    /// Commands may join from now on. `map`: `None` if one group has all slots.
+    #[inline]
+    pub(crate) fn open(&mut self, order: Order, map: Option<&Rc<ShardMap>>) {
+        (self.order, self.map) = (order, map.filter(|_| order == Order::Group).cloned());
+    }
+
+    /// No more commands join. Returns those that are for the sequencer.
+    #[inline]
+    pub(crate) fn close(&mut self) -> Option<Box<Deferred>> {
+        self.map = None;
+        self.deferred.take()
+    }
+
     /// Whether another command may join.
     pub(super) fn takes(&self, reach: Reach) -> bool {
-        let keeps_order =
-            self.order != Order::Deferral || !self.is_deferred && self.has_slot(reach);
+        let keeps_order = self.order == Order::None || !self.is_deferred && self.goes_with(reach);
         self.in_flight == 0
             || self.has_room(reach.way) && keeps_order && self.reached.takes(self.as_ordered(reach))
+    }
+
+    /// Whether a command that is taken now continues a chain.
+    #[inline]
+    pub(crate) fn is_chained(&self) -> bool {
+        self.order == Order::Group && self.in_flight > 0
     }
 
     /// Whether a command that is one call on one slot is to be deferred. If not, it may still be taken.
     #[inline]
     pub(crate) fn defers(&mut self, reach: Reach) -> bool {
-        match self.order {
-            Order::None | Order::Log => false,
-            Order::Deferral if self.in_flight == 0 => self.scatters,
-            Order::Deferral if self.is_deferred => {
-                self.has_room(reach.way) && !self.reached.is_alone()
-            }
-            Order::Deferral => {
-                self.scatters |= !self.has_slot(reach);
-                false
-            }
+        if self.order != Order::Slot && self.map.is_none() {
+            false
+        } else if self.in_flight == 0 {
+            self.scatters
+        } else if self.is_deferred {
+            self.has_room(reach.way) && !self.reached.is_alone()
+        } else {
+            self.scatters |= self.first.home.is_some() && !self.goes_with(reach);
+            false
         }
+    }
+
+    /// `None` while an outcome is to come, or if all commands have theirs.
+    #[inline]
+    pub(crate) fn stall(&self) -> Option<Stall> {
+        let parked = self.chain.as_ref().map_or(0, |chain| chain.len());
+        let waiting = self.logged_reads.failed() + parked + self.messages.len();
+        if waiting == 0 || waiting < self.in_flight {
+            return None;
+        }
+        Some(match (self.logged_reads.first_failed(), self.first_parked()) {
+            (None, None) => Stall::Messages,
+            (Some(failed), parked) if parked.is_none_or(|parked| failed < parked) => Stall::Failed,
+            _ => Stall::Parked,
+        })
+    }
+
+    /// The place of the first parked command's reply.
+    pub(crate) fn first_parked(&self) -> Option<u64> {
+        self.chain.as_ref()?.first_place()
     }
 
     /// Whether one of the commands reads what a write of `slot` has to follow.
@@ -116,24 +175,30 @@ impl Burst {
         }
     }
 
-    fn has_slot(&self, reach: Reach) -> bool {
-        self.slot.is_some() && self.slot == reach.slot
+    /// Whether a command keeps its place behind the others if all are sent at once.
+    #[inline]
+    fn goes_with(&self, reach: Reach) -> bool {
+        if self.order == Order::Slot {
+            return self.first.slot.is_some() && self.first.slot == reach.slot;
+        }
+        let (Some(first), Some(home)) = (self.first.home, reach.home) else { return false };
+        self.map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(home))
     }
 
     fn as_ordered(&self, reach: Reach) -> Reach {
-        let is_alike = self.order == Order::Log && reach.slot.is_some();
+        let is_alike = self.order == Order::Group && reach.slot.is_some();
         if is_alike { reach.way.on(Slot::default()) } else { reach }
     }
 
     pub(super) fn add(&mut self, reach: Reach) {
         if self.in_flight == 0 {
-            (self.slot, self.elsewhere, self.replied) = (reach.slot, 0, 0);
+            (self.first, self.elsewhere, self.replied) = (reach, 0, 0);
             (self.is_deferred, self.scatters) = (false, false);
             self.notes.clear();
             self.reached.clear();
-        } else if !self.has_slot(reach) {
-            self.scatters |= self.is_deferred;
-            self.elsewhere += 1;
+        } else {
+            self.scatters |= self.is_deferred && !self.goes_with(reach);
+            self.elsewhere += usize::from(reach.home != self.first.home);
         }
         self.reached.add(self.as_ordered(reach));
         self.in_flight += 1;
@@ -168,6 +233,7 @@ impl Burst {
     /// The next burst is longer, unless the replies to this one were large. Where it had reads, those were
     /// theirs, as far as is known.
     fn end(&mut self) {
+        self.chain = None;
         self.expected = self.replied.min(RESERVE_MAX);
         let reads = self.reached.reads();
         let count = if reads == 0 { self.reached.count(Way::Write) } else { reads };

@@ -79,9 +79,14 @@ impl LoggedReads {
             .is_some_and(|fallback| !fallback.has_begun && fallback.sets_aside(pending, completion))
     }
 
-    /// Whether all of the `under_way` commands wait to be repeated.
-    pub(crate) fn is_fallback_due(&self, in_flight: usize) -> bool {
-        self.fallback.as_ref().is_some_and(|fallback| fallback.failed.len() == in_flight)
+    /// How many commands wait to be repeated.
+    pub(super) fn failed(&self) -> usize {
+        self.fallback.as_ref().map_or(0, |fallback| fallback.failed.len())
+    }
+
+    /// The place of the first one's reply.
+    pub(crate) fn first_failed(&self) -> Option<u64> {
+        self.fallback.as_ref()?.failed.front().map(|(pending, _)| pending.place)
     }
 }
 

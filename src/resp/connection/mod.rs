@@ -4,6 +4,7 @@
 
 mod blocked;
 mod burst;
+mod chain;
 mod client;
 mod deferred;
 mod input;
@@ -26,7 +27,7 @@ mod tracking;
 mod withheld;
 
 pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
-pub(crate) use burst::BURST_MAX;
+pub(crate) use burst::{BURST_MAX, Stall};
 pub(crate) use client::{Auth, Client};
 pub(crate) use deferred::{Deferred, DeferredCommand};
 pub use input::AHEAD_MAX;
@@ -36,7 +37,7 @@ pub(crate) use long_command::{Bounds, COMMAND_TOO_LARGE, LongCommand};
 pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
 pub(crate) use notes::{is_secret, told};
 pub(crate) use order::Order;
-pub(crate) use pending::{Awaited, Pending, Sequenced, Shape};
+pub(crate) use pending::{Awaited, HeldMessage, Pending, Sequenced, Shape};
 pub(crate) use popped::Popped;
 pub(crate) use prefetch::{Asked, Next, Poller, Prefetch};
 pub(crate) use registry::Connections;

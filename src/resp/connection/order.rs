@@ -1,13 +1,13 @@
 //! The order of a connection's commands between slots.
 
-/// How the commands of a burst keep their order between slots.
+/// Which commands of a burst are sent at once. Where others have an order to keep with them, all are deferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// They do not, as in Redis Cluster.
+    /// Any: they keep their order only within a slot, as in Redis Cluster.
     #[default]
     None,
-    /// One log has all slots, so they go together as if they had one slot.
-    Log,
-    /// They have one slot, or are all deferred.
-    Deferral,
+    /// Those of one group, as a chain (`chain`).
+    Group,
+    /// Those of one slot, because groups of cluster version 4 do not stop a chain.
+    Slot,
 }

@@ -3,6 +3,7 @@
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::{Applied, Effect, Outcome, Rejection};
 use sunstar_commands::Command;
+use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::Writer;
 
 use crate::plan::{Reach, Step, Way};
@@ -20,12 +21,14 @@ pub(crate) struct Pending {
     pub(crate) shape: Shape,
     pub(crate) command: &'static Command,
     pub(crate) reach: Reach,
+    /// The connection may have selected another since.
+    pub(crate) database: u8,
     /// Where it begins in the bytes of its burst.
     pub(crate) offset: usize,
     pub(crate) began: Time,
 }
 
-/// A command that waits, alone, for the node's other cores or for the broker.
+/// A command that waits for the node's other cores or for the broker.
 #[derive(Debug)]
 pub(crate) struct Awaited {
     pub(crate) connection: ConnectionId,
@@ -33,6 +36,14 @@ pub(crate) struct Awaited {
     pub(crate) silent: bool,
     pub(crate) called: &'static Command,
     pub(crate) began: Time,
+}
+
+/// A `PUBLISH` that waits for the other commands of its burst, because a subscriber must find what was written before it.
+#[derive(Debug)]
+pub(crate) struct HeldMessage {
+    pub(crate) awaited: Awaited,
+    pub(crate) audience: Audience,
+    pub(crate) batch: Batch,
 }
 
 /// What the answer becomes.

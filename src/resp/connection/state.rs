@@ -4,6 +4,7 @@ use sunstar_acl::{DEFAULT_USER, Login};
 use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_commands::Command;
+use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::burst::Burst;
@@ -11,7 +12,7 @@ use super::client::{Auth, Client, Modes};
 use super::input::{Input, SHORT_MAX};
 use super::logged_reads::Fallback;
 use super::long_reply::{AT_ONCE_MAX, LongReply};
-use super::pending::{Awaited, Pending, Shape};
+use super::pending::{Awaited, HeldMessage, Pending, Shape};
 use super::popped::Waiting;
 use super::prefetch::Prefetch;
 use super::replies::{Replies, ReplyMode};
@@ -248,7 +249,8 @@ impl Connection {
     ) -> Pending {
         let (place, silent) = (self.begin(reach), self.replies.mode != ReplyMode::On);
         let (connection, offset) = (self.id, self.input.command_offset);
-        Pending { connection, place, silent, shape, command, reach, offset, began }
+        let database = self.modes.database;
+        Pending { connection, place, silent, shape, command, reach, database, offset, began }
     }
 
     /// Keeps the call of the command that was just begun for the sequencer. The burst has said that it defers it.
@@ -265,7 +267,25 @@ impl Connection {
 
     /// The same for one that concerns the whole node.
     pub(crate) fn begin_alone(&mut self, began: Time) -> Awaited {
-        let (place, silent) = (self.begin(Way::Node), self.replies.mode != ReplyMode::On);
+        self.burst.add(Way::Node.into());
+        self.await_reply(began)
+    }
+
+    /// The same for a message that is published when the rest of the burst has its replies.
+    pub(crate) fn hold_message(
+        &mut self,
+        audience: Audience,
+        batch: Batch,
+        began: Time,
+    ) -> Verdict {
+        let awaited = self.await_reply(began);
+        self.burst.messages.push(HeldMessage { awaited, audience, batch });
+        self.burst.in_flight += 1;
+        Verdict::Begun
+    }
+
+    fn await_reply(&mut self, began: Time) -> Awaited {
+        let (place, silent) = (self.replies.reserve(), self.replies.mode != ReplyMode::On);
         Awaited { connection: self.id, place, silent, called: self.called(), began }
     }
 

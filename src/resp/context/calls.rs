@@ -2,7 +2,7 @@
 
 use sunstar_base::Micros;
 use sunstar_client::Options;
-use sunstar_client::core::Core;
+use sunstar_client::core::{Core, Parked};
 
 use super::long_calls::LongCalls;
 use crate::connection::Pending;
@@ -38,6 +38,11 @@ impl Submitter {
         core.limit_long_replies(budget.limit);
         let (pending, free_tickets, long, fetched, buffer) = Default::default();
         Self { core, pending, free_tickets, long, fetched, buffer }
+    }
+
+    pub(super) fn pending_of(&mut self, command: &Parked) -> &mut Pending {
+        let ticket = usize::try_from(command.ticket()).expect("tickets are positions");
+        self.pending[ticket].as_mut().expect("it has no outcome")
     }
 
     /// Whether a call is in flight.

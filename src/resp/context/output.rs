@@ -8,6 +8,7 @@ use sunstar_client::core::Action;
 use sunstar_wire::pubsub::ToBroker;
 
 use super::messages::Message;
+use crate::connection::HeldMessage;
 
 /// What the gateway has yet to do, or to hand to its driver.
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ pub(crate) struct Outbox {
     pub(crate) answered: Vec<ConnectionId>,
     /// Caching connections whose barriers may be able to begin.
     pub(crate) at_barrier: Vec<ConnectionId>,
+    /// Messages whose bursts have run, for the broker.
+    pub(crate) messages: VecDeque<HeldMessage>,
     /// Empty buffers for replies, from `recycle`.
     pub(crate) spare_buffers: Vec<Vec<u8>>,
 }

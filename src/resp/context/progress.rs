@@ -3,11 +3,12 @@
 use sunstar_base::ConnectionId;
 use sunstar_base::scope::Scope;
 use sunstar_client::Outcome;
+use sunstar_client::core::Parked;
 use sunstar_wire::resp::{RequestParser, Writer};
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Awaited, Pending};
+use crate::connection::{Awaited, Order, Pending, Stall};
 use crate::plan::{Reached, Way};
 use crate::protocol::{Args, LIMITS, keys};
 
@@ -36,8 +37,14 @@ impl Context {
     /// Commands of this connection have their outcomes.
     pub(crate) fn proceed(&mut self, connection: ConnectionId) {
         let Some(state) = self.connections.get_mut(connection) else { return };
-        if state.burst.logged_reads.is_fallback_due(state.burst.in_flight) {
-            self.fall_back(connection);
+        if let Some(stall) = state.burst.stall() {
+            match stall {
+                Stall::Failed => self.fall_back(connection),
+                Stall::Parked => self.resume_chain(connection),
+                Stall::Messages => {
+                    self.outbox.messages.extend(std::mem::take(&mut state.burst.messages));
+                }
+            }
             return self.proceed(connection);
         }
         let is_idle = state.burst.in_flight == 0;
@@ -65,13 +72,47 @@ impl Context {
         }
     }
 
+    /// The client core has given back a command that must wait for those before it.
+    pub(crate) fn park(&mut self, command: Parked) {
+        let &mut Pending { connection, place, .. } = self.calls.pending_of(&command);
+        let Some(state) = self.connections.get_mut(connection) else {
+            return self.calls.core.resume(self.now, &command);
+        };
+        state.burst.chain.get_or_insert_default().park(place, command);
+        if state.burst.stall().is_some() {
+            self.proceed(connection);
+        }
+    }
+
+    /// Sends the next parked commands as a new chain.
+    #[cold]
+    fn resume_chain(&mut self, connection: ConnectionId) {
+        let burst = &mut self.connections.get_mut(connection).expect("the caller found it").burst;
+        let (chain, core) = (burst.chain.as_mut().expect("it is due"), &mut self.calls.core);
+        for (command, rejection) in chain.take_doomed() {
+            core.reject_parked(&command, rejection);
+        }
+        for command in chain.take_next(burst.logged_reads.first_failed().unwrap_or(u64::MAX)) {
+            core.resume(self.now, &command);
+            core.chain(true);
+        }
+        core.chain(false);
+    }
+
     /// Repeats the next commands that were set aside: as many as can go together without logged reads.
     #[cold]
     fn fall_back(&mut self, connection: ConnectionId) {
         let mut state = self.connections.take_out(connection).expect("the caller found it");
         let mut fallback = state.burst.logged_reads.fallback.take().expect("it is due");
         fallback.has_begun = true;
-        let mut reached = Reached::default();
+        for command in state.burst.chain.iter_mut().flat_map(|chain| chain.commands()) {
+            let reach = &mut self.calls.pending_of(command).reach;
+            if reach.way == Way::LoggedRead {
+                reach.way = Way::Read;
+                command.keep_out_of_log();
+            }
+        }
+        let (mut reached, end) = (Reached::default(), state.burst.first_parked());
         while let Some(&(mut pending, rejection)) = fallback.failed.front() {
             if pending.reach.way == Way::LoggedRead {
                 pending.reach.way = Way::Read;
@@ -83,16 +124,18 @@ impl Context {
                 });
                 let when = (self.wall_time(), self.now.since(pending.began));
                 self.stats.settled(&mut state, pending.place, pending.command, when);
-            } else if reached.takes(pending.reach) {
+            } else if reached.takes(pending.reach) && end.is_none_or(|end| pending.place < end) {
                 reached.add(pending.reach);
-                let scope = state.mode().scope_of(pending.command, state.modes.database);
+                let scope = state.mode().scope_of(pending.command, pending.database);
                 self.repeat(pending, scope, &fallback.bytes[pending.offset..]);
+                self.calls.core.chain(state.burst.order == Order::Group);
             } else {
                 state.burst.logged_reads.fallback = Some(fallback);
                 break;
             }
             fallback.failed.pop_front();
         }
+        self.calls.core.chain(false);
         self.connections.put_back(state);
     }
 

@@ -21,6 +21,8 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) listeners: Listeners,
     pub(crate) view: View,
+    /// Its map gives all slots to one group.
+    pub(crate) has_one_owner: bool,
     /// The newest that the node knows to be in force, or expects in a moment.
     pub(crate) version: ClusterVersion,
     pub(crate) now: Time,
@@ -81,6 +83,7 @@ impl Context {
         let budget = Budget::new(settings.memory);
         Self {
             listeners: Listeners::new(&settings),
+            has_one_owner: view.has_one_owner(),
             view,
             version: ClusterVersion::NEWEST,
             now: Time(0),

@@ -151,17 +151,17 @@ impl Context {
         args: Args<'_>,
     ) -> Verdict {
         let size = self.calls.buffer.len() + args.size();
-        if way == Way::Write && self.defers(state, way.into(), || size) {
-            return self.defer(state, command, (way.into(), Stake::whole(slot)), args);
+        if way == Way::Write && self.defers(state, way.at(slot), || size) {
+            return self.defer(state, command, (way.at(slot), Stake::whole(slot)), args);
         }
         let is_staged = self.is_staged(size);
-        if !state.takes(if is_staged { Way::Node } else { way }) {
+        if !state.takes(if is_staged { Way::Node.into() } else { way.at(slot) }) {
             return Verdict::Wait;
         }
         let head = std::mem::take(&mut self.calls.buffer);
         let ticket = self.submit_arguments((slot, None), &head, args, way == Way::Read);
         self.calls.buffer = head;
-        let verdict = self.begin_submitted(state, command, (way.into(), Shape::Reply), ticket);
+        let verdict = self.begin_submitted(state, command, (way.at(slot), Shape::Reply), ticket);
         if is_staged {
             state.keep_alone();
         }
@@ -261,7 +261,10 @@ impl Context {
     /// Sends a write whose outcome concerns nobody.
     pub(crate) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
         let native = client::Command::CallSlot { slot, call, reads: false };
-        let Ok(ticket) = self.submit(native, Some(slot)) else { return };
+        let ticket = self.submit(native, Some(slot));
+        // A client's next command must not take this one for its predecessor.
+        self.calls.core.break_chain();
+        let Ok(ticket) = ticket else { return };
         self.put_in_flight(ticket, self.unawaited(Way::Write.on(slot)));
     }
 
@@ -274,6 +277,7 @@ impl Context {
             shape: Shape::Ok,
             command: Id::UNWATCH.command(),
             reach,
+            database: 0,
             offset: 0,
             began: self.now,
         }

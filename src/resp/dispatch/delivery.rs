@@ -11,6 +11,7 @@ use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Way};
 use crate::protocol::{NO_ROOM, Shared, elements_in, reply_of};
+use crate::routing::outage_of;
 use crate::tracking::{note_carried_out, note_write};
 
 /// Bytes that a socket is given at once, at most. More are given in parts.
@@ -67,6 +68,13 @@ impl Gateway {
                     let number = applied.number;
                     self.settle_long((ticket, pending), number, carried_out);
                     continue;
+                }
+            }
+            if let Some(rejection) = outage_of(&completion.outcome) {
+                current = None;
+                let state = self.cx.connections.get_mut(pending.connection);
+                if let Some(chain) = state.and_then(|state| state.burst.chain.as_mut()) {
+                    chain.outage = Some((pending.reach.home, rejection));
                 }
             }
             // A read needs no memory of its group.

@@ -21,6 +21,7 @@ impl Gateway {
     pub fn see(&mut self, view: View) {
         self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.figures.state_bytes);
         if std::mem::replace(&mut self.cx.view, view).map.epoch != self.cx.view.map.epoch {
+            self.cx.has_one_owner = self.cx.view.has_one_owner();
             self.pubsub.release_shard_channels(&mut self.cx);
         }
     }
@@ -28,6 +29,7 @@ impl Gateway {
     /// The cluster version that is in force, or will be in a moment. Until this is said, it is the newest.
     pub const fn see_version(&mut self, version: ClusterVersion) {
         self.cx.version = version;
+        self.cx.calls.core.mark_chains(version.stops_chains());
     }
 
     /// Sets what `proto-max-bulk-len` and `client-query-buffer-limit` begin with.
@@ -294,9 +296,16 @@ impl Gateway {
             if let Some(action) = self.cx.calls.core.poll_action() {
                 return Some(Output::Core(action));
             }
+            if let Some(command) = self.cx.calls.core.take_parked() {
+                self.cx.park(command);
+                continue;
+            }
             if self.cx.calls.core.has_completions() {
                 self.settle();
                 continue;
+            }
+            while let Some(message) = self.cx.outbox.messages.pop_front() {
+                self.pubsub.publish_held(&mut self.cx, message);
             }
             if let Some((popped, pending)) = self.router.popped.pop() {
                 self.blocking.take_popped(&mut self.cx, &mut self.tracker, popped, pending);

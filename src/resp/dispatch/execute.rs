@@ -84,6 +84,7 @@ impl Gateway {
         let run = run_of(called.id);
         if matches!(run, Run::Alone(_)) && !state.is_settled()
             || would_delay_invalidation(state, called, args)
+            || !state.burst.messages.is_empty() && may_run_script(state, called)
         {
             return Verdict::Wait;
         }
@@ -169,6 +170,14 @@ fn writes(state: &Connection, called: &'static Command) -> bool {
         || called.publishes()
         || called.runs_script() && !called.reads()
         || called.id == Id::EXEC && queued()
+}
+
+/// Such a command waits for the next burst if this one holds messages, which those of a script would overtake.
+fn may_run_script(state: &Connection, called: &'static Command) -> bool {
+    match &state.multi.queued {
+        Some(transaction) => called.id == Id::EXEC && transaction.work.may_divert,
+        None => called.runs_script() || called.id == Id::ONCE,
+    }
 }
 
 /// Whether a caching client's command has to wait for the next burst. What a burst reads is invalidated only behind all its

@@ -159,8 +159,10 @@ impl Gateway {
         }
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
-        state.burst.order = self.router.order(&self.cx, state.mode());
+        let map = (!self.cx.has_one_owner).then_some(&self.cx.view.map);
+        state.burst.open(self.router.order(&self.cx, state.mode()), map);
         while !state.is_closing {
+            self.cx.calls.core.chain(state.burst.is_chained());
             if state.input.long.is_some() {
                 let (count, is_over) = self.absorb(state, &bytes[taken..]);
                 taken += count;
@@ -224,6 +226,7 @@ impl Gateway {
                 Err(error) => self.break_off(state, error),
             }
         }
+        self.cx.calls.core.chain(false);
         state.input.executed += taken;
         self.cx.stats.pipelined += state.burst.ordered_across_slots() as u64;
         if taken == bytes.len() {
@@ -231,7 +234,7 @@ impl Gateway {
         }
         state.input.parser = parser;
         state.keep_for_fallback(&bytes[..taken]);
-        if let Some(deferred) = state.burst.deferred.take() {
+        if let Some(deferred) = state.burst.close() {
             self.router.sequencer.add(state.id, *deferred);
         }
         taken

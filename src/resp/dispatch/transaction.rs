@@ -150,7 +150,7 @@ impl Gateway {
             Calls::Answered(replies) => {
                 state.reply_stored(replies.next().unwrap_or_default());
             }
-            Calls::Due(_, route) if !state.takes(Router::way_of(&self.cx, route)) => {
+            Calls::Due(_, route) if !state.takes(Router::reach_of(&self.cx, route)) => {
                 return Verdict::Wait;
             }
             due @ Calls::Due(..) => {

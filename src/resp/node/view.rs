@@ -102,6 +102,11 @@ impl View {
         slots.iter().all(|&slot| self.group_of(slot) == group)
     }
 
+    /// Whether one group has all slots. It looks at each.
+    pub(crate) fn has_one_owner(&self) -> bool {
+        self.map.ranges().len() == 1
+    }
+
     /// Who leads `group`, if somebody is known to who is up.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         let leader = *self.leaders.get(&group)?;

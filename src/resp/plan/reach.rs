@@ -15,18 +15,25 @@ pub(crate) struct Reach {
     pub(crate) way: Way,
     /// `None`: keys of any slots.
     pub(crate) slot: Option<Slot>,
+    /// The slot that it is sent to, if it begins with a single call. Only such a command can be in a chain.
+    pub(crate) home: Option<Slot>,
 }
 
 impl From<Way> for Reach {
     fn from(way: Way) -> Self {
-        Self { way, slot: None }
+        Self { way, slot: None, home: None }
     }
 }
 
 impl Way {
     /// Keys of this slot only.
     pub(crate) const fn on(self, slot: Slot) -> Reach {
-        Reach { way: self, slot: Some(slot) }
+        Reach { way: self, slot: Some(slot), home: Some(slot) }
+    }
+
+    /// Keys of any slots, which the group of `home` is expected to have.
+    pub(crate) const fn at(self, home: Slot) -> Reach {
+        Reach { way: self, slot: None, home: Some(home) }
     }
 }
 
@@ -89,7 +96,7 @@ impl Reached {
     }
 
     /// Whether another command may join these.
-    pub(crate) fn takes(&self, Reach { way, slot }: Reach) -> bool {
+    pub(crate) fn takes(&self, Reach { way, slot, .. }: Reach) -> bool {
         !self.is_alone
             && match way {
                 Way::Read if makes(Mistake::ReadOvertakesWrite) => true,
@@ -102,7 +109,7 @@ impl Reached {
             }
     }
 
-    pub(crate) fn add(&mut self, Reach { way, slot }: Reach) {
+    pub(crate) fn add(&mut self, Reach { way, slot, .. }: Reach) {
         let slots = match way {
             Way::Read => &mut self.read,
             Way::LoggedRead => &mut self.logged,

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use super::reach::Way;
+use super::reach::Reach;
 use super::reply::ExecReply;
 use super::split::{Split, Work};
 use crate::protocol::Shared;
@@ -14,7 +14,13 @@ use crate::protocol::Shared;
 pub(crate) struct Spread {
     pub(crate) work: Work,
     /// What it may share a burst with.
-    pub(crate) way: Way,
+    pub(crate) reach: Reach,
+    /// One group seems to have all that it needs, and is asked first.
+    pub(crate) is_local: bool,
+    /// It is a script that keeps to one slot, so a claim can cover it.
+    pub(crate) may_defer: bool,
+    /// The commands behind it wait if it turns out to need other groups.
+    pub(crate) stops_chain: bool,
     /// It happens at one moment, whichever groups have its keys.
     pub(crate) is_atomic: bool,
     /// It may share a transaction across groups with other clients' work.

@@ -4,7 +4,7 @@ use sunstar_wire::pubsub::{Answer, Audience, BATCH_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{Shape, Waiter};
-use crate::connection::Connection;
+use crate::connection::{BURST_MAX, Connection, HeldMessage, SHORT_MAX};
 use crate::context::{Context, Output};
 use crate::node_wide::Inquiries;
 use crate::protocol::Verdict;
@@ -38,6 +38,23 @@ impl PubSub {
     /// Whether further commands have to wait.
     pub(crate) const fn is_crowded(&self) -> bool {
         self.submitted_bytes > SUBMITTED_MAX
+    }
+
+    /// Whether a message of so many bytes may wait for the end of its burst while later commands join that. Their keyspace
+    /// events would overtake it, and their replies would overtake it on its way to its own client.
+    pub(crate) fn may_hold(&self, state: &Connection, bytes: usize) -> bool {
+        let has_room = state.burst.messages.len() < BURST_MAX && !self.is_crowded();
+        let has_events = self.notifications.has(b'K') || self.notifications.has(b'E');
+        state.burst.in_flight > 0
+            && has_room
+            && bytes <= SHORT_MAX
+            && !has_events
+            && state.subscriber.is_none()
+    }
+
+    pub(crate) fn publish_held(&mut self, cx: &mut Context, message: HeldMessage) {
+        let HeldMessage { awaited, audience, batch } = message;
+        self.submit_to_broker(cx, audience, batch, Waiter::Command(awaited, Shape::Receivers));
     }
 
     /// Clients of Redis Cluster ask every node and add up.

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
+use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, SlotSet};
 use sunstar_txn::{Answer, STRAYED, Step as Kind};
 
@@ -47,8 +47,6 @@ pub(super) struct Atomic {
 
 #[derive(Debug)]
 enum Phase {
-    /// A read in the only group. It waits there for holds, and so keeps its place in its pipeline.
-    Reading,
     Local,
     Peeking(Peek),
     Merged,
@@ -75,18 +73,12 @@ struct Peek {
 
 impl Atomic {
     pub(super) fn begin(shared: Rc<Coordination>, spread: Spread, steps: &mut Steps<'_>) -> Self {
-        let is_alone = spread.way == Way::Node;
+        let is_alone = spread.reach.way == Way::Node && !spread.stops_chain;
         let habit = spread.work.script.map(|name| shared.habit_of(&name));
         let mut atomic = Self { shared, spread, habit, phase: Phase::Local, has_reply: false };
         let work = &atomic.spread.work;
-        let has_one_group = steps.view.map.groups.len() == 1;
-        // Only a transaction across groups flushes any number of keys.
-        let is_whole = work.is_wide && !(has_one_group && (work.is_transaction || work.reads));
         let leaves = is_alone && atomic.habit.as_ref().is_some_and(Habit::expects_to_leave);
-        if has_one_group && atomic.spread.way == Way::Read {
-            steps.send(Step { slot: work.slots[0], part: 0 }, work.whole(), true);
-            atomic.phase = Phase::Reading;
-        } else if !is_whole && !leaves && steps.view.is_one_group(&work.slots) {
+        if atomic.spread.is_local && !leaves {
             let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
             let is_across = work.is_wide || work.slots.iter().any(|&slot| slot != work.slots[0]);
             Scope { is_across, ..Scope::default() }.write(call.end());
@@ -159,7 +151,7 @@ impl Atomic {
             Err(_) => return Some(outcome),
         }
         // No write shares a burst with a read of unnamed slots.
-        if self.spread.way == Way::Write && !steps.keep_alone() {
+        if self.spread.reach.way == Way::Write && !self.spread.stops_chain && !steps.keep_alone() {
             return Some(Err(OVERTAKEN.to_owned()));
         }
         self.cross(steps);
@@ -265,14 +257,7 @@ impl EncodedMultiStep for Atomic {
             Phase::Merged if outcome.as_ref().is_err_and(|it| it == APART) => {
                 return self.cross(steps);
             }
-            Phase::Reading
-                if outcome
-                    .as_ref()
-                    .is_err_and(|it| it == SLOT_ELSEWHERE || is_unknown_call(it)) =>
-            {
-                return self.cross(steps);
-            }
-            Phase::Reading | Phase::Merged => Some(outcome),
+            Phase::Merged => Some(outcome),
             Phase::Crossing(crossing) => crossing.take(step.slot, outcome, steps),
         };
         if told.is_some() {

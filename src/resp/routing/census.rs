@@ -84,7 +84,7 @@ impl Router {
             bytes: 0,
         };
         let (command, mut steps) = (state.called(), cx.steps(state.mode(), state.modes.database));
-        if command.id == Id::DBSIZE && cx.view.map.groups.len() == 1 {
+        if command.id == Id::DBSIZE && cx.has_one_owner {
             // It takes a single step unless a slot is held. Then the later stamps match nothing, so it is repeated.
             census.phase = Phase::Surveying;
             census.survey.send(&mut steps);

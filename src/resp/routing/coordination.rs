@@ -12,7 +12,7 @@ use sunstar_txn::coordinator::Drafting;
 use crate::node::{Settings, View};
 use crate::stats::CrossTotals;
 
-/// A script that has stayed within its group so often, and has never left it, shares its burst with other commands.
+/// A script that has stayed within its slot so often, and has never left its group, may run under a claim.
 const LOCAL_RUNS: u8 = 16;
 
 /// One that has left its group is not tried within it for so many runs.
@@ -129,6 +129,10 @@ impl Habit {
 
     pub(super) fn is_local(&self) -> bool {
         self.0.staying.get() == LOCAL_RUNS
+    }
+
+    pub(super) fn has_left(&self) -> bool {
+        self.0.staying.get() > LOCAL_RUNS
     }
 
     /// Whether this run is to save the round in which it would find out that it has to leave.

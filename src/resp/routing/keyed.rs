@@ -117,7 +117,7 @@ fn defer_keyed(
 /// Puts a subcommand (`OBJECT ENCODING`) in flight, whose key is the argument behind both names.
 pub(crate) fn call_subcommand(cx: &mut Context, state: &mut Connection, args: Args<'_>) -> Verdict {
     let way = if state.called().reads() { Way::Read } else { Way::Write };
-    if !state.takes(way) {
+    if !state.takes(way.on(Slot::of_key(args.at(2)))) {
         return Verdict::Wait;
     }
     let command = state.called().container();

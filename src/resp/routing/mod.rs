@@ -26,5 +26,6 @@ mod transaction;
 pub(crate) use keyed::{call_subcommand, has_patterns};
 pub(crate) use poller::Polled;
 pub(crate) use registry::{READ, TOO_OLD, WRITE};
+pub(crate) use sequencer::outage_of;
 pub(crate) use spread::keyspace_head;
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};

@@ -14,7 +14,7 @@ use super::state::{EncodedMultiStep, InFlight, Router};
 use crate::connection::{Connection, Pending, Popped, Shape};
 use crate::context::Context;
 use crate::node::Mode;
-use crate::plan::{Request, Step, Steps, Way};
+use crate::plan::{Reach, Request, Step, Steps, Way};
 use crate::protocol::{Shared, Verdict};
 
 impl Router {
@@ -37,11 +37,11 @@ impl Router {
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, way): (&'static Command, Way),
+        (command, reach): (&'static Command, impl Into<Reach>),
         job: impl EncodedMultiStep + 'static,
         requests: Vec<Request>,
     ) -> Verdict {
-        let pending = state.begin_call(command, (way.into(), Shape::Ok), cx.now);
+        let pending = state.begin_call(command, (reach.into(), Shape::Ok), cx.now);
         let number = self.begun;
         self.begun += 1;
         let (database, in_burst) = (state.modes.database, state.burst.reached.len());
@@ -76,7 +76,7 @@ impl Router {
         let (number, database) = (self.begun, state.modes.database);
         self.begun += 1;
         let shape = Shape::Step { number, step };
-        let pending = state.begin_call(command, (Way::Write.into(), shape), cx.now);
+        let pending = state.begin_call(command, (Way::Write.at(step.slot), shape), cx.now);
         let in_burst = state.burst.reached.len();
         let in_flight = InFlight {
             job: Box::new(job),

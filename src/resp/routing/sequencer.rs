@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, GroupId, Index, Micros, SlotSet, Time};
-use sunstar_client::{Outcome, Rejection};
+use sunstar_client::{Doubt, Outcome, Rejection};
 
 use super::claim::Claim;
 use super::coordination::Coordination;
@@ -246,6 +246,16 @@ impl Sequencer {
             self.ready.extend(parts.is_empty().then_some(connection));
             pipeline.send_claimed(cx, (nonce, parts), count, |slot| written.contains(slot));
         }
+    }
+}
+
+/// The reason, if a command has waited for its group or its slot until its deadline.
+#[inline]
+pub(crate) const fn outage_of(outcome: &Outcome<'_>) -> Option<Rejection> {
+    match *outcome {
+        Outcome::Rejected(rejection) if is_outage(rejection) => Some(rejection),
+        Outcome::Unknown(Doubt::TimedOut) => Some(Rejection::TimedOut),
+        _ => None,
     }
 }
 

@@ -18,7 +18,7 @@ use super::keyed::{call_for, has_patterns, may_wait};
 use super::merger::may_merge;
 use super::state::{EncodedMultiStep, Router};
 use crate::blocking::block;
-use crate::connection::Connection;
+use crate::connection::{Connection, Order};
 use crate::context::{Context, rope_of};
 use crate::node::Mode;
 use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
@@ -67,7 +67,7 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.plan(cx, state.mode(), work) {
-            Some(spread) if !is_deferred(cx, state, &spread) && !state.takes(spread.way) => {
+            Some(spread) if !is_deferred(cx, state, &spread) && !state.takes(spread.reach) => {
                 Verdict::Wait
             }
             Some(spread) => self.send_spread(cx, state, command, spread),
@@ -79,11 +79,14 @@ impl Router {
     pub(super) fn plan(&self, cx: &Context, mode: Mode, work: Work) -> Option<Spread> {
         let (way, may_split) = (if work.reads { Way::Read } else { Way::Write }, !self.is_strict);
         let is_atomic = self.is_atomic(mode);
-        // What takes a second round is alone, or the commands behind it would overtake it.
+        let is_chained = self.may_chain(cx, mode, &work);
+        let stays = |name| self.coordination.habit_of(&name).is_local();
+        let may_defer = !work.reads
+            && work.slots.iter().all(|&slot| slot == work.slots[0])
+            && work.script.is_some_and(stays);
+        // What takes a second round outside a chain is alone, or the commands behind it would overtake it.
         let (split, is_alone) = if is_atomic {
-            let stays = |name| self.coordination.habit_of(&name).is_local();
-            let has_one_slot = work.slots.iter().all(|&slot| slot == work.slots[0]);
-            let is_simple = work.reads || has_one_slot && work.script.is_some_and(stays);
+            let is_simple = is_chained || work.reads || may_defer;
             (None, work.is_wide || !is_simple && self.follows_keys(cx, mode))
         } else if cx.view.is_one_group(&work.slots) {
             (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
@@ -98,11 +101,20 @@ impl Router {
             (Some(split?), !work.watched.is_empty())
         };
         let is_paced = work.needs_pacing() || cx.is_staged(work.size());
-        let way = if is_alone || is_paced { Way::Node } else { way };
+        let reach = if is_alone || is_paced {
+            Way::Node.into()
+        } else if is_chained || may_defer {
+            way.at(work.slots[0])
+        } else {
+            way.into()
+        };
         Some(Spread {
             may_merge: may_merge(&work),
+            is_local: is_local(cx, &work),
             work,
-            way,
+            reach,
+            may_defer,
+            stops_chain: is_chained && cx.version.stops_chains(),
             is_atomic,
             falls_back: may_split && is_alone,
             is_proven: self.is_proven.clone(),
@@ -114,6 +126,16 @@ impl Router {
         })
     }
 
+    /// Whether work is expected to be one call, which may go with the other commands for its group.
+    pub(crate) fn may_chain(&self, cx: &Context, mode: Mode, work: &Work) -> bool {
+        let has_left = |name| self.coordination.habit_of(&name).has_left();
+        self.order(cx, mode) == Order::Group
+            && !work.is_polled
+            && !work.slots.is_empty()
+            && is_local(cx, work)
+            && (cx.has_one_owner || !work.script.is_some_and(has_left))
+    }
+
     pub(super) fn send_spread(
         &mut self,
         cx: &mut Context,
@@ -123,14 +145,15 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.steps(state.mode(), 0);
         if spread.is_atomic {
-            let (way, is_deferred) = (spread.way, is_deferred(cx, state, &spread));
+            let (reach, is_deferred) = (spread.reach, is_deferred(cx, state, &spread));
+            spread.stops_chain &= !is_deferred;
             // Its invalidations are ordered by the outcomes of its own calls.
             spread.may_merge &= state.tracking.is_none();
             let job = Atomic::begin(self.coordination.clone(), spread, &mut steps);
             let mut requests = steps.into_requests();
             return match requests.pop_if(|_| is_deferred) {
                 Some(only) => self.defer_request(cx, state, command, job, only),
-                None => self.send_requests(cx, state, (command, way), job, requests),
+                None => self.send_requests(cx, state, (command, reach), job, requests),
             };
         }
         if let Some(split) = &mut spread.split {
@@ -144,7 +167,7 @@ impl Router {
             spread.work.calls = Rope::default();
         }
         let requests = steps.into_requests();
-        self.send_requests(cx, state, (command, spread.way), spread, requests)
+        self.send_requests(cx, state, (command, spread.reach), spread, requests)
     }
 }
 
@@ -192,10 +215,19 @@ impl EncodedMultiStep for Spread {
     }
 }
 
-/// Where bursts are deferred, the only work that writes without being alone is a script that keeps to one slot. It begins with
-/// one call.
+fn is_local(cx: &Context, work: &Work) -> bool {
+    if !work.is_wide {
+        return cx.has_one_owner || cx.view.is_one_group(&work.slots);
+    }
+    // At version 4 only a transaction across groups finds out whether a flush is too large (`fourth_version`).
+    let is_simple = (work.is_transaction || work.reads) && cx.view.map.groups.len() == 1;
+    cx.has_one_owner && (is_simple || cx.version.commits_without_limits())
+}
+
 fn is_deferred(cx: &Context, state: &mut Connection, spread: &Spread) -> bool {
-    spread.way == Way::Write && cx.defers(state, Way::Write.into(), || spread.work.size())
+    spread.may_defer
+        && spread.reach.way == Way::Write
+        && cx.defers(state, spread.reach, || spread.work.size())
 }
 
 /// A command on the whole keyspace. With one home for all of them, they do not hold each other's.

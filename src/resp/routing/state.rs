@@ -88,10 +88,12 @@ impl Router {
     /// How the next burst keeps its order.
     #[inline]
     pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
-        match cx.view.map.groups.len() {
-            _ if !(self.orders_pipelines && self.is_atomic(mode)) => Order::None,
-            1 => Order::Log,
-            _ => Order::Deferral,
+        if !(self.orders_pipelines && self.is_atomic(mode)) {
+            Order::None
+        } else if cx.version.stops_chains() || cx.view.map.groups.len() == 1 {
+            Order::Group
+        } else {
+            Order::Slot
         }
     }
 

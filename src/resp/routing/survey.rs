@@ -32,7 +32,7 @@ impl Router {
         job: impl EncodedMultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        if self.order(cx, state.mode()) != Order::Deferral {
+        if self.order(cx, state.mode()) == Order::None || cx.view.map.groups.len() == 1 {
             return self.begin_steps(cx, state, Way::Read, job, ask);
         }
         let (mut steps, mut survey) =

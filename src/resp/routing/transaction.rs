@@ -7,7 +7,7 @@ use sunstar_commands::Command;
 use super::state::Router;
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
-use crate::plan::{Route, Way, Work, exec_call};
+use crate::plan::{Reach, Route, Way, Work, exec_call};
 use crate::protocol::{CROSS_SLOT, Rope, Verdict};
 
 impl Router {
@@ -41,11 +41,11 @@ impl Router {
     }
 
     /// What a transaction that goes this way may share a burst with.
-    pub(crate) fn way_of(cx: &Context, route: &Route) -> Way {
+    pub(crate) fn reach_of(cx: &Context, route: &Route) -> Reach {
         match route {
-            Route::Slot(_, call) if cx.is_staged(call.len()) => Way::Node,
-            Route::Slot(..) => Way::Write,
-            Route::Spread(spread) => spread.way,
+            Route::Slot(_, call) if cx.is_staged(call.len()) => Way::Node.into(),
+            Route::Slot(slot, _) => Way::Write.at(*slot),
+            Route::Spread(spread) => spread.reach,
         }
     }
 
@@ -60,17 +60,17 @@ impl Router {
         match route {
             Route::Slot(slot, call)
                 if shape == Shape::Transaction
-                    && state.burst.defers(Way::Write.into())
+                    && state.burst.defers(Way::Write.at(slot))
                     && !cx.is_staged(call.len()) =>
             {
-                let pending = state.begin_call(command, (Way::Write.into(), shape), cx.now);
+                let pending = state.begin_call(command, (Way::Write.at(slot), shape), cx.now);
                 state.defer(pending, Stake::whole(slot), |calls| call.write_to(calls))
             }
             Route::Slot(slot, call) => {
                 let is_staged = cx.is_staged(call.len());
                 let ticket = cx.submit_call(slot, call, false);
                 let verdict =
-                    cx.begin_submitted(state, command, (Way::Write.into(), shape), ticket);
+                    cx.begin_submitted(state, command, (Way::Write.at(slot), shape), ticket);
                 if is_staged {
                     state.keep_alone();
                 }

@@ -27,13 +27,9 @@ impl SlotTables {
         self.prepared.has_any() || self.locks.has_any()
     }
 
-    /// Whether a command that meets a hold stops those behind it in its frame. A group that has all slots gets whole
-    /// pipelines, and nothing else keeps their order.
-    #[inline]
-    pub fn stops_frames(&self) -> bool {
-        self.prepared.has_any()
-            && self.moment.rules.keeps_order_behind_holds()
-            && self.ownership.served_count() == u32::from(SLOT_COUNT)
+    /// Whether all slots are served here, though some may be held.
+    pub fn has_all_slots(&self) -> bool {
+        self.ownership.served_count() == u32::from(SLOT_COUNT)
     }
 
     /// A range that is held and has some of these slots.

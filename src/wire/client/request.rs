@@ -16,6 +16,9 @@ pub const EXPECT_ABSENT: u8 = 1;
 /// In an operation's flags: `Call` has no key; in its place is the slot in two little-endian bytes.
 pub const BY_SLOT: u8 = 2;
 
+/// In an operation's flags: it is put off unless the group has run the one before it (`schema/across.md`).
+pub const FOLLOWS: u8 = 4;
+
 /// A client's frame after its handshake.
 #[derive(Clone, Copy, Debug)]
 pub enum Request<'a> {
@@ -85,6 +88,14 @@ impl<'a> WriteBatch<'a> {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether there is a command at this position, and it has the flag [`FOLLOWS`].
+    pub fn follows(&self, position: usize) -> bool {
+        self.batch
+            .rows
+            .get(position)
+            .is_some_and(|row| schema::Operation(*row).flags() & FOLLOWS != 0)
     }
 
     /// The commands in order.
@@ -184,7 +195,7 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// What it does.
     pub kind: OperationKind,
-    /// `EXPECT_ABSENT`, `BY_SLOT` or 0.
+    /// Any of `EXPECT_ABSENT`, `BY_SLOT` and `FOLLOWS`.
     pub flags: u8,
     /// The key, `1..=KEY_MAX` bytes; with `BY_SLOT` the slot instead.
     pub key: &'a [u8],

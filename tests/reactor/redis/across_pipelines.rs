@@ -22,15 +22,8 @@ fn count(bytes: &[u8], part: &[u8]) -> usize {
     bytes.windows(part.len()).filter(|window| *window == part).count()
 }
 
-fn lines(numbers: std::ops::Range<usize>, line: impl Fn(usize) -> String) -> String {
+pub(super) fn lines(numbers: std::ops::Range<usize>, line: impl Fn(usize) -> String) -> String {
     numbers.map(line).collect::<Vec<_>>().join("\r\n")
-}
-
-/// Milliseconds until a pipeline is answered.
-fn rounds(door: &mut Door, client: ConnectionId, commands: &str) -> (u64, String) {
-    let before = door.cluster.now;
-    let replies = door.say(client, commands);
-    (door.cluster.now.since(before).0 / 1_000, replies)
 }
 
 #[test]
@@ -138,7 +131,7 @@ fn reads_behind_one_that_has_found_a_new_value_are_repeated() {
 fn long_pipelines_take_a_few_rounds() {
     let mut door = Door::atomic(1);
     let client = pipelining(&mut door, 1);
-    let (round, _) = rounds(&mut door, client, "SET a 1\r\nSET b 1");
+    let (round, _) = door.time(client, "SET a 1\r\nSET b 1");
     let script = "EVAL \"return redis.call('incr', KEYS[1])\" 1";
     for _ in 0..20 {
         door.say(client, &format!("{script} s"));
@@ -152,7 +145,7 @@ fn long_pipelines_take_a_few_rounds() {
         ("MULTI\r\nINCR k#\r\nEXEC", "+OK +QUEUED *1 :4"),
     ] {
         let commands = lines(0..200, |number| line.replace('#', &number.to_string()));
-        let (took, replies) = rounds(&mut door, client, &commands);
+        let (took, replies) = door.time(client, &commands);
         assert_eq!(replies, [reply; 200].join(" "));
         assert!(took <= 10 * round, "{line}: {took} ms, and {round} for two commands");
     }
@@ -220,7 +213,7 @@ fn two_gateways_claim_different_keys_of_a_slot_but_not_the_same_key_and_no_third
     let mut try_claim = |keys: &str, is_left: bool| {
         door.restart(false);
         let client = door.connect(1);
-        door.say(client, "GET x\r\nGET y\r\nGET z");
+        door.say(client, "GET x\r\nGET z\r\nGET w");
         door.deaf_after = is_left.then_some(CLAIM);
         let commands: Vec<_> = keys.split(' ').map(|key| format!("INCR {key}")).collect();
         let replies = door.say_briefly(client, &commands.join("\r\n"));

@@ -1,19 +1,50 @@
-//! The order of pipelines that meet holds, where one group has all slots.
+//! Work whose keys one group has: what it costs, and its order when it meets holds or its slots leave.
 
-use sunstar::base::{ClusterVersion, ConnectionId};
+use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot};
+use sunstar::reactor::PlacementOperation;
 
+use super::across_pipelines::lines;
 use crate::front_door::Door;
 
 const RUN: &[u8] = b"\x03\0\0\0RUN";
 
+/// The gateway's view stays as it was.
+fn move_slots(door: &mut Door, (first, last): (u16, u16), to: GroupId) {
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots: vec![(first, last)], to });
+    door.cluster.run_until(20_000, |cluster| {
+        let served = cluster.reactor(NodeId(1)).served_slots(to).expect("a group");
+        (first..=last).rev().all(|slot| served.contains(Slot::new(slot).expect("a slot")))
+    });
+}
+
+/// Three groups, of which the first has all slots.
+fn gathered() -> Door {
+    let mut door = Door::atomic(1);
+    move_slots(&mut door, (0, SLOT_COUNT - 1), GroupId(1));
+    door.update_view();
+    door
+}
+
+/// A client of a gateway that has not heard that the slot of `b` has left.
+fn deserted() -> (Door, ConnectionId) {
+    let mut door = gathered();
+    let (client, slot) = (door.connect(1), Slot::of_key(b"b").number());
+    door.say(client, "MSET a 0 b 0");
+    move_slots(&mut door, (slot, slot), GroupId(2));
+    (door, client)
+}
+
 /// Two clients, while a flush has committed and still holds all slots but its home, that of `h`.
 fn held() -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::atomic_of(1, ClusterVersion::NEWEST);
+    let mut door = Door::atomic(1);
+    move_slots(&mut door, (0, SLOT_COUNT - 1), GroupId(1));
     let (client, other) = (door.connect(1), door.connect(2));
     let session = door.say(other, "SET h 0\r\nSELECT 9\r\nSESSION OPEN");
     let token = session.rsplit(' ').next().expect("a token");
     door.lost = Some(RUN);
     assert_eq!(door.say_briefly(other, &format!("ONCE h {token} 1 FLUSHDB")), "+OK");
+    assert!(door.has_sent(RUN));
+    door.update_view();
     (door, client, other)
 }
 
@@ -71,4 +102,119 @@ fn a_read_of_a_free_slot_is_not_older_than_one_before_it_that_has_met_a_hold() {
         let heard = released(&mut door, client);
         assert!(heard.ends_with("$-1 $1 1"), "{first}: {heard}");
     }
+}
+
+#[test]
+fn another_connection_goes_on_beside_one_that_has_met_a_hold() {
+    let (mut door, client, other) = held();
+    door.ask(client, "SET x 1\r\nINCR h");
+    assert_eq!(door.say_briefly(other, "SELECT 0\r\nINCR h"), "+OK :1");
+    assert_eq!(released(&mut door, client), "+OK :2");
+}
+
+/// Pipelines of 40 commands on the keys that `key` names.
+fn pipelines(key: impl Fn(usize) -> String) -> [String; 7] {
+    let script = "EVAL \"return redis.call('incr', ARGV[1])\" 1";
+    [
+        lines(0..40, |n| format!("SET {} 1", key(n))),
+        lines(0..40, |n| format!("GET {}", key(n))),
+        lines(0..20, |n| format!("INCR {}\r\nGET {}", key(n), key(n + 1))),
+        lines(0..40, |n| format!("MSET {} 1 {} 2", key(n), key(n + 1))),
+        lines(0..40, |n| format!("MGET {} {}", key(n), key(n + 1))),
+        lines(0..40, |n| format!("MULTI\r\nINCR {}\r\nINCR {}\r\nEXEC", key(n), key(n + 1))),
+        lines(0..40, |n| format!("{script} {} {}", key(n), key(n + 1))),
+    ]
+}
+
+fn assert_costs_as_one_group(mut door: Door, work: &[String]) {
+    let mut single = Door::atomic_of(1, ClusterVersion::NEWEST);
+    let (client, _) = (door.connect(1), single.connect(1));
+    for commands in work {
+        // The first run opens sessions and registers scripts.
+        assert_eq!(door.say(client, commands), single.say(client, commands), "{commands}");
+        let (frames, replies) = door.count_frames(client, commands);
+        assert_eq!((frames, replies), single.count_frames(client, commands), "{commands:?}");
+        assert!(frames <= 4, "{frames} for {commands:?}");
+    }
+    for step in ["CLAIM", "HOLD", "TRY"] {
+        assert!(!door.has_sent(step.as_bytes()), "{step}");
+    }
+}
+
+#[test]
+fn the_owner_of_all_slots_works_as_the_only_group_does() {
+    let mut work = pipelines(|n| format!("k{n}")).to_vec();
+    let wide =
+        ["KEYS k1", "DBSIZE", "SWAPDB 0 1", "FLUSHDB", "MULTI\r\nSET a 1\r\nFLUSHALL\r\nEXEC"];
+    work.extend(wide.map(String::from));
+    assert_costs_as_one_group(gathered(), &work);
+}
+
+#[test]
+fn so_does_the_owner_of_all_keys_of_a_pipeline() {
+    let door = Door::atomic(1);
+    let is_owned =
+        |key: &String| door.cluster.map().group_of(Slot::of_key(key.as_bytes())) == GroupId(2);
+    let keys: Vec<_> = (0..500).map(|n| format!("k{n}")).filter(is_owned).collect();
+    assert_costs_as_one_group(door, &pipelines(|n| keys[n].clone()));
+}
+
+#[test]
+fn a_write_waits_behind_one_whose_slot_has_left() {
+    for first in [
+        "MSET a 1 b 1",
+        "MSET b 1 a 1",
+        "MULTI\r\nSET a 1\r\nSET b 1\r\nEXEC",
+        "EVAL \"return redis.call('mset', 'a', 1, 'b', 1)\" 1 a",
+    ] {
+        let (mut door, client) = deserted();
+        let heard = door.say(client, &format!("SET c 1\r\n{first}\r\nINCR a\r\nINCR b"));
+        assert!(heard.ends_with("+OK :2 :2"), "{first}: {heard}");
+    }
+}
+
+#[test]
+fn a_read_is_not_older_than_one_before_it_whose_slot_has_left() {
+    let (mut door, client) = deserted();
+    let other = door.connect(2);
+    door.ask(client, "MGET c b\r\nGET a");
+    door.lost = Some(b"HOLD");
+    assert_eq!(door.hear(client), "");
+    assert_eq!(door.say_briefly(other, "SET a 1"), "+OK");
+    assert_eq!(released(&mut door, client), "*2 $-1 $1 0 $1 1");
+}
+
+#[test]
+fn a_chain_that_stops_at_every_command_is_not_sent_whole_each_time() {
+    let (mut door, client) = deserted();
+    let replies = door.say(client, &lines(0..64, |n| format!("MSET a {n} b {n}")));
+    assert_eq!(replies, ["+OK"; 64].join(" "));
+    let sent = door.frames.windows(5).filter(|it| it == b"LOCAL").count();
+    assert!(sent < 64 * 11, "{sent}");
+    assert_eq!(door.say(client, "MGET a b"), "*2 $2 63 $2 63");
+}
+
+#[test]
+fn select_and_publish_do_not_cut_a_pipeline() {
+    for mut door in [gathered(), Door::atomic(1)] {
+        let (client, subscriber) = (door.connect(1), door.connect(2));
+        door.say(subscriber, "SUBSCRIBE news");
+        let step = |n| format!("SELECT {}\r\nSET k{n} {n}\r\nPUBLISH news {n}", n % 2);
+        let (rounds, replies) = door.time(client, &lines(100..300, step));
+        assert_eq!(replies, ["+OK +OK :1"; 200].join(" "));
+        assert!(rounds < 100, "{rounds}");
+        let messages = lines(100..300, |n| format!("*3 $7 message $4 news $3 {n}"));
+        assert_eq!(door.heard(subscriber), messages.replace("\r\n", " "));
+        assert_eq!(door.say(client, "DBSIZE\r\nGET k101\r\nGET k100"), ":100 $3 101 $-1");
+    }
+}
+
+#[test]
+fn a_message_waits_for_the_writes_before_it_even_if_its_client_leaves() {
+    let (mut door, client, subscriber) = held();
+    door.say_briefly(subscriber, "SUBSCRIBE news");
+    door.say_briefly(client, "SET x 1\r\nSET h 1\r\nPUBLISH news 1");
+    door.gateway.closed(client);
+    assert_eq!(door.hear(subscriber), "");
+    assert_eq!(released(&mut door, subscriber), "*3 $7 message $4 news $1 1");
 }

@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::limits::SESSION_WINDOW_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, Time};
-use sunstar_wire::client::encode_open_session;
+use sunstar_wire::client::{FOLLOWS, encode_open_session};
 
 use super::batch::{Batch, BatchState, Staged};
 use super::fields::Fields;
@@ -162,6 +162,32 @@ impl Channel {
                 self.next_sequence.0 += 1;
             }
         }
+    }
+
+    /// Adds a command right behind its predecessor, if that is the last of a frame in the making that has room.
+    #[inline]
+    pub(super) fn maybe_follow(
+        &mut self,
+        command: &Fields<'_>,
+        caller: Caller,
+        shared: &Shared,
+    ) -> bool {
+        let queue =
+            if command.is_read() { &mut self.staged_reads } else { &mut self.staged_writes };
+        let Some(staged) = queue.back_mut() else { return false };
+        if staged.callers.last().is_none_or(|last| last.serial + 1 != caller.serial)
+            || staged.is_full_for(command.size(), &shared.options)
+        {
+            return false;
+        }
+        if command.is_read() {
+            staged.push(Sequence(0), command, caller);
+        } else {
+            let flags = command.flags | if shared.marks_chains { FOLLOWS } else { 0 };
+            staged.push(self.next_sequence, &Fields { flags, ..*command }, caller);
+            self.next_sequence.0 += 1;
+        }
+        true
     }
 
     /// Sends what can be sent now.

@@ -177,11 +177,11 @@ impl Channel {
         self.failures = 0;
         let (mut again, mut offset) = (false, 0);
         let evidence = batch.evidence();
-        let (mut commands, mut verdicts) = (Vec::new(), Verdicts::of(&batch, shared));
+        let (mut commands, mut verdicts) = (Vec::new(), Verdicts::of(&batch));
         for (at, ((caller, evidence), (row, value))) in
             batch.callers.iter().zip(evidence).zip(reply.answers()).enumerate()
         {
-            let verdict = verdicts.judge(row, caller.ticket);
+            let verdict = verdicts.judge((row, value), caller);
             again |= verdict.is_again();
             let place = Place { group: self.group, index: row.index, position: row.position };
             let evidence = Evidence { place, ..evidence };
@@ -211,13 +211,13 @@ impl Channel {
     fn send_back(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut Shared) {
         let mut strays = Vec::new();
         strays_of(&batch.frame, &batch.callers, &mut strays);
-        let (mut rows, mut verdicts) = (reply.answers(), Verdicts::of(batch, shared));
+        let (mut rows, mut verdicts) = (reply.answers(), Verdicts::of(batch));
         // Once one call has missed a source, those behind it bring theirs too, which saves each a round trip.
         let mut brought = None;
         for mut stray in strays {
             // Those of an atomic batch are alike.
-            let (row, _) = rows.nth(stray.len() - 1).expect("one for each command");
-            let Verdict::Again(no_effect) = verdicts.judge(row, stray.caller.ticket) else {
+            let (row, value) = rows.nth(stray.len() - 1).expect("one for each command");
+            let Verdict::Again(no_effect) = verdicts.judge((row, value), &stray.caller) else {
                 continue;
             };
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);

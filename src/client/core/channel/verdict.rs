@@ -4,15 +4,15 @@
 //! there, and only this file makes one.
 
 use sunstar_base::GroupId;
+use sunstar_txn::FOREIGN;
 use sunstar_wire::client::{Answer, Status};
 
 use crate::api::{Doubt, Effect, Rejection};
 use crate::core::batch::Batch;
-use crate::core::completions::is_step;
 use crate::core::long::meaning_of;
 use crate::core::planted::{Mistake, makes};
 use crate::core::shared::{Misplaced, Shared};
-use crate::core::stray::Stray;
+use crate::core::stray::{Caller, Stray};
 
 /// What a group says of one command.
 pub(super) enum Verdict {
@@ -34,28 +34,22 @@ pub(super) struct NoEffect {
 /// Judges the answers to one frame, in their order.
 pub(super) struct Verdicts<'a> {
     batch: &'a Batch,
-    /// They are reads that keep their order between slots.
-    is_one_line: bool,
-    /// One of them has to wait for its slot. Those behind it are read again, or they would be older than it.
+    /// The last one was a read that has no result yet. Its followers are read again, or they would be older than it.
     is_stopped: bool,
 }
 
 impl<'a> Verdicts<'a> {
-    pub(super) fn of(batch: &'a Batch, shared: &Shared) -> Self {
-        Self {
-            batch,
-            is_one_line: batch.identity.is_none() && shared.has_one_line(),
-            is_stopped: false,
-        }
+    pub(super) const fn of(batch: &'a Batch) -> Self {
+        Self { batch, is_stopped: false }
     }
 
     #[inline]
-    pub(super) fn judge(&mut self, row: Answer, ticket: u64) -> Verdict {
-        if row.status == Status::WrongSlot {
-            self.is_stopped = self.is_one_line;
-        } else if self.is_stopped && !is_step(ticket) {
+    pub(super) fn judge(&mut self, (row, value): (Answer, &[u8]), caller: &Caller) -> Verdict {
+        if self.is_stopped && caller.follows {
             return Verdict::Again(NoEffect { elsewhere: None });
         }
+        self.is_stopped = (row.status == Status::WrongSlot || caller.is_call && value == FOREIGN)
+            && self.batch.identity.is_none();
         Verdict::of(row, self.batch)
     }
 }

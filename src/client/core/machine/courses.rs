@@ -14,7 +14,6 @@ use sunstar_wire::client::OperationKind;
 
 use super::Core;
 use crate::api::{Evidence, Outcome, Rejection};
-use crate::core::completions::is_step;
 use crate::core::detours::{Turn, take_late};
 use crate::core::fields::Fields;
 use crate::core::planted::{Mistake, makes};
@@ -28,18 +27,17 @@ impl Core {
     /// Stages a command, or an atomic batch of several, with the channel of its slot, or keeps it until
     /// that is known. `caller`: of the first.
     pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
-        let is_behind =
-            self.detours.is_paused(None, self.shared.now) && waits_in_line(&commands[0], caller);
-        let paused = (!is_behind).then_some(slot);
-        if self.unmapped_slots.contains(&slot) {
+        if caller.follows && !(makes(Mistake::PipelinePassesHold) && self.detours.has_waiting()) {
+            self.follow_or_park(slot, &commands[0], caller);
+        } else if self.unmapped_slots.contains(&slot) {
             self.await_map(Stray::new(commands, caller));
-        } else if self.detours.is_paused(paused, self.shared.now)
+        } else if self.detours.is_paused(slot, self.shared.now)
             && !(makes(Mistake::PipelinePassesHold) && self.detours.has_waiting())
         {
             if caller.deadline <= self.shared.now + self.last_call() {
                 return self.reject(&Stray::new(commands, caller), Rejection::SlotMoving);
             }
-            let resume_at = self.detours.hold(paused, Stray::new(commands, caller));
+            let resume_at = self.detours.hold(slot, Stray::new(commands, caller));
             self.shared.wake_before(resume_at.min(caller.deadline));
         } else if let Some(position) = self.channel_of(slot) {
             self.channels[position].stage(commands, caller, &mut self.shared);
@@ -90,10 +88,6 @@ impl Core {
                 self.shared.strays.push(stray);
             } else if let Some(named) = self.listed_channel(named) {
                 let turn = Turn { asked, named, mapped: self.mapped_channel(slot) };
-                let stops_all = named == asked
-                    && self.shared.has_one_line()
-                    && waits_in_line(&stray.fields()[0], stray.caller);
-                let slot = (!stops_all).then_some(slot);
                 self.shared.map_stale |=
                     self.detours.turn(slot, turn, self.shared.now, &mut self.shared.random);
                 self.shared.strays.push(stray);
@@ -137,7 +131,7 @@ impl Core {
     }
 
     /// The channel of the group to be asked for `slot`, as far as is known.
-    fn channel_of(&self, slot: Slot) -> Option<usize> {
+    pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
         self.detours.channel_of(slot).or_else(|| self.mapped_channel(slot))
     }
 
@@ -178,10 +172,4 @@ impl Core {
             self.shared.completions.failed(caller.ticket, outcome, Evidence::default());
         }
     }
-}
-
-/// The steps of transactions and of transfers keep no order with other commands, and may be what those wait for.
-fn waits_in_line(command: &Fields<'_>, caller: Caller) -> bool {
-    !(is_step(caller.ticket)
-        || command.kind == OperationKind::Call && Step::passes_holds(command.value))
 }

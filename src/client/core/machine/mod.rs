@@ -1,5 +1,6 @@
 //! [`Core`]: takes commands and events, and hands them to the channels and links.
 
+mod chains;
 mod courses;
 mod links;
 mod local;
@@ -8,7 +9,7 @@ mod map;
 mod tests;
 mod transfers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
@@ -24,7 +25,7 @@ use super::fields::{Fields, Tail, check_batch};
 use super::link::{Phase, Purpose};
 use super::map_fetch::MapFetch;
 use super::shared::{Counters, Shared};
-use super::stray::{Caller, Stray};
+use super::stray::{Caller, Parked, Stray};
 use super::transfer::Transfers;
 use crate::api::{
     Command, CommandError, Completion, Credentials, Evidence, Options, Outcome, Rejection,
@@ -57,6 +58,10 @@ pub struct Core {
     transfers: Transfers,
     /// The last `Caller::serial` given.
     serial: u64,
+    /// New commands follow the one before them.
+    is_chaining: bool,
+    /// Followers that the caller has yet to take back.
+    parked: VecDeque<Parked>,
     /// Set by `shut_down`: nothing is taken any more.
     closing: bool,
     /// Replies to `CloseSession` still awaited: request, and the connection it was sent on.
@@ -86,6 +91,8 @@ impl Core {
             unmapped_slots: BTreeSet::new(),
             transfers: Transfers::default(),
             serial: 0,
+            is_chaining: false,
+            parked: VecDeque::new(),
             closing: false,
             farewells: BTreeMap::new(),
         }
@@ -136,7 +143,7 @@ impl Core {
             let named =
                 is_call.then(|| self.shared.sources.withhold(ticket, fields.value)).flatten();
             let fields = Fields { value: named.as_deref().unwrap_or(fields.value), ..fields };
-            let caller = self.caller(ticket);
+            let caller = self.chained_caller(ticket, fields.kind);
             self.route_new(slot.unwrap_or_else(|| fields.slot()), fields, caller);
         } else {
             self.transfer(ticket, &[fields]);
@@ -391,7 +398,7 @@ impl Core {
     fn caller(&mut self, ticket: u64) -> Caller {
         self.serial += u64::from(self.shared.options.in_order);
         let deadline = self.shared.now + self.shared.options.operation_timeout;
-        Caller { ticket, deadline, serial: self.serial }
+        Caller { ticket, deadline, serial: self.serial, follows: false, is_call: false }
     }
 
     fn queue(&mut self, position: usize) {

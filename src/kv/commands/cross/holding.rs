@@ -205,21 +205,33 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
 }
 
 fn run_committed(space: &mut Keyspace<'_>, call: Call<'_>, is_last: bool) -> Outcome {
-    work::begin(u64::MAX, &Terms::UNLIMITED);
-    // This flush was not tried out, so no memory is reserved for its journal. Nothing can fail from here on.
-    let skips_journal = is_last && space.run.is_some() && keyspace::is_flush(call);
-    if skips_journal {
-        space.tables_mut().commit();
-    }
-    let outcome = call.run(space, &mut Reply::outer(Vec::new(), Bound::NONE));
-    if skips_journal {
-        space.tables_mut().begin_journal();
-    }
+    let mut reply = Reply::outer(Vec::new(), Bound::NONE);
+    // This flush was not tried out, so no memory is reserved for its journal.
+    let outcome = if is_last && space.run.is_some() && keyspace::is_flush(call) {
+        flush_without_limits(space, call, &mut reply)
+    } else {
+        work::begin(u64::MAX, &Terms::UNLIMITED);
+        call.run(space, &mut reply)
+    };
     match outcome {
         // The receipt had the same error, so the client has been told.
         Ok(()) | Err(Failure::Error(_)) => Ok(()),
         Err(failure) => Err(limit(format!("ERR a committed write failed: {}", failure.text()))),
     }
+}
+
+/// Runs a flush of any size that ends its call. Nothing can fail from here on, so it needs no journal.
+pub(super) fn flush_without_limits(
+    space: &mut Keyspace<'_>,
+    call: Call<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    work::begin(u64::MAX, &Terms::UNLIMITED);
+    space.room = Room::UNLIMITED;
+    space.tables_mut().commit();
+    let outcome = call.run(space, reply);
+    space.tables_mut().begin_journal();
+    outcome
 }
 
 /// Such entries replay as they ran: in a run of slots a write has the limits of version 3, and is lost if it meets one.

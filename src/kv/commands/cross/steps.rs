@@ -11,6 +11,7 @@ use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::commands::keyspace;
 
 /// A call of `CROSS` within an entry. `args`: those behind that word.
 pub(crate) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
@@ -63,8 +64,13 @@ fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome
     if space.tables().is_held(space.slot) {
         return Err(Failure::Held);
     }
+    let call = Call::resolve(space, call);
+    if is_sure_flush(space, call) {
+        begin_committed(space, Vec::new(), reply);
+        return holding::flush_without_limits(space, call, reply);
+    }
     let savepoint = space.state_mut().savepoint();
-    if divert(space, Call::resolve(space, call), reply)? {
+    if divert(space, call, reply)? {
         space.roll_back(savepoint);
     } else if space.has_strayed.get() {
         reply.amend_first(STRAYED);
@@ -72,7 +78,27 @@ fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome
     Ok(())
 }
 
-/// The same of a read, or of a write that its caller undoes. Returns whether it has met such a key.
+/// Whether a call is nothing but a flush, and all its keys are at hand.
+fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
+    keyspace::is_flush(call)
+        && call.scope.is_across
+        && space.rules().commits_without_limits()
+        && space.tables().has_all_slots()
+        && !space.tables().has_holds()
+}
+
+/// Whether a call that meets a hold is to wait for its end. Where one group has all slots, a transaction across groups
+/// would only add holds that send further calls the same way.
+fn outwaits_holds(space: &Keyspace<'_>) -> bool {
+    let tables = space.tables();
+    // A read is in no log, so it needs no version.
+    (space.rules().stops_chains() || space.is_read())
+        && tables.has_all_slots()
+        && tables.has_holds()
+        && tables.entered_slot().is_none()
+}
+
+/// The same as [`local`] of a read, or of a write that its caller undoes. Returns whether it has met such a key.
 pub(crate) fn divert(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
@@ -84,6 +110,7 @@ pub(crate) fn divert(
     space.diverts = false;
     match outcome {
         Ok(()) => {}
+        Err(Failure::Held) if outwaits_holds(space) => return Err(Failure::Held),
         Err(Failure::Elsewhere | Failure::Held) => {
             reply.truncate(0);
             return tell(reply, &Answer::Foreign).map(|()| true);

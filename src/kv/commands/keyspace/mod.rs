@@ -18,7 +18,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
 use crate::planted::{Mistake, makes};
 
-/// Beyond so many keys that go one by one, a flush in a transaction is left to the protocol across groups, where the last
+/// Beyond so many keys that go one by one, or without room for their journal, a flush in a transaction is left to the protocol across groups, where the last
 /// request needs no journal. A script is not, because it would then run again for each of its steps.
 const JOURNALED_KEYS: u64 = 250_000;
 
@@ -123,7 +123,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     }
     let own = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
-    let mut journaled = 0;
+    let (mut journaled, may_divert) = (0, space.diverts && !space.is_scripted);
     for slot in all_slots(space)? {
         let entries = space.tables().slot_sums(slot).1 as u64;
         if entries == 0 {
@@ -136,11 +136,14 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
             continue;
         }
         journaled += keys;
-        if journaled > JOURNALED_KEYS && space.diverts && !space.is_scripted {
+        if journaled > JOURNALED_KEYS && may_divert {
             return Err(Failure::Held);
         }
         for database in databases.clone() {
-            space.within(slot, Scope::of(database), remove_keys)?;
+            match space.within(slot, Scope::of(database), remove_keys) {
+                Err(Failure::NoRoom(_)) if may_divert => return Err(Failure::Held),
+                outcome => outcome?,
+            }
         }
     }
     reply.ok();

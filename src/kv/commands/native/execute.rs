@@ -17,13 +17,10 @@
 //! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
 
 use sunstar_base::decimal::{self, Decimal};
-use sunstar_base::stage::STAGE;
 use sunstar_store::effects::{DEL, NEW};
 use sunstar_store::slots::{KeyCursor, SlotTables};
 use sunstar_store::string::Text;
 use sunstar_store::table::{Entry, Located, Name};
-use sunstar_txn::Step;
-use sunstar_txn::encoding::take_argument;
 
 use crate::api::command::{Operation, Status};
 use crate::planted::{Mistake, makes};
@@ -74,13 +71,6 @@ pub(crate) fn execute_at(
     }
     change.make(&mut cursor);
     outcome
-}
-
-/// Whether an operation keeps its place behind one that has met a hold. The steps that end holds cannot, and nor can the
-/// pieces of long calls, which may be such steps.
-pub(crate) fn waits_in_line(operation: &Operation<'_>) -> bool {
-    let Operation::Call { mut call, .. } = *operation else { return true };
-    !Step::passes_holds(call) && take_argument(&mut call) != Some(STAGE)
 }
 
 /// Whether `operation` needs a string, and its key holds a collection.

@@ -337,7 +337,9 @@ fn execute<'b>(
     if batch.session == SUSPENDING {
         waits::suspend(machine, batch);
     }
+    let follows = |place: Place| batch.follows((place.position - first.position) as usize);
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
+    session.set_chains(&follows);
     session.set_owner(owner_of(terms));
     if let Some(bytes) = string_max_of(terms) {
         session.limit_strings(bytes);
