@@ -82,7 +82,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Another node has no Redis address, so others stand in for it with cluster clients"
+          summary: "Another node has no `--resp-addr`, so others stand in for it with cluster clients"
           description: "Restart it with `--resp-addr`. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarCoreUnresponsive
         expr: sunstar_health_problems{rule="core_unresponsive"} > 0
