@@ -112,6 +112,8 @@ spec:
               valueFrom: {secretKeyRef: {name: sunstar, key: password}}
             - {name: SUNSTAR_NETWORK_CLIENT_ADDR, value: "0.0.0.0:7400"}
             - {name: SUNSTAR_NETWORK_PEER_ADDR, value: "0.0.0.0:7401"}
+            # Keep keys together until spreading pays, which --groups would turn off.
+            - {name: SUNSTAR_CLUSTER_AUTO_PLACEMENT, value: "true"}
             - {name: SUNSTAR_RESP_PLAIN_ADDR, value: "0.0.0.0:6379"}
             # Cluster clients are redirected to the pods' names, which resolve only inside Kubernetes.
             - {name: SUNSTAR_RESP_ADDR, value: "0.0.0.0:7403"}
