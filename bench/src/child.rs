@@ -122,6 +122,11 @@ impl Server {
         self.child.pid()
     }
 
+    /// Its resident memory.
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.child.resident_bytes()
+    }
+
     /// # Errors
     /// If it has ended, with the end of its log.
     pub(crate) fn check_alive(&mut self) -> Result<(), BenchError> {
@@ -206,6 +211,25 @@ impl Driver {
 
 fn misunderstood(line: &str, wanted: &dyn Display) -> BenchError {
     BenchError::Failed(format!("the client said {line:?}: {wanted}"))
+}
+
+/// Returns what `program` prints for one `argument`, such as `--version`.
+///
+/// # Errors
+/// `Missing`, with the `remedy`.
+pub(crate) fn consult(program: &Path, argument: &str, remedy: &str) -> Result<String, BenchError> {
+    match Command::new(program).arg(argument).output() {
+        Ok(output) if output.status.success() => {
+            Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        }
+        _ => Err(BenchError::Missing(format!("`{}` cannot be run; {remedy}", program.display()))),
+    }
+}
+
+/// The first word of `text` that is a version number, such as `9.1.0`; failing that, all of it.
+pub(crate) fn version_in(text: &str) -> &str {
+    let mut words = text.split([' ', '=', '\n']);
+    words.find(|word| word.starts_with(|first: char| first.is_ascii_digit())).unwrap_or(text)
 }
 
 /// This program's file.

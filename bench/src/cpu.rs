@@ -3,7 +3,7 @@
 //! Seconds of CPU per million operations are the steadiest figure on a shared machine, and they
 //! decide throughput on a busy one.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::time::{ClockId, clock_getcpuclockid};
 use nix::unistd::Pid;
@@ -25,6 +25,36 @@ pub(crate) fn own() -> Duration {
 /// If one of them is gone: its time would be missing from the sum.
 pub(crate) fn of(processes: &[u32]) -> Result<Duration, BenchError> {
     processes.iter().map(|pid| of_one(*pid)).sum()
+}
+
+/// Returns the result of `work`, and the CPU seconds that the processes used meanwhile.
+///
+/// # Errors
+/// If `work` fails, or one of them is gone.
+pub(crate) fn during<T>(
+    processes: &[u32],
+    work: impl FnOnce() -> Result<T, BenchError>,
+) -> Result<(T, f64), BenchError> {
+    let before = of(processes)?;
+    let result = work()?;
+    Ok((result, of(processes)?.saturating_sub(before).as_secs_f64()))
+}
+
+/// Waits until the processes are nearly idle, but at most `timeout`: a snapshot or a lagging replica would
+/// otherwise disturb the next measurement.
+///
+/// # Errors
+/// If one of them is gone.
+pub(crate) fn await_idle(processes: &[u32], timeout: Duration) -> Result<(), BenchError> {
+    const WINDOW: Duration = Duration::from_millis(50);
+    let began = Instant::now();
+    loop {
+        let before = of(processes)?;
+        std::thread::sleep(WINDOW);
+        if of(processes)?.saturating_sub(before) < WINDOW / 5 || began.elapsed() >= timeout {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns the CPU time that children of this process have used who have ended and were waited for.

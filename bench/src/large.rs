@@ -67,8 +67,12 @@ fn measure(
     (size, rounds): (usize, usize),
     interrupt: &Interrupt,
 ) -> Result<Value, BenchError> {
-    let shape =
-        Shape { groups: NonZeroUsize::new(1), memory: 2 << 30, redis: true, ..Shape::default() };
+    let shape = Shape {
+        groups: NonZeroUsize::new(1),
+        memory: Some(2 << 30),
+        redis: true,
+        ..Shape::default()
+    };
     let nodes = Nodes::start_shaped(program, directory, shape, interrupt)?;
     let (address, mut value) = (nodes.doors()[0], vec![0; size << 20]);
     fastrand::Rng::with_seed(1).fill(&mut value);

@@ -14,12 +14,16 @@ mod groups;
 mod large;
 #[cfg(feature = "server")]
 mod log;
+mod markdown;
 mod merged;
 mod movement;
 mod nodes;
 mod probe;
 mod raft;
 mod recovery;
+mod redis;
+mod report;
+mod rig;
 mod snapshot;
 mod soak;
 mod standstill;
@@ -39,6 +43,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Measures everything that docs/benchmarks.md shows, and prints its tables.
+    Report(report::Options),
     /// The same work for Sunstar and for another system, in turns, on the same disk.
     #[command(subcommand)]
     Compare(compare::Against),
@@ -82,6 +88,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
+        Command::Report(options) => report::run(&options),
         Command::Compare(against) => compare::run(&against),
         #[cfg(feature = "server")]
         Command::Floor(options) => floor::run(&options),

@@ -6,14 +6,15 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use serde_json::Value;
+use sunstar::base::SLOT_COUNT;
 use sunstar_test_authority::Authority;
 use sunstar_testbed::{Cluster, Node, Proxy, Signal, http};
 
-use crate::child::{Interrupt, ended, own_program};
+use crate::child::{Interrupt, consult, ended, own_program};
 use crate::error::BenchError;
 
 /// A running cluster. Its nodes are killed when it is dropped.
@@ -59,6 +60,13 @@ impl Nodes {
         });
         let mut nodes = Self { cluster, _relays: relays, interrupt: interrupt.clone() };
         nodes.restart(interrupt)?;
+        if shape.forward && shape.groups.is_none() && shape.nodes * shape.cores > 1 {
+            // Such a cluster gathers its slots before it reports ready.
+            interrupt.wait_until("every node is ready", PATIENCE, || {
+                Ok(nodes.cluster.all().iter().all(Node::is_ready))
+            })?;
+            nodes.await_placement()?;
+        }
         Ok(nodes)
     }
 
@@ -126,6 +134,40 @@ impl Nodes {
         })
     }
 
+    /// Continues the nodes, and waits until every slot has a steady leader, on whichever node.
+    ///
+    /// # Errors
+    /// If a node does not answer, or that does not happen in time.
+    pub(crate) fn resume_serving(&self) -> Result<(), BenchError> {
+        self.cluster.all().iter().for_each(Node::resume);
+        self.await_placement()
+    }
+
+    /// The node at this position.
+    pub(crate) fn node(&mut self, position: usize) -> &mut Node {
+        self.cluster.node(position)
+    }
+
+    /// The leader's replica of each group that serves slots.
+    ///
+    /// # Errors
+    /// If a node does not answer.
+    pub(crate) fn serving_groups(&self) -> Result<Vec<Group>, BenchError> {
+        let replicas = self.cores()?.into_iter().flat_map(|core| core.groups);
+        Ok(replicas.filter(|group| group.role == "leader" && group.slots > 0).collect())
+    }
+
+    /// The position of the node that leads the group with the most keys.
+    ///
+    /// # Errors
+    /// If a node does not answer, or there is no leader.
+    pub(crate) fn leader(&self) -> Result<usize, BenchError> {
+        let largest = self.serving_groups()?.into_iter().max_by_key(|group| group.keys);
+        let leader = largest.and_then(|group| group.leader);
+        let position = self.cluster.configs().position(|config| Some(config.id) == leader);
+        position.ok_or_else(|| BenchError::Failed("the cluster has lost its leader".into()))
+    }
+
     /// Process ids of the nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.cluster.all().iter().map(|node| node.process().pid()).collect()
@@ -166,6 +208,12 @@ impl Nodes {
         self.cluster.configs().filter_map(|config| config.resp).collect()
     }
 
+    /// The Redis address of the node that follows the one at `position`.
+    pub(crate) fn door_after(&self, position: usize) -> SocketAddr {
+        let doors = self.doors();
+        doors[(position + 1) % doors.len()]
+    }
+
     /// Client addresses of all nodes, as the load takes them.
     pub(crate) fn targets(&self) -> String {
         self.cluster.targets().join(",")
@@ -181,6 +229,19 @@ impl Nodes {
             cores.extend(status(config.admin)?.cores);
         }
         Ok(cores)
+    }
+
+    /// Waits until slots and leaders stay where they are.
+    fn await_placement(&self) -> Result<(), BenchError> {
+        let (mut last, mut since) = (Vec::new(), Instant::now());
+        self.interrupt.wait_until("slots and leaders stay in place", PATIENCE, || {
+            let groups = self.serving_groups()?;
+            let served: usize = groups.iter().map(|group| group.slots).sum();
+            if groups != last || served != usize::from(SLOT_COUNT) {
+                (last, since) = (groups, Instant::now());
+            }
+            Ok(since.elapsed() >= AT_REST)
+        })
     }
 
     fn check_alive(&mut self) -> Result<(), BenchError> {
@@ -204,16 +265,21 @@ impl Nodes {
 
 /// What a cluster is like.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a switch of the server")]
 pub(crate) struct Shape {
     pub(crate) nodes: usize,
+    /// Of each node.
+    pub(crate) cores: usize,
     /// Groups at the first start; `None` for the server's default.
     pub(crate) groups: Option<NonZeroUsize>,
-    /// Bytes of state that each node may hold.
-    pub(crate) memory: u64,
+    /// Bytes of state that each node may hold; `None` for the server's default.
+    pub(crate) memory: Option<u64>,
     /// Whether they serve clients of Redis.
     pub(crate) redis: bool,
     /// Whether each of them then serves every slot, and commits across groups.
     pub(crate) forward: bool,
+    /// Whether pipelines keep their order only within a slot.
+    pub(crate) unordered: bool,
     /// Whether they use TLS, with the files of `make_certificates`.
     pub(crate) tls: bool,
     /// How long what one node says to another is on its way, besides what the kernel takes.
@@ -222,15 +288,24 @@ pub(crate) struct Shape {
     pub(crate) skew: Duration,
 }
 
+impl Shape {
+    /// Three nodes that forward, with the server's defaults.
+    pub(crate) fn forwarding() -> Self {
+        Self { redis: true, forward: true, memory: None, ..Self::default() }
+    }
+}
+
 impl Default for Shape {
     fn default() -> Self {
         let (distance, skew) = (Duration::ZERO, Duration::ZERO);
         Self {
             nodes: NODES,
+            cores: 1,
             groups: None,
-            memory: 1 << 30,
+            memory: Some(1 << 30),
             redis: false,
             forward: false,
+            unordered: false,
             tls: false,
             distance,
             skew,
@@ -290,7 +365,7 @@ pub(crate) struct Placement {
 }
 
 /// One replica, as far as the benchmarks look at it.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct Group {
     /// Of the group it belongs to.
     #[serde(rename = "group")]
@@ -299,6 +374,12 @@ pub(crate) struct Group {
     pub(crate) term: u64,
     /// The number of the node that leads it, as far as this one knows.
     pub(crate) leader: Option<u64>,
+    role: String,
+    /// Slots served.
+    #[serde(default)]
+    slots: usize,
+    #[serde(default)]
+    keys: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -313,9 +394,9 @@ fn status(admin: SocketAddr) -> Result<Status, BenchError> {
         .map_err(|error| BenchError::Failed(format!("{admin} said {body:?}: {error}")))
 }
 
-/// Nodes with one core each and the server's default log; `--overprovisioned`, since they share the CPUs.
+/// Nodes with the server's default log; `--overprovisioned`, since they share the CPUs.
 fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, BenchError> {
-    let layout = sunstar_testbed::Shape { nodes: shape.nodes, smp: 1 };
+    let layout = sunstar_testbed::Shape { nodes: shape.nodes, smp: shape.cores };
     let mut cluster = Cluster::new(program, directory, layout);
     if shape.redis {
         cluster.serve_resp();
@@ -323,9 +404,15 @@ fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, Be
     if shape.forward {
         cluster.set("resp-forward", true);
     }
+    if shape.unordered {
+        cluster.set("resp-unordered-pipelines", true);
+    }
     for (position, node) in cluster.nodes().iter_mut().enumerate() {
         let config = node.config_mut();
-        config.set("memory", shape.memory).unset("log-segment-bytes").unset("cluster-name");
+        config.unset("memory").unset("log-segment-bytes").unset("cluster-name");
+        if let Some(memory) = shape.memory {
+            config.set("memory", memory);
+        }
         if let Some(groups) = shape.groups {
             config.set("groups", groups);
         }
@@ -367,16 +454,17 @@ pub(crate) fn find(named: Option<&Path>) -> Result<PathBuf, BenchError> {
         Some(path) => path.to_owned(),
         None => own_program()?.with_file_name("sunstar"),
     };
-    let version =
-        Command::new(&path).arg("version").stdin(Stdio::null()).stdout(Stdio::null()).status();
-    match version {
-        Ok(status) if status.success() => Ok(path),
-        _ => Err(BenchError::Missing(format!(
-            "`{} version` does not run; build the server with `cargo build --release`, or name it \
-             with --sunstar PATH",
-            path.display()
-        ))),
-    }
+    version(&path)?;
+    Ok(path)
+}
+
+/// The server's version, with its commit if the build recorded one.
+///
+/// # Errors
+/// If it does not run.
+pub(crate) fn version(program: &Path) -> Result<String, BenchError> {
+    let remedy = "build the server with `cargo build --release`, or name it with --sunstar PATH";
+    Ok(consult(program, "version", remedy)?.trim_start_matches("sunstar ").to_owned())
 }
 
 /// Builds the server in this program's profile, if cargo started this program.
@@ -404,6 +492,8 @@ fn build() -> Result<(), BenchError> {
 
 const NODES: usize = 3;
 const PATIENCE: Duration = Duration::from_mins(1);
+/// How long a placement must last to count as final.
+const AT_REST: Duration = Duration::from_millis(100);
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
@@ -418,6 +508,17 @@ mod tests {
             arguments.contains("--data-dir=/d/n3 ") && arguments.contains("--memory=1073741824 ")
         );
         assert!(!arguments.contains("--log-segment-bytes"), "{arguments}");
+    }
+
+    #[test]
+    fn a_forwarding_cluster_is_measured_with_its_defaults() {
+        let cluster =
+            prepare(Path::new("s"), Path::new("/d"), Shape::forwarding()).expect("no skew");
+        let config = cluster.all()[0].config();
+        assert_eq!(config.get("resp-forward"), Some("true"));
+        for flag in ["groups", "memory", "resp-unordered-pipelines"] {
+            assert_eq!(config.get(flag), None, "{flag}");
+        }
     }
 
     #[test]

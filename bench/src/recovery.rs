@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
     let program = nodes::find(options.sunstar.as_deref())?;
     let directory = directory_in(&options.dir)?;
-    let shape = Shape { nodes: 1, memory: options.data * 4, ..Shape::default() };
+    let shape = Shape { nodes: 1, memory: Some(options.data * 4), ..Shape::default() };
     let mut node = Nodes::start_shaped(&program, directory.path(), shape, &interrupt)?;
     let data = directory.path().join("n1").join("core-0");
     interrupt.explain(fill(options, &node, &data))?;

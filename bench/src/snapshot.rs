@@ -82,7 +82,7 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
     let interrupt = Interrupt::register()?;
     let program = nodes::find(options.sunstar.as_deref())?;
     let directory = directory_in(&options.dir)?;
-    let shape = Shape { memory: options.data * 4, ..Shape::default() };
+    let shape = Shape { memory: Some(options.data * 4), ..Shape::default() };
     let cluster = Nodes::start_shaped(&program, directory.path(), shape, &interrupt)?;
     interrupt.explain(fill(options, &cluster))?;
     let stalls_before = stall_max_ms(&cluster)?;

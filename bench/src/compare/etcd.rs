@@ -1,14 +1,13 @@
 //! Three etcd nodes on loopback, with etcd's defaults: every write synced before it is acknowledged.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 use std::time::Duration;
 
 use sunstar_testbed::free_address;
 
 use super::etcd_client;
-use crate::child::{Interrupt, Server};
+use crate::child::{Interrupt, Server, consult, version_in};
 use crate::error::BenchError;
 
 /// A running cluster. Its nodes are killed when it is dropped.
@@ -20,25 +19,14 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Returns the program, having made sure that it runs.
+    /// Returns the program's version.
     ///
     /// # Errors
     /// `Missing`, with what to install.
-    pub(crate) fn find(program: &Path) -> Result<PathBuf, BenchError> {
-        let version = Command::new(program)
-            .arg("--version")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status();
-        match version {
-            Ok(status) if status.success() => Ok(program.to_owned()),
-            _ => Err(BenchError::Missing(format!(
-                "`{}` cannot be run; install it with `apt-get install etcd-server` (Debian, \
-                 Ubuntu), or name it with --etcd PATH",
-                program.display()
-            ))),
-        }
+    pub(crate) fn version(program: &Path) -> Result<String, BenchError> {
+        let remedy = "install it with `apt-get install etcd-server` (Debian, Ubuntu), or name it \
+                      with --etcd PATH";
+        Ok(version_in(&consult(program, "--version", remedy)?).to_owned())
     }
 
     /// Starts three nodes under `directory` and waits until they agree on a leader.
@@ -129,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_missing_program_says_what_to_install() {
-        let error = Etcd::find(Path::new("/nonexistent/etcd")).expect_err("there is none");
+        let error = Etcd::version(Path::new("/nonexistent/etcd")).expect_err("there is none");
         assert!(matches!(error, BenchError::Missing(_)));
         assert!(error.to_string().contains("apt-get install etcd-server"), "{error}");
     }

@@ -9,23 +9,26 @@
 //! first changes with every round. The client is a process of its own, so that its CPU time and
 //! the servers' are counted apart, over the same window.
 
+pub(crate) mod contest;
 mod drive;
 mod etcd;
 mod etcd_client;
+pub(crate) mod groups;
 mod ours;
 mod protobuf;
 mod redis;
 mod report;
+pub(crate) mod valkey;
 
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
 pub(crate) use self::drive::Begin;
-use self::etcd::Etcd;
+pub(crate) use self::etcd::Etcd;
 pub(crate) use self::ours::start_client;
-pub(crate) use self::report::{Drove, Operation, Ratio, Run, Spread, median, to_f64};
+pub(crate) use self::report::{Drove, Operation, Ratio, Run, Spread, Summary, median, to_f64};
 use self::report::{Pair, Work, summarize};
 #[cfg(feature = "server")]
 pub(crate) use self::{
@@ -36,6 +39,7 @@ use crate::child::{self, Driver, Interrupt};
 use crate::error::BenchError;
 use crate::nodes::{self, Nodes, Shape};
 use crate::probe;
+use crate::rig::{self, Rig};
 
 /// The other system.
 #[derive(Debug, clap::Subcommand)]
@@ -45,6 +49,10 @@ pub(crate) enum Against {
     /// One Redis (Debian packages `redis-server` and `redis-tools`), with and without a synced log, against
     /// three of ours, all under `redis-benchmark`.
     Redis(redis::Options),
+    /// Valkey with two replicas and a synced log against three of ours with default settings.
+    Valkey(rig::Options),
+    /// Our default settings against one group, and against a group on every core.
+    Groups(groups::Options),
 }
 
 /// What to measure.
@@ -93,9 +101,12 @@ pub(crate) struct Options {
     /// Connections of the client of Sunstar, at most one for each outstanding request.
     #[arg(long, default_value_t = 4)]
     sunstar_connections: usize,
-    /// Raft groups of Sunstar; by default each node leads one. etcd has one in all.
+    /// Raft groups of Sunstar; without it, the server's default. etcd has one in all.
     #[arg(long)]
     sunstar_groups: Option<NonZeroUsize>,
+    /// Starts Sunstar with --resp-forward and default settings. Its keys then begin in one group.
+    #[arg(long)]
+    sunstar_forward: bool,
     /// Measures only one of the two, for work on it; then there are no ratios.
     #[arg(long, value_enum)]
     only: Option<System>,
@@ -143,6 +154,8 @@ pub(crate) fn run(against: &Against) -> Result<(), BenchError> {
     match against {
         Against::Etcd(options) => beside_etcd(options),
         Against::Redis(options) => redis::run(options),
+        Against::Valkey(options) => valkey::run(options),
+        Against::Groups(options) => groups::run(options),
     }
 }
 
@@ -155,9 +168,42 @@ fn beside_etcd(options: &Options) -> Result<(), BenchError> {
     bench.interrupt.explain(result)
 }
 
+/// Measures small values in `etcd` and in a forwarding cluster with default settings.
+///
+/// # Errors
+/// If a cluster does not start, or an operation failed.
+pub(crate) fn defaults_beside_etcd(
+    rig: &Rig,
+    etcd: &Path,
+    keys: u64,
+) -> Result<Vec<Summary>, BenchError> {
+    let options = Options {
+        outstanding: vec![1, 64, 512],
+        value_size: vec![16],
+        operation: vec![Operation::Write, Operation::Read],
+        rounds: rig.options.rounds.get(),
+        seconds: rig.options.seconds.get().into(),
+        warmup: 0.2,
+        keys,
+        dir: rig.options.dir.clone(),
+        etcd: etcd.to_owned(),
+        etcd_threads: 1,
+        etcd_connections: 4,
+        etcd_spread: false,
+        sunstar: Some(rig.sunstar.clone()),
+        sunstar_connections: 4,
+        sunstar_groups: None,
+        sunstar_forward: true,
+        only: None,
+        seed: 1,
+    };
+    let pairs = Bench::new(&options)?.pairs(|_| {})?;
+    refuse_errors(&pairs)?;
+    Ok(summarize(&pairs))
+}
+
 struct Bench<'a> {
     options: &'a Options,
-    etcd: PathBuf,
     sunstar: PathBuf,
     interrupt: Interrupt,
 }
@@ -166,9 +212,11 @@ impl<'a> Bench<'a> {
     fn new(options: &'a Options) -> Result<Self, BenchError> {
         let interrupt = Interrupt::register()?;
         let wanted = |system| options.only.is_none_or(|only| only == system);
+        if wanted(System::Etcd) {
+            Etcd::version(&options.etcd)?;
+        }
         Ok(Self {
             options,
-            etcd: if wanted(System::Etcd) { Etcd::find(&options.etcd)? } else { PathBuf::new() },
             sunstar: if wanted(System::Sunstar) {
                 nodes::find(options.sunstar.as_deref())?
             } else {
@@ -188,15 +236,18 @@ impl<'a> Bench<'a> {
     }
 
     fn run_both(&self) -> Result<(), BenchError> {
-        let mut pairs = Vec::new();
-        for (round, value_size, outstanding) in self.rounds() {
-            for pair in self.pair(round, value_size, outstanding)? {
-                println!("{}", json!({"kind": "pair", "pair": pair}));
-                pairs.push(pair);
-            }
-        }
+        let pairs = self.pairs(|pair| println!("{}", json!({"kind": "pair", "pair": pair})))?;
         println!("{}", json!({"kind": "summary", "works": summarize(&pairs)}));
         refuse_errors(&pairs)
+    }
+
+    /// Measures every round, and passes each pair to `show` as it comes.
+    fn pairs(&self, show: impl Fn(&Pair)) -> Result<Vec<Pair>, BenchError> {
+        let mut pairs = Vec::new();
+        for (round, value_size, outstanding) in self.rounds() {
+            pairs.extend(self.pair(round, value_size, outstanding)?.into_iter().inspect(&show));
+        }
+        Ok(pairs)
     }
 
     fn rounds(&self) -> impl Iterator<Item = (usize, usize, usize)> + 'a {
@@ -244,10 +295,12 @@ impl<'a> Bench<'a> {
         let directory = child::directory_in(&self.options.dir)?;
         let cluster = match system {
             System::Etcd => {
-                Cluster::Etcd(Etcd::start(&self.etcd, directory.path(), &self.interrupt)?)
+                Cluster::Etcd(Etcd::start(&self.options.etcd, directory.path(), &self.interrupt)?)
             }
             System::Sunstar => {
-                let shape = Shape { groups: self.options.sunstar_groups, ..Shape::default() };
+                let Options { sunstar_groups: groups, sunstar_forward, .. } = *self.options;
+                let base = if sunstar_forward { Shape::forwarding() } else { Shape::default() };
+                let shape = Shape { groups, ..base };
                 Cluster::Ours(Nodes::start_shaped(
                     &self.sunstar,
                     directory.path(),
@@ -271,9 +324,18 @@ impl<'a> Bench<'a> {
 
     fn measure(&self, cluster: &Cluster, work: Work, preload: bool) -> Result<Run, BenchError> {
         self.interrupt.check()?;
-        let mut driver = self.client(cluster, &self.begin(work, preload))?;
-        let (drove, used): (Drove, _) = driver.watch(&cluster.pids())?;
-        Ok(Run::new(&drove, used.as_secs_f64()))
+        let begin = self.begin(work, preload);
+        match cluster {
+            Cluster::Etcd(etcd) => {
+                let (drove, used): (Drove, _) =
+                    self.etcd_client(etcd, &begin)?.watch(&etcd.pids())?;
+                Ok(Run::new(&drove, used.as_secs_f64()))
+            }
+            Cluster::Ours(nodes) => {
+                let connections = self.options.sunstar_connections.min(begin.outstanding);
+                ours::measure(&self.sunstar, nodes, connections, &begin, &self.interrupt)
+            }
+        }
     }
 
     const fn begin(&self, work: Work, preload: bool) -> Begin {
@@ -282,30 +344,22 @@ impl<'a> Bench<'a> {
         Begin { operation, outstanding, value_size, keys, seconds, warmup, seed, preload }
     }
 
-    fn client(&self, cluster: &Cluster, begin: &Begin) -> Result<Driver, BenchError> {
+    fn etcd_client(&self, etcd: &Etcd, begin: &Begin) -> Result<Driver, BenchError> {
         let options = self.options;
-        match cluster {
-            Cluster::Etcd(etcd) => {
-                let mut endpoints = etcd.endpoints()?;
-                if !options.etcd_spread {
-                    endpoints.truncate(1);
-                }
-                let endpoints: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
-                let connections = options.etcd_connections.min(begin.outstanding);
-                let arguments = [
-                    "drive".to_owned(),
-                    "etcd".to_owned(),
-                    format!("--endpoints={}", endpoints.join(",")),
-                    format!("--threads={}", options.etcd_threads.min(connections)),
-                    format!("--connections={connections}"),
-                ];
-                Driver::start(arguments.into_iter().chain(begin.arguments()))
-            }
-            Cluster::Ours(ours) => {
-                let connections = options.sunstar_connections.min(begin.outstanding);
-                start_client(ours, connections, None, begin)
-            }
+        let mut endpoints = etcd.endpoints()?;
+        if !options.etcd_spread {
+            endpoints.truncate(1);
         }
+        let endpoints: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
+        let connections = options.etcd_connections.min(begin.outstanding);
+        let arguments = [
+            "drive".to_owned(),
+            "etcd".to_owned(),
+            format!("--endpoints={}", endpoints.join(",")),
+            format!("--threads={}", options.etcd_threads.min(connections)),
+            format!("--connections={connections}"),
+        ];
+        Driver::start(arguments.into_iter().chain(begin.arguments()))
     }
 
     fn probe(&self) -> Result<f64, BenchError> {
@@ -318,20 +372,11 @@ enum Cluster {
     Ours(Nodes),
 }
 
-impl Cluster {
-    fn pids(&self) -> Vec<u32> {
-        match self {
-            Self::Etcd(etcd) => etcd.pids(),
-            Self::Ours(ours) => ours.pids(),
-        }
-    }
-}
-
 /// Figures of a run in which operations failed are printed, but are no result.
 fn refuse_errors(pairs: &[Pair]) -> Result<(), BenchError> {
     let errors: u64 = pairs.iter().map(|pair| pair.etcd.errors + pair.sunstar.errors).sum();
     if errors == 0 {
         return Ok(());
     }
-    Err(BenchError::Failed(format!("{errors} operations failed: see `errors` in the lines above")))
+    Err(BenchError::Failed(format!("{errors} operations failed, so the figures do not count")))
 }

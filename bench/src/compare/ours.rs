@@ -1,13 +1,16 @@
 //! The client that Sunstar is measured with: the load engine, in a process of its own.
 
+use std::path::Path;
 use std::time::Duration;
 
+use serde::Deserialize;
 use sunstar::base::{Micros, slot_runs};
 use sunstar::load::{self, LoadOptions, Report, Workload};
 
 use super::drive::{Begin, say};
-use super::report::{Drove, Operation, to_f64};
-use crate::child::Driver;
+use super::report::{Drove, Operation, Run, to_f64};
+use crate::child::{Driver, Interrupt};
+use crate::cpu;
 use crate::error::BenchError;
 use crate::nodes::Nodes;
 
@@ -45,6 +48,62 @@ pub(crate) fn start_client(
     ];
     let slots = slots.map(|slots| format!("--slots={slots}"));
     Driver::start(ours.into_iter().chain(slots).chain(begin.arguments()))
+}
+
+/// Measures `cluster` with `sunstar bench`, so that client and servers are of the same build.
+///
+/// # Errors
+/// If the cluster cannot be reached.
+pub(super) fn measure(
+    program: &Path,
+    cluster: &Nodes,
+    connections: usize,
+    begin: &Begin,
+    interrupt: &Interrupt,
+) -> Result<Run, BenchError> {
+    let bench = |workload: &[&str], seconds: f64| {
+        let mut command = sunstar_testbed::process::command(program);
+        command.args(["bench", "--output=json"]).args(workload).args([
+            format!("--target={}", cluster.targets()),
+            format!("--connections={connections}"),
+            format!("--in-flight={}", begin.outstanding),
+            format!("--duration={}ms", (seconds * 1e3).ceil()),
+            format!("--keys={}", begin.keys),
+            format!("--value-size={}", begin.value_size),
+            format!("--seed={}", begin.seed),
+        ]);
+        let output = interrupt.output("sunstar bench", &mut command)?;
+        serde_json::from_slice::<Printed>(&output.stdout).map_err(|error| {
+            let complaint = String::from_utf8_lossy(&output.stderr);
+            BenchError::Failed(format!("sunstar bench printed no result ({error}): {complaint}"))
+        })
+    };
+    let workload = match begin.operation {
+        Operation::Write => ["--workload=put", "--no-preload"],
+        Operation::Read => ["--workload=get", "--no-preload"],
+    };
+    if begin.preload {
+        bench(&["--workload=get"], 0.001)?;
+    }
+    if begin.warmup > 0.0 {
+        bench(&workload, begin.warmup)?;
+    }
+    let (printed, used) = cpu::during(&cluster.pids(), || bench(&workload, begin.seconds))?;
+    let Printed { ops, duration_s: seconds, p50_us, p99_us, errors, unknown, cpu_s } = printed;
+    let errors = errors + unknown;
+    Ok(Run::new(&Drove { ops, seconds, p50_us, p99_us, errors, client_cpu_s: cpu_s }, used))
+}
+
+/// The part of a [`Report`] that is read back from JSON.
+#[derive(Deserialize)]
+struct Printed {
+    ops: u64,
+    duration_s: f64,
+    p50_us: f64,
+    p99_us: f64,
+    errors: u64,
+    unknown: u64,
+    cpu_s: f64,
 }
 
 /// One value of a flag, not several.

@@ -12,21 +12,20 @@
 
 mod benchmark;
 mod report;
-mod server;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::json;
 
 use self::benchmark::{Benchmark, Task};
 use self::report::{Measured, Turn, summarize, table};
-use self::server::{Redis, find};
 use super::report::Run;
 use crate::child::{self, Interrupt};
 use crate::error::BenchError;
 use crate::nodes::{self, Nodes, Shape};
 use crate::probe;
+use crate::redis::server::{self, Redis, find};
 
 /// What to measure.
 #[derive(Clone, Debug, clap::Args)]
@@ -164,7 +163,8 @@ impl<'a> Bench<'a> {
             }
             System::Redis | System::RedisSynced => {
                 let is_synced = system == System::RedisSynced;
-                Servers::Redis(Redis::start(directory.path(), is_synced, tls, &self.interrupt)?)
+                let (program, path) = (Path::new("redis-server"), directory.path());
+                Servers::Redis(Redis::start(program, path, is_synced, tls, &self.interrupt)?)
             }
         };
         let benchmark = servers.benchmark(self.options, &self.interrupt);

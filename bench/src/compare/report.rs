@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::markdown::figure;
+
 /// What a client process measured.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Drove {
@@ -169,6 +171,17 @@ impl RunSummary {
             server_cpu_s_per_mop: spread(|run| run.server_cpu_s_per_mop),
             client_cpu_s_per_mop: spread(|run| run.client_cpu_s_per_mop),
         }
+    }
+
+    /// For a table: thousands of operations per second, and the servers' CPU µs for each.
+    pub(crate) fn throughput(&self) -> String {
+        let (thousands, cpu_us) = (self.ops_per_s.median / 1e3, self.server_cpu_s_per_mop.median);
+        format!("{} ({})", figure(thousands), figure(cpu_us))
+    }
+
+    /// For a table: p50 and p99 in milliseconds.
+    pub(crate) fn latency(&self) -> String {
+        format!("{} / {}", figure(self.p50_us.median / 1e3), figure(self.p99_us.median / 1e3))
     }
 }
 

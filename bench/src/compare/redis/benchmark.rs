@@ -1,13 +1,14 @@
-//! `redis-benchmark`, and what it says.
+//! `redis-benchmark` with its built-in commands.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::Command;
 use crate::child::Interrupt;
 use crate::compare::report::{Drove, Run, to_f64};
 use crate::cpu;
 use crate::error::BenchError;
+use crate::redis::benchmark::{self, Length};
 
 /// Commands that leave hardly a key out: of a cluster the program takes one for each slot, at random; of one
 /// server only one.
@@ -59,50 +60,29 @@ impl Benchmark<'_> {
         let batches = to_f64(trial.ops) / trial.seconds * span.as_secs_f64() / to_f64(batch as u64);
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
         let batches = batches.max(1.0) as usize;
-        let before = cpu::of(servers)?;
-        let drove = self.run(task, batch * batches)?;
-        let used = cpu::of(servers)?.saturating_sub(before);
-        Ok(Run::new(&drove, used.as_secs_f64()))
+        let (drove, used) = cpu::during(servers, || self.run(task, batch * batches))?;
+        Ok(Run::new(&drove, used))
     }
 
     fn run(&self, task: Task, commands: usize) -> Result<Drove, BenchError> {
-        self.interrupt.check()?;
-        let before = cpu::of_ended_children()?;
-        let began = Instant::now();
-        let mut command = std::process::Command::new("redis-benchmark");
-        let output = self
-            .interrupt
-            .output("redis-benchmark", command.args(self.arguments(task, commands)))?;
-        let seconds = began.elapsed().as_secs_f64();
-        let client_cpu_s = cpu::of_ended_children()?.saturating_sub(before).as_secs_f64();
-        let said = String::from_utf8_lossy(&output.stdout);
-        match said.lines().find_map(|line| read(line, commands)) {
-            Some(drove) if output.status.success() => Ok(Drove { client_cpu_s, ..drove }),
-            _ => Err(BenchError::Failed(format!(
-                "redis-benchmark {task:?}, after {seconds:.1} s: {said}{}",
-                String::from_utf8_lossy(&output.stderr)
-            ))),
-        }
+        let (program, length) = ("redis-benchmark".as_ref(), Length::Commands(commands as u64));
+        benchmark::run(program, self.address, length, self.arguments(task), self.interrupt)
     }
 
-    fn arguments(&self, task: Task, commands: usize) -> Vec<String> {
+    fn arguments(&self, task: Task) -> Vec<String> {
         let command = match task.command {
             Command::Set => "set",
             Command::Get => "get",
             Command::Incr => "incr",
         };
         let pairs = [
-            ("-h", self.address.ip().to_string()),
-            ("-p", self.address.port().to_string()),
             ("-c", self.clients.to_string()),
             ("-P", task.pipeline.to_string()),
-            ("-n", commands.to_string()),
             ("-d", self.value_size.to_string()),
             ("-t", command.to_owned()),
         ];
         let mut arguments: Vec<String> =
             pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
-        arguments.push("--csv".to_owned());
         if self.tls {
             // Verifying a certificate costs nothing per command.
             arguments.extend(["--tls", "--insecure"].map(str::to_owned));
@@ -112,41 +92,5 @@ impl Benchmark<'_> {
             arguments.extend(["--cluster", "--threads", "1"].map(str::to_owned));
         }
         arguments
-    }
-}
-
-/// A line of its table: name, commands per second, then latencies in milliseconds: mean, least, median,
-/// 95th and 99th percentile, greatest.
-fn read(line: &str, commands: usize) -> Option<Drove> {
-    let mut cells = line.split(',').map(|cell| cell.trim_matches('"'));
-    if !matches!(cells.next()?, "SET" | "GET" | "INCR") {
-        return None;
-    }
-    let figures: Vec<f64> = cells.map_while(|cell| cell.parse().ok()).collect();
-    let &[per_second, _, _, p50, _, p99, _] = figures.as_slice() else { return None };
-    let ops = commands as u64;
-    Some(Drove {
-        ops,
-        seconds: to_f64(ops) / per_second,
-        p50_us: p50 * 1e3,
-        p99_us: p99 * 1e3,
-        errors: 0,
-        client_cpu_s: 0.0,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_line_of_the_table_is_read() {
-        let head = r#""test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms""#;
-        assert_eq!(read(head, 1), None);
-        assert_eq!(read("Cluster has 3 master nodes:", 1), None);
-        let line = r#""SET","40000.00","4.374","0.152","3.055","11.775","11.919","11.991""#;
-        let drove = read(line, 80_000).expect("as it is written");
-        assert_eq!((drove.ops, drove.seconds), (80_000, 2.0));
-        assert_eq!((drove.p50_us, drove.p99_us), (3_055.0, 11_919.0));
     }
 }

@@ -1,14 +1,13 @@
-//! Redis as a process, and what servers of its protocol say of themselves.
+//! Redis or Valkey as a process, and what servers of its protocol say of themselves.
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use sunstar_testbed::free_address;
 use sunstar_testbed::resp::Connection;
 
-use crate::child::{Interrupt, Server};
+use crate::child::{Interrupt, Server, consult};
 use crate::error::BenchError;
 use crate::nodes::CERTIFICATE;
 
@@ -22,24 +21,14 @@ const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// `Missing`, with the Debian package that has it.
-pub(super) fn find(program: &str, package: &str) -> Result<(), BenchError> {
-    let version = Command::new(program)
-        .arg("--version")
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    match version {
-        Ok(status) if status.success() => Ok(()),
-        _ => Err(BenchError::Missing(format!(
-            "`{program}` cannot be run; install it with `apt-get install {package}` (Debian, Ubuntu)"
-        ))),
-    }
+pub(crate) fn find(program: &str, package: &str) -> Result<(), BenchError> {
+    let remedy = format!("install it with `apt-get install {package}` (Debian, Ubuntu)");
+    consult(Path::new(program), "--version", &remedy).map(|_| ())
 }
 
 /// A running Redis. It is killed when it is dropped.
 #[derive(Debug)]
-pub(super) struct Redis {
+pub(crate) struct Redis {
     server: Server,
     address: SocketAddr,
 }
@@ -50,7 +39,8 @@ impl Redis {
     ///
     /// # Errors
     /// If it ends, or does not answer in time.
-    pub(super) fn start(
+    pub(crate) fn start(
+        program: &Path,
         directory: &Path,
         is_synced: bool,
         tls: bool,
@@ -66,7 +56,7 @@ impl Redis {
             );
             arguments.extend(flags.split(' ').map(str::to_owned));
         }
-        let mut server = Server::start("redis-server", Path::new("redis-server"), arguments, &log)?;
+        let mut server = Server::start(program.display().to_string(), program, arguments, &log)?;
         interrupt.wait_until("Redis answers", PATIENCE, || {
             server.check_alive()?;
             Ok(ask(address, "PING").is_ok_and(|reply| reply.starts_with("+PONG")))
@@ -77,11 +67,43 @@ impl Redis {
         Ok(Self { server, address })
     }
 
-    pub(super) fn pid(&self) -> u32 {
+    /// Makes `replicas` follow this server, and waits until they do.
+    ///
+    /// # Errors
+    /// If one refuses, or does not follow in time.
+    pub(crate) fn replicate_to(
+        &self,
+        replicas: &[Self],
+        interrupt: &Interrupt,
+    ) -> Result<(), BenchError> {
+        // By default a primary waits five seconds for more replicas.
+        query(self.address, "CONFIG SET repl-diskless-sync-delay 0")?;
+        let follow = format!("REPLICAOF {} {}", self.address.ip(), self.address.port());
+        for replica in replicas {
+            query(replica.address, &follow)?;
+        }
+        interrupt.wait_until("the replicas follow", PATIENCE, || {
+            Ok(self.replicas_online()? == replicas.len())
+        })
+    }
+
+    /// How many replicas receive this server's writes.
+    ///
+    /// # Errors
+    /// If it does not answer.
+    pub(crate) fn replicas_online(&self) -> Result<usize, BenchError> {
+        Ok(query(self.address, "INFO replication")?.matches("state=online").count())
+    }
+
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.server.resident_bytes()
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
         self.server.pid()
     }
 
-    pub(super) const fn address(&self) -> SocketAddr {
+    pub(crate) const fn address(&self) -> SocketAddr {
         self.address
     }
 }
@@ -106,7 +128,7 @@ fn arguments(port: u16, directory: &Path, is_synced: bool) -> Vec<String> {
 ///
 /// # Errors
 /// If they do not in time.
-pub(super) fn await_cluster(doors: &[SocketAddr], interrupt: &Interrupt) -> Result<(), BenchError> {
+pub(crate) fn await_cluster(doors: &[SocketAddr], interrupt: &Interrupt) -> Result<(), BenchError> {
     interrupt.wait_until("every node knows the others' doors", PATIENCE, || {
         Ok(doors.iter().all(|&door| {
             let knows_all =
@@ -115,6 +137,25 @@ pub(super) fn await_cluster(doors: &[SocketAddr], interrupt: &Interrupt) -> Resu
                 && ask(door, "CLUSTER NODES").is_ok_and(knows_all)
         }))
     })
+}
+
+/// How many keys a server holds.
+///
+/// # Errors
+/// If it does not say.
+pub(crate) fn key_count(address: SocketAddr) -> Result<u64, BenchError> {
+    let reply = query(address, "DBSIZE")?;
+    let count = reply.trim_start_matches(':').parse();
+    count.map_err(|_| BenchError::Failed(format!("DBSIZE at {address}: {reply}")))
+}
+
+/// Like `ask`, but an error reply fails too.
+fn query(address: SocketAddr, line: &str) -> Result<String, BenchError> {
+    let reply = ask(address, line).map_err(BenchError::io(format!("{line} at {address}")))?;
+    if reply.starts_with('-') {
+        return Err(BenchError::Failed(format!("{line} at {address}: {reply}")));
+    }
+    Ok(reply)
 }
 
 /// What a server says to a line of words.

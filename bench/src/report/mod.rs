@@ -1,0 +1,177 @@
+//! Measures everything that `docs/benchmarks.md` shows, and writes its tables.
+//!
+//! Each section is printed and written as soon as it is measured, under a caption of its own. So a section can be
+//! repeated alone, and one that fails costs none of the others.
+
+mod caption;
+mod failover;
+mod memory;
+mod page;
+mod restart;
+mod throughput;
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::ValueEnum;
+
+use self::caption::Caption;
+use crate::compare::Etcd;
+use crate::compare::groups::Layout;
+use crate::error::BenchError;
+use crate::rig::{self, Rig};
+
+/// What to measure, and where the tables go.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Measures only these sections, in this order.
+    #[arg(long, value_delimiter = ',', value_enum)]
+    only: Vec<Section>,
+    /// Also replaces the tables in docs/benchmarks.md and README.md of this checkout.
+    #[arg(long, value_name = "CHECKOUT", num_args = 0..=1, default_missing_value = ".")]
+    write: Option<PathBuf>,
+    /// The commit that the program of --sunstar was built from, for the captions.
+    #[arg(long, requires = "sunstar")]
+    commit: Option<String>,
+    /// The etcd program.
+    #[arg(long, default_value = "etcd")]
+    etcd: PathBuf,
+    #[command(flatten)]
+    rig: rig::Options,
+}
+
+/// Prints the Markdown of each section.
+///
+/// # Errors
+/// At once if a program or a marker is missing. At the end if a section failed.
+pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
+    let sections = if options.only.is_empty() { Section::value_variants() } else { &options.only };
+    for section in sections {
+        section.peer(options)?;
+        if let Some(checkout) = &options.write {
+            section.check_markers(checkout)?;
+        }
+    }
+    let rig = Rig::new(&options.rig)?;
+    let caption = Caption::new(&rig, options.commit.clone())?;
+    let mut failed = Vec::new();
+    for section in sections {
+        let (name, began) = (section.name(), Instant::now());
+        match section.publish(options, &rig, &caption) {
+            Ok(()) => eprintln!("section {name} took {:.0?}", began.elapsed()),
+            Err(error) => {
+                rig.interrupt.check()?;
+                eprintln!("section {name} failed: {error}");
+                failed.push(name);
+            }
+        }
+    }
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let names = failed.join(",");
+    Err(BenchError::Failed(format!("some sections failed; repeat them with --only {names}")))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Section {
+    /// Throughput and latency beside Valkey with two replicas.
+    Valkey,
+    /// The same beside three etcd nodes.
+    Etcd,
+    /// Defaults beside one group and many, on three nodes with four cores.
+    ThreeNodes,
+    /// The same on one node with sixteen cores.
+    OneNode,
+    /// How long writes wait when the leader goes.
+    Failover,
+    /// How long a node takes to load its data.
+    Restart,
+    /// Resident bytes per key, beside Valkey.
+    Memory,
+}
+
+/// What a section has measured.
+#[derive(Default)]
+struct Findings {
+    /// Markdown for the page.
+    tables: String,
+    /// Rows for the README's table, without their outer bars.
+    headlines: Vec<String>,
+    /// Raw durable writes that were timed between its runs, in µs.
+    probes_us: Vec<f64>,
+}
+
+impl Section {
+    /// Its name on the command line and in markers.
+    fn name(self) -> String {
+        self.to_possible_value().expect("none is skipped").get_name().to_owned()
+    }
+
+    /// Name and version of the other program that it needs.
+    fn peer(self, options: &Options) -> Result<Option<String>, BenchError> {
+        let valkey = || options.rig.valkey_version();
+        Ok(match self {
+            Self::Valkey | Self::Memory => Some(format!("Valkey {}", valkey()?)),
+            Self::ThreeNodes | Self::OneNode | Self::Restart => {
+                Some(format!("`valkey-benchmark` {}", valkey()?))
+            }
+            Self::Etcd => Some(format!("etcd {}", Etcd::version(&options.etcd)?)),
+            Self::Failover => None,
+        })
+    }
+
+    fn has_headlines(self) -> bool {
+        matches!(self, Self::Valkey | Self::Etcd)
+    }
+
+    fn check_markers(self, checkout: &Path) -> Result<(), BenchError> {
+        if self.has_headlines() {
+            page::check(&checkout.join(README), &self.name())?;
+        }
+        page::check(&checkout.join(PAGE), &self.name())
+    }
+
+    fn publish(self, options: &Options, rig: &Rig, caption: &Caption) -> Result<(), BenchError> {
+        let (name, peer, before_us) = (self.name(), self.peer(options)?, rig.probe()?);
+        let Findings { tables, headlines, mut probes_us } = self.measure(options, rig)?;
+        probes_us.extend([before_us, rig.probe()?]);
+        let text = format!("\n\n{tables}\n{}\n\n", caption.text(peer, &probes_us));
+        print!("## {name}{text}");
+        let Some(checkout) = &options.write else { return Ok(()) };
+        if self.has_headlines() {
+            // These markers stand inside cells: on a line of their own they would end the table.
+            page::replace(&checkout.join(README), &name, &headlines.join(" |\n| "))?;
+        }
+        page::replace(&checkout.join(PAGE), &name, &text)
+    }
+
+    fn measure(self, options: &Options, rig: &Rig) -> Result<Findings, BenchError> {
+        let plain = |tables| Findings { tables, ..Findings::default() };
+        match self {
+            Self::Valkey => throughput::beside_valkey(rig),
+            Self::Etcd => throughput::beside_etcd(rig, &options.etcd),
+            Self::ThreeNodes => throughput::by_groups(rig, Layout { nodes: 3, cores: 4 }),
+            Self::OneNode => throughput::by_groups(rig, Layout { nodes: 1, cores: 16 }),
+            Self::Failover => failover::measure(rig).map(plain),
+            Self::Restart => restart::measure(rig).map(plain),
+            Self::Memory => memory::measure(rig).map(plain),
+        }
+    }
+}
+
+const PAGE: &str = "docs/benchmarks.md";
+const README: &str = "README.md";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_has_a_place_for_every_section() {
+        let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for section in Section::value_variants() {
+            section.check_markers(&checkout).unwrap();
+        }
+    }
+}
