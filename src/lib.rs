@@ -76,8 +76,3 @@ pub mod server;
 #[cfg(all(doctest, feature = "tokio"))]
 #[doc = include_str!("../docs/client.md")]
 struct ClientPage;
-
-/// The code of the Raft library's page, run as tests.
-#[cfg(doctest)]
-#[doc = include_str!("../docs/raft.md")]
-struct RaftPage;

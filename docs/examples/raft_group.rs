@@ -1,11 +1,11 @@
 //! An embedded Raft group: three replicas of a list of words, with disk, network and clock in memory.
 //!
-//! `cargo run -p sunstar --no-default-features --example raft_group`
+//! `cargo run -p sunstar-test-raft --example raft_group`
 
 use std::collections::{BTreeMap, VecDeque};
 
-use sunstar::base::{Bytes, GroupId, Index, NodeId, Time, WallTime};
-use sunstar::raft::{
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Time, WallTime};
+use sunstar_raft::{
     Configuration, EntryKind, Input, Message, Outcome, Output, Raft, RaftConfig, ReadError,
     ReadState, Stored, WaitFor,
 };

@@ -1,9 +1,7 @@
 //! Which module may name which, and what only some may name. The compiler keeps the arrows between crates, which
 //! are in their `Cargo.toml`; the table here is for the modules of the crate `sunstar` itself.
 
-use std::path::Path;
-
-use crate::source::{Named, SourceFile, named_paths};
+use crate::source::{Named, SourceFile, named_paths, repository};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -32,7 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 pub(crate) fn is_crate(module: &str) -> bool {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module).join("Cargo.toml").exists()
+    repository().join("src").join(module).join("Cargo.toml").exists()
 }
 
 /// Something that only some modules may name, outside of tests.

@@ -1,9 +1,8 @@
 //! The manual's tables of limits have the values of the code's constants, and leave out no limit of a call.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use crate::source::{SourceFile, rust_files};
+use crate::source::{SourceFile, repository, rust_files};
 
 /// How a row begins, and the file and name of the constant that it states.
 type Limit = (&'static str, &'static str, &'static str);
@@ -147,7 +146,7 @@ fn assert_states(page: &str, limits: &[Limit]) {
 }
 
 fn read(path: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
+    std::fs::read_to_string(repository().join(path)).expect(path)
 }
 
 /// The number that a cell begins with, such as `16,384`, `3.5 MiB` or `400 million`.

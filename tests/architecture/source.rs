@@ -30,9 +30,14 @@ impl SourceFile {
     }
 }
 
+/// The top folder of the repository.
+pub(crate) fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this is tests/architecture")
+}
+
 /// Every Rust file under `folders` (relative to the repository), sorted by path.
 pub(crate) fn rust_files(folders: &[&str]) -> Vec<SourceFile> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repository();
     let mut paths = Vec::new();
     for folder in folders {
         collect(&root.join(folder), &mut paths);

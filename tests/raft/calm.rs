@@ -5,8 +5,8 @@
 //! something new in it, under a leader that belongs to the group, with nobody left without an
 //! answer; and with a shared failure detector the group falls silent.
 
-use sunstar::base::{Index, Micros, NodeId, Term};
-use sunstar::raft::{Configuration, Raft};
+use sunstar_base::{Index, Micros, NodeId, Term};
+use sunstar_raft::{Configuration, Raft};
 
 use crate::storm::Storm;
 

@@ -2,8 +2,8 @@
 //! some storms are all crashes and others all elections, and what only shows when something else
 //! never happens is found too ("swarm testing", Groce et al., ISSTA 2012).
 
-use sunstar::base::{Micros, NodeId};
-use sunstar::raft::{Configuration, Lease, RaftConfig};
+use sunstar_base::{Micros, NodeId};
+use sunstar_raft::{Configuration, Lease, RaftConfig};
 
 use crate::world::World;
 

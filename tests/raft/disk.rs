@@ -1,7 +1,7 @@
 //! A node's disk: hard state, a log, and the newest snapshot beside it.
 
-use sunstar::base::{Index, Term};
-use sunstar::raft::{
+use sunstar_base::{Index, Term};
+use sunstar_raft::{
     Configuration, Doubt, Entry, EntryKind, HardState, Message, SnapshotMeta, Stored,
 };
 

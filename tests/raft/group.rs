@@ -1,7 +1,7 @@
 //! A world with short ways to say what a test does. Node ids are plain numbers here.
 
-use sunstar::base::{Bytes, Index, Micros, NodeId, Term, WallTime};
-use sunstar::raft::{
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, WallTime};
+use sunstar_raft::{
     Configuration, Entry, EntryKind, Input, Message, MessageBody, Raft, RaftConfig, RoleKind,
 };
 

@@ -12,10 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar::base::{Index, NodeId, Term};
-use sunstar::raft::{
-    Configuration, Entry, EntryKind, Message, MessageBody, Output, Raft, RoleKind,
-};
+use sunstar_base::{Index, NodeId, Term};
+use sunstar_raft::{Configuration, Entry, EntryKind, Message, MessageBody, Output, Raft, RoleKind};
 
 use crate::node::Node;
 use crate::submissions::Submissions;

@@ -5,8 +5,8 @@
 //! A scenario says what happens and what must have come of it. The laws are checked all the while
 //! (`laws`), so that it need say only what is its own. In the manner of Scylla's replication tests.
 
-use sunstar::base::{Micros, NodeId};
-use sunstar::raft::{Configuration, Input, Raft, RaftConfig, RoleKind, WaitFor};
+use sunstar_base::{Micros, NodeId};
+use sunstar_raft::{Configuration, Input, Raft, RaftConfig, RoleKind, WaitFor};
 
 use crate::group::Group;
 

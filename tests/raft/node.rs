@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use crate::disk::{Disk, Write};
 use crate::notation;
-use sunstar::base::{GroupId, Incarnation, Index, NodeId, Term, Time};
-use sunstar::raft::{
+use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term, Time};
+use sunstar_raft::{
     Configuration, Doubt, Entry, Lease, Message, Raft, RaftConfig, ReadState, SnapshotMeta,
 };
 

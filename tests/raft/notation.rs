@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use sunstar::base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
-use sunstar::raft::{
+use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
+use sunstar_raft::{
     Configuration, Doubt, Entry, EntryKind, Message, MessageBody, Outcome, Raft, Refusal, RoleKind,
     Standing,
 };

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 use std::thread;
 
-use sunstar::raft::Bug;
+use sunstar_raft::Bug;
 
 use crate::scripts;
 use crate::storm::Storm;

@@ -43,8 +43,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use expect_test::expect_file;
-use sunstar::base::{Incarnation, Index, Micros, NodeId, Time};
-use sunstar::raft::{Configuration, Doubt, Input, Message, RaftConfig, WaitFor};
+use sunstar_base::{Incarnation, Index, Micros, NodeId, Time};
+use sunstar_raft::{Configuration, Doubt, Input, Message, RaftConfig, WaitFor};
 
 use crate::node::set_option;
 use crate::notation;
@@ -52,7 +52,7 @@ use crate::world::World;
 
 #[test]
 fn scripts_say_what_happens() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/raft");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
     let scripts = scripts_under(&root);
     assert!(!scripts.is_empty(), "no scripts under {}", root.display());
     for path in scripts {
@@ -64,7 +64,7 @@ fn scripts_say_what_happens() {
 /// The index beside the scripts names each of them, and none that is not there.
 #[test]
 fn every_script_is_in_the_index() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/raft");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
     let index = std::fs::read_to_string(root.join("README.md")).expect("the index");
     let links = index.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     let mut named: Vec<PathBuf> = links.map(|link| root.join(link)).collect();
@@ -76,7 +76,7 @@ fn every_script_is_in_the_index() {
 /// A script that says something else with these settings.
 #[cfg(debug_assertions)]
 pub(crate) fn one_that_differs(settings: &dyn Fn(&mut RaftConfig)) -> Option<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/raft");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/raft");
     let differs = |path: &PathBuf| {
         let text = std::fs::read_to_string(path).expect("readable");
         let run = std::panic::AssertUnwindSafe(|| run(&text, settings));
@@ -454,7 +454,7 @@ impl Scene<'_> {
     fn appended(&mut self, words: &[&str]) {
         let (term, index) = words[1].split_once('/').expect("term/index");
         let number = |text: &str| text.parse::<u64>().expect("term/index");
-        let (term, index) = (sunstar::base::Term(number(term)), Index(number(index)));
+        let (term, index) = (sunstar_base::Term(number(term)), Index(number(index)));
         self.step(words[0], Input::Appended { term, index });
     }
 

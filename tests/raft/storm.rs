@@ -1,8 +1,8 @@
 //! One storm: for some time everything goes wrong that can, then everything works again and the
 //! group must work too (`calm`). What must hold is checked after every step (`laws`).
 
-use sunstar::base::{Index, Micros, NodeId};
-use sunstar::raft::{Configuration, Doubt, Input, Message, RoleKind, WaitFor};
+use sunstar_base::{Index, Micros, NodeId};
+use sunstar_raft::{Configuration, Doubt, Input, Message, RoleKind, WaitFor};
 
 use crate::climate::{self, Climate, Event};
 use crate::node::Node;

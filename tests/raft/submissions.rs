@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar::base::{Index, NodeId, Term};
-use sunstar::raft::{Entry, Outcome, Raft, WaitFor};
+use sunstar_base::{Index, NodeId, Term};
+use sunstar_raft::{Entry, Outcome, Raft, WaitFor};
 
 /// Everything submitted in a world, over all lives of all nodes.
 #[derive(Default)]

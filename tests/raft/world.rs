@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use sunstar::base::{Bytes, Incarnation, Index, NodeId, Term, Time, WallTime};
-use sunstar::raft::{
+use sunstar_base::{Bytes, Incarnation, Index, NodeId, Term, Time, WallTime};
+use sunstar_raft::{
     Configuration, Entry, ForceError, Input, Message, Output, ProposeError, Raft, ReadError,
     ReconfigureError, RoleKind, TransferError, WaitFor,
 };
@@ -471,12 +471,7 @@ impl World {
         }
     }
 
-    fn perform(
-        &mut self,
-        at: usize,
-        output: Output,
-        snapshot: Option<sunstar::raft::SnapshotMeta>,
-    ) {
+    fn perform(&mut self, at: usize, output: Output, snapshot: Option<sunstar_raft::SnapshotMeta>) {
         let id = self.nodes[at].id;
         for message in output.messages {
             self.send(at, message);

@@ -1,7 +1,7 @@
 //! Sections 5.1 and 5.2.
 
-use sunstar::base::NodeId;
-use sunstar::raft::{MessageBody, RoleKind};
+use sunstar_base::NodeId;
+use sunstar_raft::{MessageBody, RoleKind};
 
 use crate::group::{Group, append, granted, is_vote_request, vote};
 
@@ -22,7 +22,7 @@ fn one_leads_and_the_others_follow() {
 fn followers_issue_no_requests() {
     let mut group = Group::of(3);
     group.lead(1);
-    group.world.step(1, sunstar::raft::Input::Tick);
+    group.world.step(1, sunstar_raft::Input::Tick);
     assert!(group.take_in_flight().is_empty());
 }
 

@@ -1,7 +1,7 @@
 //! Section 6.
 
-use sunstar::base::NodeId;
-use sunstar::raft::{Configuration, Message, RoleKind};
+use sunstar_base::NodeId;
+use sunstar_raft::{Configuration, Message, RoleKind};
 
 use crate::group::{Group, append, granted, vote};
 

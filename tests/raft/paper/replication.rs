@@ -1,6 +1,6 @@
 //! Section 5.3.
 
-use sunstar::raft::{MessageBody, RoleKind};
+use sunstar_raft::{MessageBody, RoleKind};
 
 use crate::group::{Group, acknowledged, append};
 

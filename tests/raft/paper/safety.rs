@@ -1,7 +1,7 @@
 //! Sections 5.4 and 5.5. Leader completeness and state machine safety, 5.4.3, are laws (`laws`).
 
-use sunstar::base::{Index, NodeId};
-use sunstar::raft::{Message, MessageBody, RaftConfig};
+use sunstar_base::{Index, NodeId};
+use sunstar_raft::{Message, MessageBody, RaftConfig};
 
 use crate::group::{Group, acknowledged, append, granted, vote};
 

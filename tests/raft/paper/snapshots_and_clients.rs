@@ -1,7 +1,7 @@
 //! Sections 7 and 8.
 
-use sunstar::base::NodeId;
-use sunstar::raft::{Configuration, MessageBody};
+use sunstar_base::NodeId;
+use sunstar_raft::{Configuration, MessageBody};
 
 use crate::group::{Group, append};
 
@@ -70,7 +70,7 @@ fn entries_after_a_snapshot_are_retained() {
     // copy, and takes a snapshot of what is committed by then.
     let (leader, follower) = (group.at(1), group.at(2));
     let ack = MessageBody::AppendResponse {
-        match_index: sunstar::base::Index(3),
+        match_index: sunstar_base::Index(3),
         provisional: false,
         partial: false,
     };

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use sunstar::load::command_line;
+use sunstar_load_engine::command_line;
 
 fn main() -> ExitCode {
     let command = command_line::command(PROGRAM).version(env!("CARGO_PKG_VERSION"));

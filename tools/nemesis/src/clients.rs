@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
-use sunstar::base::{Micros, Time};
-use sunstar::client::blocking::{Clock, Sockets};
-use sunstar::client::core::Core;
-use sunstar::client::{Command, Options, Outcome};
-use sunstar::history::{Begun, Writer};
+use sunstar_base::{Micros, Time};
+use sunstar_client::blocking::{Clock, Sockets};
+use sunstar_client::core::Core;
+use sunstar_client::{Command, Options, Outcome};
+use sunstar_history::{Begun, Writer};
 
 use crate::trouble::{Trouble, at};
 use crate::workload::{self, Workload};

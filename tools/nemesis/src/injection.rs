@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use sunstar::base::Micros;
-use sunstar::client::blocking::Client;
-use sunstar::client::{Command, Options};
+use sunstar_base::Micros;
+use sunstar_client::blocking::Client;
+use sunstar_client::{Command, Options};
 
 use crate::clock::NodeClock;
 use crate::cluster::Cluster;

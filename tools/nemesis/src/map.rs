@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use sunstar::base::Slot;
+use sunstar_base::Slot;
 
 /// The map of one epoch.
 #[derive(Clone, Debug, Default, Deserialize)]

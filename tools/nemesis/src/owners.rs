@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use sunstar::base::{Slot, Time};
-use sunstar::history::{Outcome, Record};
+use sunstar_base::{Slot, Time};
+use sunstar_history::{Outcome, Record};
 
 use crate::map::Map;
 
@@ -101,8 +101,8 @@ fn check_slot(slot: Slot, answers: &[Served<'_>], periods: &[u32]) -> Result<(),
 
 #[cfg(test)]
 mod tests {
-    use sunstar::base::{GroupId, Index, Sequence, SessionId};
-    use sunstar::history::{Answer, Operation, Place, Status};
+    use sunstar_base::{GroupId, Index, Sequence, SessionId};
+    use sunstar_history::{Answer, Operation, Place, Status};
 
     use super::*;
     use crate::map::tests::map;

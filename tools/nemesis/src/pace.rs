@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
-use sunstar::client::blocking::Clock;
+use sunstar_client::blocking::Clock;
 
 use crate::trouble::Trouble;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use sunstar::base::Micros;
-use sunstar::client::blocking::Client;
-use sunstar::client::{ClientError, Command, Options};
+use sunstar_base::Micros;
+use sunstar_client::blocking::Client;
+use sunstar_client::{ClientError, Command, Options};
 
 use crate::map::Map;
 use crate::pace::Pace;

@@ -9,8 +9,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fastrand::Rng;
-use sunstar::base::Micros;
-use sunstar::client::blocking::Clock;
+use sunstar_base::Micros;
+use sunstar_client::blocking::Clock;
 use sunstar_serial::{History, Operation, Outcome, Transaction, Value};
 use sunstar_testbed::resp::{Connection, Reply};
 

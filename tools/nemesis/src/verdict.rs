@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
-use sunstar::history::{CHECKS, Check, History, Keys};
+use sunstar_history::{CHECKS, Check, History, Keys};
 use sunstar_serial::Verdict;
 
 use crate::cluster::Cluster;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use fastrand::Rng;
-use sunstar::base::SLOT_COUNT;
+use sunstar_base::SLOT_COUNT;
 
 use crate::kind::Kind;
 use crate::node::name;

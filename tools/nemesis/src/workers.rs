@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fastrand::Rng;
-use sunstar::client::blocking::Clock;
+use sunstar_client::blocking::Clock;
 use sunstar_testbed::resp::{Connection, Reply};
 
 use self::jobs::Jobs;

@@ -6,7 +6,7 @@
 //! exactly-once know lists and counters by that.
 
 use fastrand::Rng;
-use sunstar::client::Command;
+use sunstar_client::Command;
 
 /// Chooses commands, seeded.
 #[derive(Debug)]

@@ -8,9 +8,7 @@ mod limits;
 mod source;
 mod tidy;
 
-use std::path::Path;
-
-use source::{SourceFile, rust_files};
+use source::{SourceFile, repository, rust_files};
 
 #[test]
 fn arrows_point_one_way() {
@@ -44,7 +42,7 @@ fn files_are_tidy() {
 
 #[test]
 fn documents_name_what_is_there() {
-    refuse(documents::violations(Path::new(env!("CARGO_MANIFEST_DIR"))).into_iter());
+    refuse(documents::violations(repository()).into_iter());
 }
 
 #[test]
@@ -121,7 +119,7 @@ fn a_planted_untidiness_is_caught() {
 
 #[test]
 fn a_document_that_names_what_is_gone_is_caught() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repository();
     let text = "`base/time.rs`, `base/gone.rs` and [this](Cargo.toml) and [that](gone.md)\n";
     let found = documents::missing(root, "X.md", text);
     assert_eq!(found, ["X.md:1: `base/gone.rs` is not there", "X.md:1: `gone.md` is not there"]);
@@ -129,7 +127,7 @@ fn a_document_that_names_what_is_gone_is_caught() {
 
 #[test]
 fn a_link_must_work_from_its_own_page_and_name_a_heading() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = repository();
     let text = "## Using `ctl`, again\n[a](#using-ctl-again) [b](../README.md#sunstar)\n";
     assert_eq!(documents::missing(root, "docs/x.md", text), Vec::<String>::new());
     for broken in ["[a](#gone)", "[a](../README.md#gone)", "[a](Cargo.toml)"] {

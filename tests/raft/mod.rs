@@ -12,6 +12,7 @@
 
 mod calm;
 mod climate;
+mod dependencies;
 mod disk;
 mod group;
 mod laws;
