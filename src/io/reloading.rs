@@ -1,12 +1,13 @@
 //! Reads settings and certificates again. One thread does it, so it may block, and results reach core 0 in order.
 
 use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use serde::Serialize;
 
 use crate::security::Security;
+use crate::system::threads;
 
 /// Between two looks at the certificates' files.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -83,7 +84,7 @@ impl Reloader {
                 }
             }
         };
-        thread::Builder::new().name("reloads".to_owned()).spawn(serve)?;
+        threads::spawn("reloads", serve)?;
         Ok(Self { requests, results })
     }
 

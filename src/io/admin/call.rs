@@ -6,6 +6,8 @@ use serde::de::DeserializeOwned;
 
 use super::query::Inbox;
 
+pub(super) type Parser<T> = fn(&[u8]) -> serde_json::Result<T>;
+
 /// A request that has been admitted.
 pub(super) struct Call<'a> {
     pub(super) request: &'a Request<Bytes>,
@@ -24,6 +26,11 @@ impl Call<'_> {
 
     /// The body as JSON, which is to be `what`.
     pub(super) fn body<T: DeserializeOwned>(&self, what: &str) -> Result<T, String> {
-        serde_json::from_slice(self.request.body()).map_err(|error| format!("no {what}: {error}\n"))
+        self.body_by(what, |body| serde_json::from_slice(body))
+    }
+
+    /// As [`Self::body`], for a type that brings its parser.
+    pub(super) fn body_by<T>(&self, what: &str, parse: Parser<T>) -> Result<T, String> {
+        parse(self.request.body()).map_err(|error| format!("no {what}: {error}\n"))
     }
 }

@@ -22,22 +22,21 @@
 //! that gets lost: the change is then refused as not done, and can be sent again, instead of having an unknown outcome.
 
 use hyper::{Method, StatusCode};
-use serde::de::DeserializeOwned;
 use sunstar_base::GroupId;
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
-use super::call::Call;
+use super::call::{Call, Parser};
 use super::http::{Answer, bytes, json, respond, text};
 use super::query::{Query, query};
 
 /// Whether the body of a POST to `/group/<id>` changes nothing.
 pub(super) fn asks_group(body: &[u8]) -> bool {
-    matches!(serde_json::from_slice(body), Ok(GroupOperation::Members {}))
+    matches!(GroupOperation::from_json(body), Ok(GroupOperation::Members {}))
 }
 
 /// Whether the body of a POST to `/placement` changes nothing.
 pub(super) fn asks_master(body: &[u8]) -> bool {
-    serde_json::from_slice(body).is_ok_and(|it: PlacementOperation| it.is_question())
+    PlacementOperation::from_json(body).is_ok_and(|it| it.is_question())
 }
 
 /// Answers a request to `/group/<id>`.
@@ -46,7 +45,8 @@ pub(super) async fn group(call: &Call<'_>) -> Answer {
     let Ok(group) = name.parse::<GroupId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no group: try /group/1\n"));
     };
-    let operation = match operation_of(call, GroupOperation::Members {}) {
+    let operation = match operation_of(call, GroupOperation::from_json, GroupOperation::Members {})
+    {
         Ok(operation) => operation,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
@@ -66,7 +66,8 @@ pub(super) async fn group(call: &Call<'_>) -> Answer {
 
 /// Answers a request to `/placement`.
 pub(super) async fn placement(call: &Call<'_>) -> Answer {
-    let operation = match operation_of(call, PlacementOperation::Query { epoch: None }) {
+    let question = PlacementOperation::Query { epoch: None };
+    let operation = match operation_of(call, PlacementOperation::from_json, question.clone()) {
         Ok(operation) => operation,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
@@ -75,7 +76,6 @@ pub(super) async fn placement(call: &Call<'_>) -> Answer {
         query(call.inbox, move |asker| Query::Master { operation, author, asker })
     };
     let is_change = !operation.is_question();
-    let question = PlacementOperation::Query { epoch: None };
     let mut answer = ask(if is_change { question } else { operation.clone() }).await;
     if is_change && matches!(answer, Some(AdminOutcome::Placement(Ok(_)))) {
         answer = ask(operation).await;
@@ -99,6 +99,10 @@ pub(super) async fn map(call: &Call<'_>) -> Answer {
 }
 
 /// The body of a POST; a GET stands for `question`.
-fn operation_of<T: DeserializeOwned>(call: &Call<'_>, question: T) -> Result<T, String> {
-    if call.request.method() == Method::POST { call.body("operation") } else { Ok(question) }
+fn operation_of<T>(call: &Call<'_>, parse: Parser<T>, question: T) -> Result<T, String> {
+    if call.request.method() == Method::POST {
+        call.body_by("operation", parse)
+    } else {
+        Ok(question)
+    }
 }

@@ -1,7 +1,11 @@
 //! What requests ask of core 0.
 
+use std::any::Any;
+use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
+use flume::RecvTimeoutError;
 use serde::{Deserialize, Serialize};
 use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
@@ -102,31 +106,44 @@ pub struct MemberIdentity {
     pub refused: Vec<Incarnation>,
 }
 
-/// Whoever waits for an answer.
-pub(crate) struct Asker<T>(flume::Sender<T>);
+/// An answer on its way. Without its type, all questions share the code of one channel.
+type Erased = Box<dyn Any + Send>;
 
-impl<T> Asker<T> {
+/// Whoever waits for an answer.
+pub(crate) struct Asker<T>(flume::Sender<Erased>, PhantomData<fn(T)>);
+
+impl<T: Any + Send> Asker<T> {
     pub(crate) fn answer(self, answer: T) {
         // The request may have been given up.
-        let _ = self.0.try_send(answer);
+        let _ = self.0.try_send(Box::new(answer));
+    }
+}
+
+/// Where the answer to an [`Asker`] arrives.
+pub(super) struct Awaited<T>(flume::Receiver<Erased>, PhantomData<fn() -> T>);
+
+impl<T: Any> Awaited<T> {
+    pub(super) fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
+        self.0.recv_timeout(timeout).map(typed)
     }
 }
 
 /// Asks now. The answer can be awaited later, and is nothing if it does not come in time.
-pub(super) fn query<T, Q: FnOnce(Asker<T>) -> Query>(
+pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
-    let receiver = post(inbox, question);
-    async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok() }
+    let Awaited(receiver, _) = post(inbox, question);
+    async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok().map(typed) }
 }
 
 /// Asks now, and returns where the answer will arrive.
-pub(super) fn post<T>(
-    inbox: &Inbox,
-    question: impl FnOnce(Asker<T>) -> Query,
-) -> flume::Receiver<T> {
+pub(super) fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
     let (sender, receiver) = flume::bounded(1);
-    inbox.post(question(Asker(sender)));
-    receiver
+    inbox.post(question(Asker(sender, PhantomData)));
+    Awaited(receiver, PhantomData)
+}
+
+fn typed<T: Any>(answer: Erased) -> T {
+    *answer.downcast().expect("`post` gives both ends one type")
 }

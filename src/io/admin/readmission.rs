@@ -10,7 +10,6 @@
 //! The other nodes learn of it from the failure detector, as of any replacement.
 
 use std::io;
-use std::thread;
 use std::time::Duration;
 
 use flume::Sender;
@@ -20,6 +19,7 @@ use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, Pla
 
 use super::query::{Asker, Inbox, MemberIdentity, Query, post};
 use super::replacement::belongs;
+use crate::system::threads;
 
 /// How long one answer may take. What fails is tried again while the node is refused.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
@@ -34,7 +34,7 @@ pub(super) fn start(inbox: Inbox) -> io::Result<Sender<Vec<NodeId>>> {
             }
         }
     };
-    thread::Builder::new().name("readmission".to_owned()).spawn(run)?;
+    threads::spawn("readmission", run)?;
     Ok(sender)
 }
 
@@ -71,7 +71,7 @@ fn has_room(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> b
     members.committed && (is_named || !belongs(members, node))
 }
 
-fn ask<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Option<T> {
+fn ask<T: 'static>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Option<T> {
     post(inbox, question).recv_timeout(ANSWER_TIME).ok()
 }
 

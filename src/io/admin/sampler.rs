@@ -6,7 +6,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
@@ -20,7 +19,7 @@ use super::query::{Inbox, Observation, Query, post};
 use super::readmission;
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
-use crate::system::{Clock, cpus, process};
+use crate::system::{Clock, cpus, process, threads};
 
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 /// How often the end of the recovery is looked for.
@@ -71,7 +70,7 @@ impl Sampler {
             inbox,
         };
         let (running, stopped) = flume::bounded(0);
-        thread::Builder::new().name("sampler".to_owned()).spawn(move || {
+        threads::spawn("sampler", move || {
             let sleep = |span| stopped.recv_timeout(span) == Err(RecvTimeoutError::Timeout);
             while !recovery.is_loaded() && sleep(RECOVERY_INTERVAL) {}
             loop {

@@ -12,7 +12,6 @@ use std::os::fd::{FromRawFd, IntoRawFd};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::thread;
 use std::time::Duration;
 
 use futures_lite::{AsyncRead, AsyncWrite};
@@ -32,7 +31,7 @@ use super::routes::Target;
 use super::timeout::within;
 use super::transport::Transport;
 use crate::security::{Port, Security, TLS_REQUIRED};
-use crate::system::Bell;
+use crate::system::{Bell, threads};
 
 /// Bytes of lockable memory that the executor demands.
 pub(crate) const EXECUTOR_MEMLOCK: u64 = 512 << 10;
@@ -66,7 +65,7 @@ impl Server {
     /// Returns without waiting for the executor.
     pub(crate) fn start(inbox: Inbox) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
-        thread::Builder::new().name("admin".to_owned()).spawn(move || run(&arrivals))?;
+        threads::spawn("admin", move || run(&arrivals))?;
         Ok(Self { connections, inbox: Arc::new(inbox) })
     }
 
@@ -130,7 +129,7 @@ fn as_thread(stream: TcpStream, visit: Visit) -> io::Result<()> {
             bell.silence();
         }
     };
-    thread::Builder::new().name("admin".to_owned()).spawn(serve).map(drop)
+    threads::spawn("admin", serve).map(drop)
 }
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {

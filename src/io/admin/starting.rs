@@ -10,7 +10,7 @@ use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use sunstar_base::{Micros, NodeId, Time};
@@ -19,7 +19,7 @@ use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 use super::loading;
 use crate::data_dir::Progress;
 use crate::security::{Port, Security};
-use crate::system::{Clock, service_manager};
+use crate::system::{Clock, service_manager, threads};
 
 /// How often the port is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -69,7 +69,7 @@ impl Starting {
         let began = clock.now();
         let teller = Teller { node, is_alone, progress: progress.clone(), began, clock };
         let tell = move || teller.tell(ports, &ended);
-        thread::Builder::new().name("starting".to_owned()).spawn(tell)?;
+        threads::spawn("starting", tell)?;
         Ok(Self { progress, began, clock, _ends: sender })
     }
 
@@ -171,7 +171,7 @@ impl Teller {
     }
 
     /// Gives each new Redis client a thread, until a core accepts them itself.
-    fn answer_clients(&self, ports: &Ports, clients: &mut Vec<JoinHandle<io::Result<()>>>) {
+    fn answer_clients(&self, ports: &Ports, clients: &mut Vec<JoinHandle<()>>) {
         if self.clock.now().since(self.began) < LOADING_AFTER || self.progress.is_first_start() {
             return;
         }
@@ -194,7 +194,7 @@ impl Teller {
                         }
                     }
                 };
-                clients.extend(thread::Builder::new().name("loading".to_owned()).spawn(answer));
+                clients.extend(threads::spawn("loading", move || drop(answer())));
             }
         }
     }

@@ -9,13 +9,12 @@ use std::io::{self, Read};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
-use std::thread;
 
 use rustix::fs::{Mode, OFlags};
 use sunstar_base::Micros;
 use sunstar_wal::BLOCK;
 
-use crate::system::{BlockMemory, Clock};
+use crate::system::{BlockMemory, Clock, threads};
 
 /// Pieces read and not yet asked for, at most, beside the one being read: with none, two buffers go
 /// round.
@@ -58,7 +57,7 @@ impl ReadAhead {
         assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(BLOCK), "{piece_bytes}");
         let (filled, contents) = mpsc::sync_channel(AHEAD_MAX);
         let (used, free) = mpsc::channel();
-        thread::Builder::new().name("read-ahead".to_owned()).spawn(move || {
+        threads::spawn("read-ahead", move || {
             let pieces = Pieces { bytes_max: piece_bytes, filled, free, used };
             let read = files.iter().try_for_each(|path| pieces.read(path, durably));
             if let Err(Stop::Failed(error)) = read {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use sunstar_base::{Micros, Time};
 
 use crate::ring::{Node, STOP_TIME};
+use crate::system::threads;
 
 /// How often it is looked whether cores serve.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -34,7 +35,7 @@ pub(super) fn begin(node: Arc<Node>) -> io::Result<()> {
             pause();
         }
     };
-    thread::Builder::new().name("last resort".to_owned()).spawn(wait).map(drop)
+    threads::spawn("last resort", wait).map(drop)
 }
 
 fn end_if_overdue(node: &Node, since: Time) {

@@ -3,14 +3,13 @@
 use std::io;
 use std::process;
 use std::sync::Arc;
-use std::thread;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
 use super::last_resort;
 use crate::ring::Node;
-use crate::system::service_manager;
+use crate::system::{service_manager, threads};
 
 /// What a process that was interrupted twice exits with.
 const EXIT_INTERRUPTED: i32 = 130;
@@ -22,7 +21,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let handle = signals.handle();
-    thread::Builder::new().name("signals".to_owned()).spawn(move || {
+    threads::spawn("signals", move || {
         for signal in signals.forever() {
             if node.is_stopping() {
                 process::exit(EXIT_INTERRUPTED);
@@ -46,6 +45,6 @@ pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
 pub fn on_hangup(read_anew: impl Fn() + Send + 'static) -> io::Result<()> {
     let mut signals = Signals::new([SIGHUP])?;
     let take = move || signals.forever().for_each(|_| read_anew());
-    thread::Builder::new().name("hangups".to_owned()).spawn(take)?;
+    threads::spawn("hangups", take)?;
     Ok(())
 }

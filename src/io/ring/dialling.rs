@@ -3,12 +3,11 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::thread;
 
 use sunstar_base::{ConnectionId, Unreachable};
 use sunstar_peering::Dial;
 
-use crate::system::{Bell, Mailbox};
+use crate::system::{Bell, Mailbox, threads};
 
 /// Who wants a connection.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +41,7 @@ impl Dialler {
             });
             mailbox.post((caller, name, found.into_iter().flatten().collect()));
         };
-        if let Err(error) = thread::Builder::new().name("resolver".to_owned()).spawn(resolve) {
+        if let Err(error) = threads::spawn("resolver", resolve) {
             tracing::warn!(%error, "no thread to resolve a node's address");
             self.mailbox.post((caller, String::new(), Vec::new()));
         }

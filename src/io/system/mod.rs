@@ -11,6 +11,7 @@ pub(super) mod process;
 mod receive_buffers;
 pub(super) mod scheduling;
 pub(super) mod service_manager;
+pub(super) mod threads;
 mod uring;
 mod worker;
 

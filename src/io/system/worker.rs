@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use sunstar_base::Micros;
 
+use super::threads;
+
 /// How often a resting thread looks at its flag, µs.
 const REST_SLICE: u64 = 4_000;
 
@@ -54,7 +56,7 @@ impl<J: Send + 'static> Worker<J> {
         let flag = stop.clone();
         let run =
             move || jobs.iter().take_while(|_| !flag.is_raised()).for_each(|job| work(job, &flag));
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        let thread = threads::spawn(name, run)?;
         Ok(Self { running: Some((sender, thread)), stop })
     }
 

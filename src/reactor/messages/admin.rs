@@ -50,6 +50,16 @@ pub enum GroupOperation {
     },
 }
 
+impl GroupOperation {
+    /// Parses a request's body. Other crates call this so as not to compile the parser again.
+    ///
+    /// # Errors
+    /// If it is no operation.
+    pub fn from_json(body: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(body)
+    }
+}
+
 /// A group, as its leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMembers {

@@ -223,6 +223,14 @@ pub struct EpochView {
 }
 
 impl PlacementOperation {
+    /// Parses a request's body. Other crates call this so as not to compile the parser again.
+    ///
+    /// # Errors
+    /// If it is no operation.
+    pub fn from_json(body: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(body)
+    }
+
     /// Whether nothing changes by it, however often it is asked.
     pub const fn is_question(&self) -> bool {
         matches!(self, Self::Query { .. } | Self::History { .. })
