@@ -6,6 +6,8 @@ use std::fmt;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 
+use sunstar_base::collections::ColdSort;
+
 /// The SHA-256 of a secret. Comparing two takes constant time, and `Debug` shows nothing.
 #[derive(Clone, Copy, Eq)]
 pub struct Digest(pub(crate) [u8; 32]);
@@ -76,7 +78,7 @@ impl Passwords {
 
     pub(crate) fn into_list(self) -> Vec<Digest> {
         let mut all = Vec::from_iter(self.places);
-        all.sort_unstable_by_key(|&(_, place)| place);
+        all.cold_sort_by_key(|&(_, place)| place);
         all.into_iter().map(|(digest, _)| Digest(digest)).collect()
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::glob::Budget;
 use sunstar_commands::rights::KeyAccess;
 
@@ -53,7 +54,7 @@ impl Patterns {
             parent: None,
         };
         let mut stems: Vec<_> = positions.iter().map(stem).collect();
-        stems.sort_by_key(|stem| self.text(stem));
+        stems.cold_sort_by_key(|stem| self.text(stem));
         for at in 1..stems.len() {
             let mut parent = Some(at - 1);
             while let Some(other) = parent.map(|it| stems[it])

@@ -1,7 +1,8 @@
 //! Bringing a backup up to a new cut.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, FETCH_SLOTS_MAX, Fetch, Fetched, IMAGE_LIFETIME};
 
@@ -100,8 +101,8 @@ impl Backup {
     }
 
     /// Leaves out the groups whose content the backup has already.
-    fn tasks(&self, moment: &Moment) -> BTreeMap<Replica, Task> {
-        let mut tasks: BTreeMap<Replica, Task> = BTreeMap::new();
+    fn tasks(&self, moment: &Moment) -> VecMap<Replica, Task> {
+        let mut tasks: VecMap<Replica, Task> = VecMap::new();
         for (slot, (source, _)) in Slot::all().zip(&moment.holders) {
             tasks.entry(*source).or_default().slots.push_back(slot);
         }

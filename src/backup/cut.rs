@@ -13,8 +13,7 @@
 //!
 //! This is the "double collect" of atomic snapshot algorithms.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, PAUSE_MAX, Pinned};
 use sunstar_wire::map::ClusterView;
@@ -33,7 +32,7 @@ const SOURCE_PATIENCE: Micros = Micros::from_secs(2);
 /// One moment of the cluster, whose images the sources keep.
 pub(crate) struct Moment {
     pub(crate) time: WallTime,
-    pub(crate) images: BTreeMap<Replica, Pinned>,
+    pub(crate) images: VecMap<Replica, Pinned>,
     /// For each slot: who has its content, and what turns its expiries into dates.
     pub(crate) holders: Vec<(Replica, i64)>,
 }
@@ -42,14 +41,14 @@ pub(crate) struct Moment {
 pub(crate) struct Cutter {
     backup: u64,
     /// Each group's source, and since when it has been failing.
-    sources: BTreeMap<GroupId, (NodeId, Option<WallTime>)>,
+    sources: VecMap<GroupId, (NodeId, Option<WallTime>)>,
     /// The limit of the next pause.
     pause: Micros,
 }
 
 impl Cutter {
     pub(crate) const fn new(backup: u64) -> Self {
-        Self { backup, sources: BTreeMap::new(), pause: PAUSE_MIN }
+        Self { backup, sources: VecMap::new(), pause: PAUSE_MIN }
     }
 
     pub(crate) fn cut(&mut self, host: &mut dyn Host) -> Result<Moment, BackupError> {
@@ -91,7 +90,7 @@ impl Cutter {
             let leaders = view.other_leaders.iter().chain([&view.leader]);
             candidates.extend(leaders.map(|&node| Replica { group: view.group, node }));
         }
-        candidates.sort_unstable();
+        candidates.cold_sort();
         candidates.dedup();
         let responses = ask(host, &candidates, |_| Question::Read);
         let probes: Vec<_> = candidates.into_iter().zip(responses).collect();
@@ -129,7 +128,7 @@ impl Cutter {
         host: &mut dyn Host,
         sources: &[Replica],
         paused: &[Replica],
-    ) -> Result<(WallTime, BTreeMap<Replica, Pinned>), BackupError> {
+    ) -> Result<(WallTime, VecMap<Replica, Pinned>), BackupError> {
         let (mut asked, mut pause) = (paused, self.pause);
         for _ in 0..COLLECTS_MAX {
             let mut images = self.pin(host, asked, pause)?;
@@ -157,9 +156,9 @@ impl Cutter {
         host: &mut dyn Host,
         replicas: &[Replica],
         pause: Micros,
-    ) -> Result<BTreeMap<Replica, Pinned>, BackupError> {
+    ) -> Result<VecMap<Replica, Pinned>, BackupError> {
         let pin = |_| Question::Step(self.backup, BackupStep::Pin { pause });
-        let mut images = BTreeMap::new();
+        let mut images = VecMap::new();
         for (response, &replica) in ask(host, replicas, pin).into_iter().zip(replicas) {
             let image = Pinned::parse(&response?.value).map_err(|error| replica.failed(error))?;
             images.insert(replica, image);
@@ -175,7 +174,7 @@ impl Cutter {
 /// was overlooked. `has_all_groups`: there is an image of each group in a map, and none of them has seen a newer
 /// map, under which it could have given a slot to some other group.
 pub(crate) fn holders(
-    images: &BTreeMap<Replica, Pinned>,
+    images: &VecMap<Replica, Pinned>,
     has_all_groups: bool,
 ) -> Result<Vec<(Replica, i64)>, BackupError> {
     let mut holders = vec![None; SLOT_COUNT.into()];

@@ -1,6 +1,5 @@
-use std::collections::BTreeMap;
-
 use sunstar_base::call::call_of;
+use sunstar_base::collections::VecMap;
 use sunstar_base::{
     ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
     hex_dump,
@@ -121,7 +120,7 @@ fn a_frozen_copy_counts_only_if_no_newer_one_can_exist() {
     let froze = Pinned { frozen: one, ..Pinned::default() };
     let holder = |images: &[&Pinned], has_all_groups| {
         let replicas = (1..).map(|group| Replica { group: GroupId(group), node: NodeId(1) });
-        let images: BTreeMap<_, _> = replicas.zip(images.iter().copied().cloned()).collect();
+        let images: VecMap<_, _> = replicas.zip(images.iter().copied().cloned()).collect();
         holders(&images, has_all_groups).ok().map(|all| all[slot().position()].0.group.0)
     };
     assert_eq!(holder(&[&rest, &owner, &froze], true), Some(2));

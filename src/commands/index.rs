@@ -4,6 +4,8 @@
 
 use std::sync::LazyLock;
 
+use sunstar_base::collections::ColdSort;
+
 use crate::families::FAMILIES;
 use crate::{Command, Id};
 
@@ -17,7 +19,7 @@ static OF_GROUPS: Table = table(true);
 
 static SORTED: LazyLock<Vec<&Command>> = LazyLock::new(|| {
     let mut all: Vec<_> = OF_CLIENTS.iter().flatten().copied().collect();
-    all.sort_by_key(|command| command.name);
+    all.cold_sort_by_key(|command| command.name);
     all
 });
 

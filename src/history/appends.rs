@@ -11,7 +11,7 @@
 //!
 //! O(n log n). It knows neither places nor sessions: an oracle for exactly-once beside the checks of order.
 
-use sunstar_base::collections::{Map, Set};
+use sunstar_base::collections::{ColdSort, Map, Set};
 
 use super::finding::{Finding, text};
 use super::keys::Keys;
@@ -88,7 +88,7 @@ impl<'a> List<'a> {
 
     fn check(mut self, finding: &mut Finding) {
         let found = finding.contradictions.len();
-        self.reads.sort_by_key(|read| read.seen.len());
+        self.reads.cold_sort_by_key(|read| read.seen.len());
         self.check_prefixes(finding);
         let longest = self.reads.last().map_or(&[][..], |read| read.seen);
         let mut placed = self.parse(longest, finding);
@@ -157,7 +157,7 @@ impl<'a> List<'a> {
                 finding.contradiction("acknowledged, and lost:", [record].into_iter().chain(read));
             }
         }
-        unseen.sort_by_key(|unseen| unseen.end);
+        unseen.cold_sort_by_key(|unseen| unseen.end);
         for pair in unseen.windows(2) {
             if pair[0].end == pair[1].end {
                 let text = "two appends answered with one length:";
@@ -169,8 +169,8 @@ impl<'a> List<'a> {
 
     /// Reads saw what was acknowledged before they began, and nothing that began after them.
     fn check_reads(&mut self, mut placed: Vec<Placed<'a>>, finding: &mut Finding) {
-        placed.sort_by_key(|placed| placed.record.completed);
-        self.reads.sort_by_key(|read| read.record.invoked);
+        placed.cold_sort_by_key(|placed| placed.record.completed);
+        self.reads.cold_sort_by_key(|read| read.record.invoked);
         let mut over = placed.iter().filter(|placed| placed.record.answer().is_some()).peekable();
         let mut furthest: Option<&Placed<'_>> = None;
         for read in &self.reads {
@@ -182,8 +182,8 @@ impl<'a> List<'a> {
                 finding.contradiction(text, [furthest.record, read.record]);
             }
         }
-        placed.sort_by_key(|placed| placed.record.invoked);
-        self.reads.sort_by_key(|read| read.record.completed);
+        placed.cold_sort_by_key(|placed| placed.record.invoked);
+        self.reads.cold_sort_by_key(|read| read.record.completed);
         let mut over = self.reads.iter().peekable();
         let mut furthest: Option<&Read<'_>> = None;
         for append in &placed {

@@ -6,6 +6,7 @@
 //! positive increments only, no two may be told the same sum.
 
 use sunstar_base::Time;
+use sunstar_base::collections::ColdSort;
 
 use super::finding::Finding;
 use super::keys::Keys;
@@ -90,7 +91,7 @@ impl<'a> Counter<'a> {
         }
         if self.is_growing {
             self.told.retain(|told| told.own > 0);
-            self.told.sort_by_key(|told| told.sum);
+            self.told.cold_sort_by_key(|told| told.sum);
             for pair in self.told.windows(2) {
                 if pair[0].sum == pair[1].sum {
                     let text = "two increments were told one sum:";
@@ -114,7 +115,7 @@ struct Sum {
 
 impl Sums {
     fn of(mut increments: Vec<(Time, i128)>) -> Self {
-        increments.sort_unstable();
+        increments.cold_sort();
         let mut sum = Sum::default();
         let up_to = increments.into_iter().map(|(time, delta)| {
             sum.added += delta.max(0);

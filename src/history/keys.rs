@@ -1,6 +1,6 @@
 //! The records of a history, key by key.
 
-use sunstar_base::collections::Map;
+use sunstar_base::collections::{ColdSort, Map};
 
 use super::record::Record;
 
@@ -20,7 +20,7 @@ impl<'a> Keys<'a> {
             });
             keys[position].1.push(record);
         }
-        keys.sort_unstable_by_key(|&(key, _)| key);
+        keys.cold_sort_by_key(|&(key, _)| key);
         Self(keys)
     }
 

@@ -5,6 +5,7 @@
 //! by one would be 2^50 possibilities.
 
 use sunstar_base::Time;
+use sunstar_base::collections::ColdSort;
 
 use super::record::{Operation, Record};
 
@@ -30,7 +31,7 @@ impl<'a> OpenWrites<'a> {
         let mut classes: Vec<Class<'_>> = Vec::new();
         let mut open: Vec<&Record> =
             records.iter().copied().filter(|record| record.is_open()).collect();
-        open.sort_by_key(|record| record.invoked);
+        open.cold_sort_by_key(|record| record.invoked);
         for record in open {
             let operation = &record.operation;
             match classes.iter_mut().find(|class| class.operation == operation) {

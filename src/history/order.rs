@@ -17,7 +17,7 @@
 //! Source: Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects", section 2,
 //! of which this checks that the order of places extends the order of time.
 
-use sunstar_base::collections::Map;
+use sunstar_base::collections::{ColdSort, Map};
 use sunstar_base::{GroupId, Sequence, SessionId, Time};
 
 use super::finding::Finding;
@@ -69,7 +69,7 @@ pub fn check_order(keys: &Keys<'_>) -> Finding {
             groups[position].1.push(Ranked::of(record, answer.place));
         }
     }
-    groups.sort_unstable_by_key(|&(group, _)| group);
+    groups.cold_sort_by_key(|&(group, _)| group);
     for (_, mut commands) in groups {
         refuse_shared_places(&mut commands, &mut finding);
         refuse_shared_sequences(&commands, &mut finding);
@@ -95,7 +95,7 @@ impl<'a> Ranked<'a> {
 }
 
 fn refuse_shared_places(commands: &mut [Ranked<'_>], finding: &mut Finding) {
-    commands.sort_unstable_by_key(|command| (command.rank, command.invoked));
+    commands.cold_sort_by_key(|command| (command.rank, command.invoked));
     for pair in commands.windows(2) {
         if pair[0].rank == pair[1].rank && pair[0].rank.position != BEHIND_ALL {
             finding.contradiction("two writes in one place:", [pair[0].record, pair[1].record]);
@@ -108,8 +108,7 @@ fn refuse_shared_sequences(commands: &[Ranked<'_>], finding: &mut Finding) {
     let mut identities: Vec<(SessionId, Sequence, Time, &Record)> = in_session
         .map(|&Ranked { invoked, record, .. }| (record.session, record.sequence, invoked, record))
         .collect();
-    identities
-        .sort_unstable_by_key(|&(session, sequence, invoked, _)| (session, sequence, invoked));
+    identities.cold_sort_by_key(|&(session, sequence, invoked, _)| (session, sequence, invoked));
     for pair in identities.windows(2) {
         if (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1) {
             finding.contradiction(
@@ -122,8 +121,8 @@ fn refuse_shared_sequences(commands: &[Ranked<'_>], finding: &mut Finding) {
 
 fn refuse_reversed_time(commands: &mut [Ranked<'_>], finding: &mut Finding) {
     let mut ended = commands.to_vec();
-    ended.sort_unstable_by_key(|command| (command.completed, command.rank));
-    commands.sort_unstable_by_key(|command| (command.invoked, command.rank));
+    ended.cold_sort_by_key(|command| (command.completed, command.rank));
+    commands.cold_sort_by_key(|command| (command.invoked, command.rank));
     let mut ended = ended.into_iter().peekable();
     // Of all commands over by now, the one that stands last.
     let mut latest: Option<Ranked<'_>> = None;

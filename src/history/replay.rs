@@ -22,6 +22,7 @@
 use std::fmt::Write as _;
 
 use sunstar_base::Time;
+use sunstar_base::collections::ColdSort;
 
 use super::finding::{Finding, held_text};
 use super::growth::Growth;
@@ -84,7 +85,7 @@ fn in_order<'a>(records: &[&'a Record]) -> Vec<Answered<'a>> {
         Some(Answered { rank: Rank::of(record, answer.place), record, answer })
     };
     let mut answered: Vec<Answered<'_>> = records.iter().filter_map(answered).collect();
-    answered.sort_by_key(|answered| answered.rank);
+    answered.cold_sort_by_key(|answered| answered.rank);
     answered
 }
 

@@ -22,7 +22,7 @@
 use std::rc::Rc;
 
 use sunstar_base::Time;
-use sunstar_base::collections::Map;
+use sunstar_base::collections::{ColdSort, Map};
 
 use super::finding::{Finding, held_text};
 use super::growth::Growth;
@@ -112,7 +112,7 @@ impl<'a> Search<'a> {
     fn new(records: &[&'a Record], steps_max: u64) -> Self {
         let mut known: Vec<&Record> =
             records.iter().copied().filter(|record| record.answer().is_some()).collect();
-        known.sort_by_key(|record| record.invoked);
+        known.cold_sort_by_key(|record| record.invoked);
         let open = OpenWrites::of(records);
         let mut random = fastrand::Rng::with_seed(known.len() as u64);
         Self {

@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 
 use sunstar_base::NodeId;
+use sunstar_base::collections::ColdSort;
 
 use crate::digest::Problem;
 use crate::rules::{self, named};
@@ -64,11 +65,11 @@ pub fn fold(problems: &mut [Problem]) -> Vec<Problem> {
         explanation.apply(problems);
     }
     let mut causes: Vec<&str> = problems.iter().map(|it| it.cause.as_str()).collect();
-    causes.sort_unstable();
+    causes.cold_sort();
     causes.dedup();
     let mut summaries: Vec<_> = causes.into_iter().map(|it| summary(it, problems)).collect();
     let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
-    summaries.sort_by_key(|summary| (Reverse(summary.severity), position(summary)));
+    summaries.cold_sort_by_key(|summary| (Reverse(summary.severity), position(summary)));
     summaries
 }
 
@@ -114,7 +115,7 @@ fn merged(problems: &[&Problem]) -> Problem {
             others.push(&problem.subject);
         }
     }
-    merged.nodes.sort_unstable();
+    merged.nodes.cold_sort();
     merged.nodes.dedup();
     if !others.is_empty() {
         merged.message = format!("{} (also {})", merged.message, named(&others));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_placement::NodeLoad;
 
@@ -124,7 +125,7 @@ impl Monitor {
                 .is_none_or(|old| (old.term, old.leader) != (it.term, Some(it.leader)))
         });
         let mut groups: Vec<_> = led.map(|members| members.group).collect();
-        groups.sort_unstable();
+        groups.cold_sort();
         if !groups.is_empty() {
             self.note(now, Severity::Notice, format!("became leader of {}", rules::named(&groups)));
         }

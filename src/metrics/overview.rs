@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Serialize;
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap, SlotRange};
 
@@ -160,7 +161,7 @@ impl Survey {
         }
         // The table of rules lists causes before their effects.
         let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
-        problems.sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
+        problems.cold_sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
         (problems, abridged)
     }
 
@@ -179,7 +180,7 @@ impl Survey {
     fn group_rows(&self, parts: &Parts) -> Vec<GroupRow> {
         // Digests differ in age, so two nodes may claim one group.
         let mut claims: Vec<_> = current(parts).flat_map(|digest| &digest.groups).collect();
-        claims.sort_by_key(|claim| claim.term);
+        claims.cold_sort_by_key(|claim| claim.term);
         let mut newest = BTreeMap::new();
         newest.extend(claims.into_iter().map(|claim| (claim.group, claim)));
         let row = |info: &GroupInfo| GroupRow {
@@ -189,7 +190,7 @@ impl Survey {
             led: newest.get(&info.id).copied().cloned(),
         };
         let mut rows: Vec<_> = self.map.all_groups().map(row).collect();
-        rows.sort_by_key(|row| (row.group.base(), row.group));
+        rows.cold_sort_by_key(|row| (row.group.base(), row.group));
         rows
     }
 }
@@ -217,7 +218,7 @@ fn current(parts: &Parts) -> impl Iterator<Item = &Digest> {
 /// Both ends report a move, because either may have no leader. Their ranges overlap.
 fn in_transit(parts: &Parts) -> Vec<SlotRange> {
     let mut ranges: Vec<_> = current(parts).flat_map(|it| it.in_transit.iter().copied()).collect();
-    ranges.sort_unstable();
+    ranges.cold_sort();
     ranges.dedup_by(|&mut (first, last, group), (_, end, owner)| {
         let joins = group == *owner && first <= end.saturating_add(1);
         if joins {
@@ -243,6 +244,6 @@ fn history(parts: &Parts, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
 fn events(parts: &Parts) -> Vec<Event> {
     let digests = parts.values().filter_map(|part| part.digest.as_ref());
     let mut events: Vec<_> = digests.flat_map(|digest| &digest.events).collect();
-    events.sort_by_key(|event| event.at_ms);
+    events.cold_sort_by_key(|event| event.at_ms);
     events.into_iter().rev().take(EVENTS_MAX).cloned().collect()
 }

@@ -4,6 +4,7 @@
 //! much the less, the longer it took (RFC 5905, section 8).
 
 use serde::Serialize;
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{Micros, NodeId, WallTime};
 
 /// By more than this no clock that is set by NTP is away from others, µs.
@@ -42,7 +43,7 @@ pub fn clocks_apart(own: NodeId, others: &[(NodeId, ClockOffset)]) -> Vec<(NodeI
     let exact = ClockOffset { ahead_us: 0, within_us: 0 };
     let mut clocks = vec![(own, exact)];
     clocks.extend_from_slice(others);
-    clocks.sort_unstable_by_key(|(node, clock)| (clock.ahead_us, *node));
+    clocks.cold_sort_by_key(|(node, clock)| (clock.ahead_us, *node));
     let (_, middle) = clocks[(clocks.len() - 1) / 2];
     let away = |(node, clock): (NodeId, ClockOffset)| {
         let ahead = clock.ahead_us.saturating_sub(middle.ahead_us);

@@ -11,9 +11,9 @@
 //! those have that let a later one in without it, and might speak for the wrong one. Clocks that are
 //! wrong do no harm that letting it in once more does not mend: votes count by the configuration alone.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Incarnation, Micros, NodeId, Time};
 use sunstar_wire::handshake::Replaced;
 
@@ -21,9 +21,9 @@ use sunstar_wire::handshake::Replaced;
 #[derive(Clone, Debug, Default)]
 pub struct Incarnations {
     /// What counts of each node. Generations only rise.
-    known: BTreeMap<NodeId, Known>,
+    known: VecMap<NodeId, Known>,
     /// Who was refused lately, and when last; on its own account, not to be noted.
-    refused: BTreeMap<(NodeId, Incarnation), Time>,
+    refused: VecMap<(NodeId, Incarnation), Time>,
 }
 
 /// What counts of a node.
@@ -61,7 +61,7 @@ impl Incarnations {
     /// What was noted; nothing if that makes no sense.
     pub fn parse(text: &str) -> Option<Self> {
         let known = text.lines().map(parse_line).collect::<Option<_>>()?;
-        Some(Self { known, refused: BTreeMap::new() })
+        Some(Self { known, refused: VecMap::new() })
     }
 
     /// Whether `incarnation` is the one of `node` that counts. Returns what is to be believed of a node

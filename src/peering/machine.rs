@@ -14,6 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX, PING_BODY_MAX};
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Time, WallTime};
 use sunstar_placement::ShardMap;
@@ -83,12 +84,12 @@ pub struct Peering<S> {
     /// The other nodes of the map.
     nodes: BTreeMap<NodeId, PeerNode>,
     /// Every open connection with a node.
-    roles: BTreeMap<S, Role>,
+    roles: VecMap<S, Role>,
     deadlines: Deadlines<S>,
     /// Outgoing links, made when first needed.
-    links: BTreeMap<PeerCore, Link<S>>,
+    links: VecMap<PeerCore, Link<S>>,
     /// On core 0: one for each of `nodes` that is watched.
-    detectors: BTreeMap<NodeId, Detector<S>>,
+    detectors: VecMap<NodeId, Detector<S>>,
     dormancy: Dormancy,
     /// Used on core 0.
     digests: Digests,
@@ -135,10 +136,10 @@ impl<S: Copy + Ord> Peering<S> {
             settings,
             map: map.clone(),
             nodes: BTreeMap::new(),
-            roles: BTreeMap::new(),
+            roles: VecMap::new(),
             deadlines: Deadlines::default(),
-            links: BTreeMap::new(),
-            detectors: BTreeMap::new(),
+            links: VecMap::new(),
+            detectors: VecMap::new(),
             dormancy: Dormancy::default(),
             digests: Digests::default(),
             registry: Registry::new(incarnations),

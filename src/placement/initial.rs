@@ -8,6 +8,7 @@
 //! ring of nodes and just after that. Each place in a run thus gives every node one replica as first
 //! and one as second follower, and when a node fails, its leaderships go to all the others.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::balance::keep_meta;
@@ -53,6 +54,6 @@ fn group(nodes: &[NodeId], id: GroupId, leader: usize, place: usize) -> GroupInf
         .map(|follower| leader + 1 + (place + follower) % others)
         .map(|position| nodes[position % nodes.len()]);
     let mut members: Vec<NodeId> = followers.chain([nodes[leader]]).collect();
-    members.sort_unstable();
+    members.cold_sort();
     GroupInfo::new(id, members, nodes[leader], FIRST_EPOCH)
 }

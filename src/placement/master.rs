@@ -14,6 +14,7 @@
 //! clients ask it what became of commands that they sent before. Ids are never given twice, so a group that
 //! was forgotten is known from one that never was.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::{ADDRESS_MAX, AUTHOR_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable, WallTime};
 
@@ -287,7 +288,7 @@ impl Draft {
             self.map.groups.push(new(group));
             self.map.lanes.extend((1..lanes).map(|lane| new(group.with_lane(lane))));
         }
-        self.map.lanes.sort_by_key(|lane| lane.id);
+        self.map.lanes.cold_sort_by_key(|lane| lane.id);
         self.next_group = after;
         self.place_replicas();
         self.even_slots();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
@@ -324,7 +325,7 @@ pub(super) fn checked_nodes(mut nodes: Vec<NodeInfo>) -> Result<Vec<NodeInfo>, P
     if nodes.len() > NODES_MAX {
         return Err(PlacementError::TooManyNodes(nodes.len()));
     }
-    nodes.sort_by_key(|node| node.id);
+    nodes.cold_sort_by_key(|node| node.id);
     if nodes.first().ok_or(PlacementError::NoNodes)?.id == NodeId(0) {
         return Err(PlacementError::ZeroNode);
     }
@@ -353,7 +354,7 @@ pub(super) fn checked_groups(
     mut groups: Vec<GroupInfo>,
     nodes: &[NodeInfo],
 ) -> Result<(Vec<GroupInfo>, Vec<GroupInfo>), PlacementError> {
-    groups.sort_by_key(|group| group.id);
+    groups.cold_sort_by_key(|group| group.id);
     match groups.first().ok_or(PlacementError::NoGroups)?.id {
         META => return Err(PlacementError::ZeroGroup),
         first if first.lane() > 0 => return Err(PlacementError::NoGroups),
@@ -391,7 +392,7 @@ pub(super) fn check_members(
     known: &BTreeSet<NodeId>,
 ) -> Result<(), PlacementError> {
     for list in [&mut group.members, &mut group.founders] {
-        list.sort_unstable();
+        list.cold_sort();
         list.dedup();
     }
     if group.members.is_empty() {
@@ -400,7 +401,7 @@ pub(super) fn check_members(
     if let Some(&node) = group.members.iter().find(|&node| !known.contains(node)) {
         return Err(PlacementError::UnknownNode { group: group.id, node });
     }
-    group.incarnations.sort_unstable();
+    group.incarnations.cold_sort();
     group.incarnations.dedup_by_key(|named| named.0);
     let stranger = |named: &&(NodeId, Incarnation)| !group.founders.contains(&named.0);
     if let Some(&(node, _)) = group.incarnations.iter().find(stranger) {

@@ -11,9 +11,9 @@
 //!
 //! None of this is replicated.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
+use sunstar_base::collections::{ColdSort, VecSet};
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::IMAGE_PAGES;
 
@@ -46,9 +46,9 @@ pub(crate) struct Images {
     stepped_at: Time,
     is_risky: bool,
     /// Groups that could not be measured, being in the middle of a long call.
-    skipped: BTreeSet<GroupId>,
+    skipped: VecSet<GroupId>,
     /// Groups that apply nothing for their sake.
-    paused: BTreeSet<GroupId>,
+    paused: VecSet<GroupId>,
 }
 
 impl Images {
@@ -70,8 +70,9 @@ impl Images {
 
     fn step(&mut self, host: &mut Host, movement: &mut Movement, backups: &mut Backups, now: Time) {
         let Host { core, replicas, positions, .. } = host;
-        let is_whole = |group: &GroupId| !replicas[positions[group]].machine.is_suspended();
-        let has_call_ended = self.skipped.extract_if(.., is_whole).count() > 0;
+        let skipped = self.skipped.len();
+        self.skipped.retain(|group| replicas[positions[group]].machine.is_suspended());
+        let has_call_ended = self.skipped.len() < skipped;
         let seen = (core.persistence.totals().1, core.outbox.counters().commands);
         let room = core.image_room();
         if seen != self.seen || has_call_ended {
@@ -135,9 +136,9 @@ impl Images {
     }
 
     /// These groups apply nothing from now on, and the others do.
-    fn pause_groups(&mut self, host: &mut Host, paused: BTreeSet<GroupId>) {
+    fn pause_groups(&mut self, host: &mut Host, paused: VecSet<GroupId>) {
         let before = std::mem::take(&mut self.paused);
-        for &group in before.symmetric_difference(&paused) {
+        for group in before.symmetric_difference(&paused) {
             let Some(i) = host.position(group) else { continue };
             host.touch(i).room.gate.is_paused = paused.contains(&group);
             host.merges.look_at(group);
@@ -156,18 +157,18 @@ fn cut_back(
     backups: &mut Backups,
     now: Time,
     mut costs: Vec<Cost>,
-) -> BTreeSet<GroupId> {
+) -> VecSet<GroupId> {
     let (core, room) = (host.core.memory.image_bytes, host.core.image_room());
     let mut excess = core.saturating_sub(room);
     if excess == 0 || makes(Mistake::ImagesOutgrowRoom) {
-        return BTreeSet::new();
+        return VecSet::new();
     }
     for cost in &mut costs {
         let Holder::Backup(backup) = cost.holder else { continue };
         let freed = backups.release(&mut host.core, (cost.group, backup), excess);
         (cost.bytes, excess) = (cost.bytes - freed, excess.saturating_sub(freed));
     }
-    costs.sort_by_key(|cost| std::cmp::Reverse(cost.bytes));
+    costs.cold_sort_by_key(|cost| std::cmp::Reverse(cost.bytes));
     for cost in costs.iter_mut().filter(|cost| !cost.is_kept && cost.bytes > 0) {
         if excess > 0 {
             drop_image(host, backups, now, cost);

@@ -8,8 +8,7 @@
 //!
 //! The server, the simulator and the benchmark all drive a gateway through its [`Transport`].
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::{Action, Core};
 use sunstar_wire::client::{LOCAL, LocalReply};
@@ -26,7 +25,7 @@ const BARRIERS: ConnectionId = ConnectionId(LOCAL | (LOCAL >> 1));
 pub struct Transport<S> {
     /// Takes all events but those of routes.
     pub gateway: Gateway,
-    routes: BTreeMap<ConnectionId, Route<S>>,
+    routes: VecMap<ConnectionId, Route<S>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +56,7 @@ impl<S: Copy> Transport<S> {
     /// A transport without routes.
     pub const fn new(mut gateway: Gateway) -> Self {
         gateway.enable_barriers();
-        Self { gateway, routes: BTreeMap::new() }
+        Self { gateway, routes: VecMap::new() }
     }
 
     /// Shows `receive` the frames of a [`TransportOutput::Local`], in order.

@@ -17,9 +17,8 @@
 //!
 //! Source: the fault atlas of `TigerBeetle`'s simulator (`storage.zig`, `ClusterFaultAtlas`).
 
-use std::collections::BTreeMap;
-
 use sunstar_base::NodeId;
+use sunstar_base::collections::VecMap;
 
 /// What is wrong with a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +32,7 @@ pub enum Illness {
 /// Who is ill.
 #[derive(Clone, Debug, Default)]
 pub struct Atlas {
-    ill: BTreeMap<NodeId, Illness>,
+    ill: VecMap<NodeId, Illness>,
 }
 
 /// What is known of a node that is ill.

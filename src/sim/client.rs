@@ -12,9 +12,8 @@
 
 mod outcomes;
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use sunstar_base::call::call_of;
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::core::{Action, Core};
 use sunstar_client::{Command, Options};
@@ -35,11 +34,11 @@ pub(super) struct Client {
     core: Core,
     chooser: Chooser,
     /// Commands without an outcome, by ticket.
-    begun: BTreeMap<u64, Begun>,
+    begun: VecMap<u64, Begun>,
     /// Those of them that were sent in the guise of calls.
-    guises: BTreeMap<u64, Guise>,
+    guises: VecMap<u64, Guise>,
     /// Calls without an outcome that stand in no history, by ticket.
-    asides: BTreeMap<u64, Aside>,
+    asides: VecMap<u64, Aside>,
     /// What is to be sent again.
     repeats: Vec<Repeat>,
     /// Transactions between two of their calls.
@@ -65,7 +64,7 @@ pub(super) struct Client {
     /// It says goodbye first: nothing is begun any more.
     leaving: bool,
     /// Connections that the world knows, by the core's number.
-    connections: BTreeSet<ConnectionId>,
+    connections: VecSet<ConnectionId>,
 }
 
 /// Where records go.
@@ -92,8 +91,8 @@ impl Client {
         Self {
             number,
             core: Core::new(addresses, options),
-            guises: BTreeMap::new(),
-            asides: BTreeMap::new(),
+            guises: VecMap::new(),
+            asides: VecMap::new(),
             repeats: Vec::new(),
             watchings: Vec::new(),
             witness: None,
@@ -102,13 +101,13 @@ impl Client {
             next_once: 1,
             random: random.fork(),
             chooser: Chooser::new(number, random),
-            begun: BTreeMap::new(),
+            begun: VecMap::new(),
             next_ticket: 1,
             busy: false,
             rests_until: Time(0),
             ends_at,
             leaving: false,
-            connections: BTreeSet::new(),
+            connections: VecSet::new(),
         }
     }
 

@@ -1,7 +1,6 @@
 //! Counts what a cluster costs its nodes: at rest, for one change of the shard map, and for one crash.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
@@ -133,7 +132,7 @@ impl World {
     /// Every core can redirect a client: it knows each group's leader, and takes it for up.
     fn check_leaders_known(&self) {
         let leader = |group| (group, self.invariants.leader_of(group).expect("it was led"));
-        let leaders: BTreeMap<_, _> = self.map().groups.iter().map(|it| leader(it.id)).collect();
+        let leaders: VecMap<_, _> = self.map().groups.iter().map(|it| leader(it.id)).collect();
         for process in self.nodes.values().filter_map(|node| node.process.as_ref()) {
             let id = process.node;
             for Core { reactor, peering, .. } in process.cores() {

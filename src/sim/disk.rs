@@ -31,7 +31,7 @@ mod volume;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use contents::{SECTOR, pieces};
 pub use harm::{FilePosition, WriteHarm};
@@ -40,6 +40,7 @@ use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};
 pub use speed::Speed;
 pub use start::{Refusal, Settings, Start};
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, SegmentId, WriteId};
@@ -57,11 +58,11 @@ pub struct Disk {
     map: MapTask,
     /// The cores' directories, by layout: one layout, but for what a change of it left over; none before
     /// the first start.
-    layouts: BTreeMap<u32, Vec<CoreFiles>>,
+    layouts: VecMap<u32, Vec<CoreFiles>>,
     /// The layout that the last start went by.
     layout: u32,
     /// What is under way, by when it is due and then by when it began.
-    under_way: BTreeMap<(Time, u64), (CoreId, Operation)>,
+    under_way: VecMap<(Time, u64), (CoreId, Operation)>,
     /// Operations begun so far.
     begun: u64,
     /// Of each segment, as the superblock says.
@@ -159,9 +160,9 @@ impl Disk {
             random,
             root: Volume::default(),
             map: MapTask::default(),
-            layouts: BTreeMap::new(),
+            layouts: VecMap::new(),
             layout: 0,
-            under_way: BTreeMap::new(),
+            under_way: VecMap::new(),
             begun: 0,
             segment_bytes: 0,
             held: false,
@@ -220,7 +221,7 @@ impl Disk {
         self.core_mut(core).segments.hurry(segment);
         let zeroed =
             |operation: &Operation| matches!(operation, Operation::Zeroed(id) if *id == segment);
-        let later = self.under_way.range((now, 0)..);
+        let later = self.under_way.iter().skip_while(|&(&(due, _), _)| due < now);
         let mut found = later.filter(|(_, (of, operation))| *of == core && zeroed(operation));
         if let Some((&key, _)) = found.next() {
             let took = self.speed.flush(&mut self.random);
@@ -254,7 +255,7 @@ impl Disk {
 
     /// When to poll next; nothing if nothing is under way, or all of it is held.
     pub fn deadline(&self) -> Option<Time> {
-        let (&(due, _), _) = self.under_way.first_key_value().filter(|_| !self.held)?;
+        let &(due, _) = self.under_way.keys().next().filter(|_| !self.held)?;
         Some(due)
     }
 

@@ -1,7 +1,6 @@
 //! Emergencies that sieges bring about: a lost majority and its recovery, and a full session table.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
@@ -29,7 +28,7 @@ impl World {
     /// promises still hold.
     pub(super) fn lose_quorum(&mut self) -> bool {
         let nodes = self.members();
-        let mut logs: BTreeMap<NodeId, Vec<Survivor>> = BTreeMap::new();
+        let mut logs: VecMap<NodeId, Vec<Survivor>> = VecMap::new();
         for &id in &nodes {
             self.kill(id);
             self.restart_in(STOPPED, id);

@@ -5,8 +5,9 @@
 //! - After the same entry all replicas of a group hold the same: keys, values, sessions.
 //! - Never two groups serve one slot (`owners`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
 use sunstar_reactor::ReplicaView;
 
@@ -23,13 +24,13 @@ pub(super) struct Invariants {
     /// The state after each entry, as the first replica that applied it had it.
     states: BTreeMap<(GroupId, Index), (u64, NodeId)>,
     /// How far each replica was when it was last seen, in the life of its process.
-    latest: BTreeMap<(NodeId, GroupId), Progress>,
+    latest: VecMap<(NodeId, GroupId), Progress>,
     /// Who serves what.
     pub(super) owners: Owners,
     /// The last entry of each group that clients may have heard of. One that is applied in slices answers before its end.
-    pub(super) begun: BTreeMap<GroupId, Index>,
+    pub(super) begun: VecMap<GroupId, Index>,
     /// Who leads a group that has slots on their way, and of which group.
-    movers: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    movers: VecMap<NodeId, VecSet<GroupId>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +84,7 @@ impl Invariants {
 
     /// The groups that have slots on their way, as far as was seen.
     pub(super) fn moving(&self) -> Vec<GroupId> {
-        self.movers.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect()
+        self.movers.values().flatten().copied().collect::<VecSet<_>>().into_iter().collect()
     }
 
     /// Returns whether it is further than it was.

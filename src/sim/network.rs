@@ -18,6 +18,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Time};
 
 use super::packet::{Packet, Port};
@@ -61,7 +62,7 @@ pub(super) struct Network {
     /// When to look at a lane: at least once for each packet in it that is not stalled.
     arrivals: Schedule<(Wire, Side)>,
     /// How often each way is cut at present.
-    cuts: BTreeMap<Way, u32>,
+    cuts: VecMap<Way, u32>,
     pub(super) weather: Weather,
     /// Whether batches are lost, doubled and overtaken one by one.
     harsh: bool,
@@ -107,7 +108,7 @@ impl Network {
             connections: BTreeMap::new(),
             made: 0,
             arrivals: Schedule::new(),
-            cuts: BTreeMap::new(),
+            cuts: VecMap::new(),
             weather,
             harsh,
             random,

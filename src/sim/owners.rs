@@ -12,13 +12,14 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros, SLOT_COUNT, Slot, SlotSet, Time};
 
 /// Who serves what, in the newest state of each group.
 #[derive(Debug)]
 pub(super) struct Owners {
     /// How far each group was seen to be, and what it served then.
-    newest: BTreeMap<GroupId, (Index, SlotSet)>,
+    newest: VecMap<GroupId, (Index, SlotSet)>,
     /// Of each slot: who serves it, if anybody does.
     by_slot: Vec<Option<GroupId>>,
     /// How often a slot was served by another group than before.
@@ -33,7 +34,7 @@ impl Default for Owners {
     fn default() -> Self {
         let slots = usize::from(SLOT_COUNT);
         Self {
-            newest: BTreeMap::new(),
+            newest: VecMap::new(),
             by_slot: vec![None; slots],
             moved: 0,
             unserved: BTreeMap::new(),

@@ -2,8 +2,7 @@
 //!
 //! It does to the reactors what `io` does: hands them what arrives, in turns, and performs what they ask.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
 use sunstar_peering::{Deadlines, Peering};
 use sunstar_reactor::{Input, Reactor};
@@ -31,7 +30,7 @@ pub(super) struct Process {
     pub(super) life: Life,
     pub(super) incarnation: Incarnation,
     cores: Vec<Core>,
-    pub(super) sockets: BTreeMap<Wire, Socket>,
+    pub(super) sockets: VecMap<Wire, Socket>,
     /// A core did something since the last tick.
     busy: bool,
     /// It stands still (SIGSTOP): what arrives waits in its sockets.
@@ -78,7 +77,7 @@ impl Process {
             life,
             incarnation,
             cores,
-            sockets: BTreeMap::new(),
+            sockets: VecMap::new(),
             busy: true,
             is_paused: false,
             doom: None,

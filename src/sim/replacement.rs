@@ -7,8 +7,7 @@
 //! ```
 //! The order is the safety: `io::admin::replacement` says why.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
@@ -23,7 +22,7 @@ const TICKET: u64 = 1 << 63;
 #[derive(Debug, Default)]
 pub(super) struct Replacements {
     /// Of each group, what it said with the most entries committed.
-    members: BTreeMap<GroupId, GroupMembers>,
+    members: VecMap<GroupId, GroupMembers>,
 }
 
 impl Replacements {

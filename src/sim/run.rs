@@ -24,6 +24,7 @@ mod trials;
 
 use std::collections::BTreeMap;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Options;
 use sunstar_history::Outcome;
@@ -83,8 +84,8 @@ struct Run<'a, 'b> {
     limits: &'a Limits,
     watch: &'a mut Watch<'b>,
     world: World,
-    clients: BTreeMap<u64, Client>,
-    redis_clients: BTreeMap<u64, RedisClient>,
+    clients: VecMap<u64, Client>,
+    redis_clients: VecMap<u64, RedisClient>,
     collections: Collections,
     leavers: Leavers,
     scripts: Option<Scripts>,
@@ -146,8 +147,8 @@ impl<'a, 'b> Run<'a, 'b> {
             limits,
             watch,
             world,
-            clients: BTreeMap::new(),
-            redis_clients: BTreeMap::new(),
+            clients: VecMap::new(),
+            redis_clients: VecMap::new(),
             collections: Collections::default(),
             leavers: Leavers::default(),
             scripts: None,

@@ -1,7 +1,6 @@
 //! When a cluster has come to rest: every replica is as far as every other, and all is as the newest map has it.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, SlotSet};
 use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::ReplicaView;
@@ -52,7 +51,7 @@ impl World {
     pub fn is_steady(&self) -> bool {
         let members = self.nodes.values().filter(|node| node.standing == Standing::Member);
         let map = self.map();
-        let mut groups: BTreeMap<GroupId, (Option<NodeId>, Index)> = BTreeMap::new();
+        let mut groups: VecMap<GroupId, (Option<NodeId>, Index)> = VecMap::new();
         for node in members {
             let Some(process) = &node.process else { return false };
             for core in process.cores() {

@@ -6,9 +6,9 @@
 //!     └─ world.connect / send / close / set_timer ◀── what they do about it
 //! ```
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Input;
@@ -34,13 +34,13 @@ use super::turn::Turned;
 pub struct World {
     pub(super) shape: Shape,
     pub(super) out: Surroundings,
-    pub(super) nodes: BTreeMap<NodeId, Node>,
+    pub(super) nodes: VecMap<NodeId, Node>,
     /// Clients' connections, by the clients' names for them.
-    wires: BTreeMap<ConnectionId, Wire>,
+    wires: VecMap<ConnectionId, Wire>,
     /// The same by the network's.
-    connections: BTreeMap<Wire, ConnectionId>,
+    connections: VecMap<Wire, ConnectionId>,
     /// When each client wants to be woken.
-    timers: BTreeMap<u64, Time>,
+    timers: VecMap<u64, Time>,
     pub(super) invariants: Invariants,
     /// Faults done to it; the network keeps its own account.
     pub(super) tally: Tally,
@@ -101,7 +101,7 @@ impl World {
         let network = Network::new(shape.weather, shape.harsh_links, random.fork());
         let mesh_delay = Micros(random.u64(1..20));
         let mut out = Surroundings::new(network, mesh_delay, random.fork(), map.clone());
-        let mut nodes = BTreeMap::new();
+        let mut nodes = VecMap::new();
         for (info, &smp) in map.nodes.iter().zip(&shape.cores) {
             let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
             let first = (smp, ShardMap::clone(&map));

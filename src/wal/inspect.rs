@@ -4,6 +4,7 @@
 //! be told to be one, part of the log or left behind, and what is wrong with it. Whether a bad batch is
 //! damage or an unfinished write takes knowledge of all segments ([`LogView::durable_upto`]).
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, Index, Term, WallTime};
 
 use super::batch::Batch;
@@ -107,7 +108,7 @@ impl LogView {
     /// Takes in a segment.
     pub fn push(&mut self, segment: SegmentView) {
         self.segments.push(segment);
-        self.segments.sort_by_key(|segment| match &segment.header {
+        self.segments.cold_sort_by_key(|segment| match &segment.header {
             Ok(Some(header)) => (0, header.order, segment.id),
             Err(_) => (1, 0, segment.id),
             Ok(None) => (2, 0, segment.id),

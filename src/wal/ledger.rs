@@ -3,9 +3,10 @@
 //! The writer and recovery keep the same books, by the same code: what is found after a restart is
 //! what was there before it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index};
 
 use super::damage::Loss;
@@ -21,10 +22,10 @@ pub(super) struct Ledger {
     /// Segments in use, oldest first. The last is the one being written.
     pub(super) segments: VecDeque<Segment>,
     /// Every group ever seen in the log.
-    pub(super) groups: BTreeMap<GroupId, GroupBook>,
+    pub(super) groups: VecMap<GroupId, GroupBook>,
     /// Where each group's entries lie: all that are in a segment in use, were not replaced and not
     /// dropped, needed or not.
-    places: BTreeMap<GroupId, Places>,
+    places: VecMap<GroupId, Places>,
 }
 
 /// A segment in use.
@@ -41,7 +42,7 @@ pub(super) struct Segment {
     /// Where those with entries lie.
     extents: Extents,
     /// Who needs it. Grows only in the last segment.
-    held: BTreeMap<GroupId, Holding>,
+    held: VecMap<GroupId, Holding>,
     /// The last batch issued when it was first seen to be held by nobody: what freed it may be in
     /// that batch, so it stays until that is durable.
     empty_since: Option<BatchNumber>,
@@ -121,7 +122,7 @@ impl Ledger {
             beheaded: false,
             salt,
             extents: Extents::default(),
-            held: BTreeMap::new(),
+            held: VecMap::new(),
             empty_since: None,
             readers: 0,
         });
@@ -343,7 +344,7 @@ impl Ledger {
 
     /// Takes the segments before `first` out of use: the log was found to begin there. Returns each group's
     /// last entry that lies nowhere else.
-    pub(super) fn begin_with(&mut self, first: SegmentId) -> BTreeMap<GroupId, Index> {
+    pub(super) fn begin_with(&mut self, first: SegmentId) -> VecMap<GroupId, Index> {
         while self.segments.pop_front_if(|oldest| oldest.id != first).is_some() {}
         let before = BatchNumber(0)..self.start();
         let last = |(&group, places): (&GroupId, &Places)| {
@@ -428,7 +429,7 @@ impl Ledger {
         let oldest = &self.segments[at];
         let mut batches = self.batches_of(at);
         batches.start = batches.start.max(from);
-        let mut needed = BTreeMap::new();
+        let mut needed = VecMap::new();
         for &group in oldest.held.keys() {
             let Some(places) = self.places.get(&group) else { continue };
             let runs = places.from(self.trimmed(group).next());

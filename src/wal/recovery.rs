@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::GroupId;
+use sunstar_base::collections::{ColdSort, VecMap};
 
 use super::batch::{self, Batch};
 use super::damage::{Damage, Loss};
@@ -33,7 +34,7 @@ pub struct Recovery {
     /// Files without a header.
     blank: Vec<SegmentId>,
     /// Files with one.
-    headers: BTreeMap<SegmentId, SegmentHeader>,
+    headers: VecMap<SegmentId, SegmentHeader>,
     /// Files fed, by ascending order.
     fed: Vec<SegmentId>,
     /// Rows of batches found so far.
@@ -42,7 +43,7 @@ pub struct Recovery {
     /// it was made, and none of it has become untrue since.
     told: Told,
     /// Bytes of batches found in each fed segment after the end of its row.
-    loose: BTreeMap<SegmentId, u64>,
+    loose: VecMap<SegmentId, u64>,
     /// At the second reading: W and S, as the first one found them. All there is is one row then.
     damaged: Option<Told>,
 }
@@ -169,11 +170,11 @@ impl Recovery {
         Self {
             config,
             blank: Vec::new(),
-            headers: BTreeMap::new(),
+            headers: VecMap::new(),
             fed: Vec::new(),
             strands: Vec::new(),
             told: Told::default(),
-            loose: BTreeMap::new(),
+            loose: VecMap::new(),
             damaged: None,
         }
     }
@@ -447,7 +448,7 @@ impl Recovery {
         let (released, mut spares): (Vec<_>, Vec<_>) =
             all().filter(|&id| !strand.holds(id)).partition(given_up);
         // Abandoned segments before blank ones, so that what is in them vanishes soon.
-        spares.sort_by_key(|id| std::cmp::Reverse(order(id)));
+        spares.cold_sort_by_key(|id| std::cmp::Reverse(order(id)));
         LogState {
             next_id: all().map(|id| id.0 + 1).max().unwrap_or(0),
             next_order: self.headers.values().map(|header| header.order + 1).max().unwrap_or(0),

@@ -4,8 +4,9 @@
 //! never finished; remains of segments that were being written over. Each is replayed by itself, and
 //! in the end it is known which one is the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{Batch, BatchHeader};
@@ -27,9 +28,9 @@ pub(super) struct Strand {
     /// What its records add up to, but for copies.
     groups: BTreeMap<GroupId, RecoveredGroup>,
     /// Groups whose entries do not count at present, since some are lost before them.
-    holes: BTreeMap<GroupId, Hole>,
+    holes: VecMap<GroupId, Hole>,
     /// Losses that doubts of the groups know of.
-    known: BTreeMap<GroupId, BTreeSet<Loss>>,
+    known: VecMap<GroupId, VecSet<Loss>>,
     /// What is lost.
     pub(super) damage: Vec<Damage>,
     /// Whether batches are lost of which nothing is known: any group may have lost something.
@@ -37,10 +38,10 @@ pub(super) struct Strand {
     /// Where the batch after its end lies, if that was finished and is damaged.
     pub(super) damaged_next: Option<(SegmentId, u64)>,
     /// Entries that were written again.
-    copies: BTreeMap<GroupId, Copies>,
+    copies: VecMap<GroupId, Copies>,
     /// Each group's last entry in the segments before the log's beginning. They are written over next, so what is
     /// still read there must not count: a replica that lost its snapshot would go by it.
-    pub(super) given_up: BTreeMap<GroupId, Index>,
+    pub(super) given_up: VecMap<GroupId, Index>,
     /// Its last batch.
     pub(super) end: BatchNumber,
     /// That batch's header checksum.

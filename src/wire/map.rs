@@ -1,5 +1,6 @@
 //! The shard map as clients see it. Format: `MapReply` in `schema/client.fbs`.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::{CORES_MAX, NODES_MAX};
 use sunstar_base::{ClusterId, GroupId, NodeId, SLOT_COUNT};
 
@@ -158,7 +159,7 @@ impl SlotRun {
 
 fn check_slots(view: &ClusterView) -> Result<(), WireError> {
     let mut groups: Vec<GroupId> = view.groups.iter().map(|group| group.group).collect();
-    groups.sort_unstable();
+    groups.cold_sort();
     let mut free_from = 0;
     for &SlotRun { first, last, group } in &view.slots {
         let in_order = free_from <= first && first <= last && last < SLOT_COUNT;

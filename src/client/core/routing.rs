@@ -1,7 +1,6 @@
 //! Where commands go: slot → channel, node → address, as the newest shard map says.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterId, NodeId, Slot};
 
 /// What the newest shard map says.
@@ -12,7 +11,7 @@ pub(super) struct Routing {
     /// The map's number.
     pub(super) epoch: u64,
     /// Each node's address for clients.
-    pub(super) addresses: BTreeMap<NodeId, String>,
+    pub(super) addresses: VecMap<NodeId, String>,
     /// Runs of slots in order, without overlap.
     pub(super) runs: Vec<SlotRun>,
 }

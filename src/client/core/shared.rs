@@ -1,8 +1,9 @@
 //! What the channels of one client share: connections, actions, completions, time and chance.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, PeerCore, Sequence, SessionId, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::client::SealedRequest;
@@ -34,11 +35,11 @@ pub(super) struct Shared {
     pub(super) routing: Option<Routing>,
     /// Whether a newer map is wanted; cleared when one arrives.
     pub(super) map_stale: bool,
-    pub(super) links: BTreeMap<ConnectionId, Link>,
+    pub(super) links: VecMap<ConnectionId, Link>,
     /// How many cores each node runs, as far as maps and nodes have said so; at least 1.
-    smp: BTreeMap<NodeId, u16>,
+    smp: VecMap<NodeId, u16>,
     /// How long each node took to answer a call, the last time: so far away it is.
-    distances: BTreeMap<NodeId, Micros>,
+    distances: VecMap<NodeId, Micros>,
     /// Connections on which channels heard nothing for too long, for the core to give up: taken at once.
     pub(super) silent: Vec<ConnectionId>,
     pub(super) actions: VecDeque<Action>,
@@ -102,9 +103,9 @@ impl Shared {
             marks_chains: true,
             routing: None,
             map_stale: true,
-            links: BTreeMap::new(),
-            smp: BTreeMap::new(),
-            distances: BTreeMap::new(),
+            links: VecMap::new(),
+            smp: VecMap::new(),
+            distances: VecMap::new(),
             silent: Vec::new(),
             actions: VecDeque::new(),
             completions: Completions::default(),

@@ -13,6 +13,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::collections::ColdSort;
+
 use super::error::{DataDirError, at};
 use super::files::sync_directory;
 
@@ -156,7 +158,7 @@ fn directories(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
                 paths.push(entry.path());
             }
         }
-        paths.sort();
+        paths.cold_sort();
         Ok(paths)
     };
     list().map_err(at("list", path))

@@ -2,12 +2,12 @@
 //!
 //! Runs on the core's own thread before it serves, so reading may block. Another thread reads ahead.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::mem;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, Micros};
 use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader};
 use sunstar_wal::{self as wal, BLOCK, LogConfig, Recovery, SegmentId, SnapshotError};
@@ -179,7 +179,7 @@ fn feed(
     spent: &mut Spent,
 ) -> Result<(), RecoverFilesError> {
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
-    let mut ordered = BTreeSet::new();
+    let mut ordered = VecSet::new();
     let mut longest = BLOCK;
     for &segment in segments {
         let path = directory.join(segment_name(segment));
@@ -213,7 +213,7 @@ pub(crate) struct Listed {
     /// Ascending.
     pub(crate) segments: Vec<SegmentId>,
     /// The newest of each group.
-    pub(crate) snapshots: BTreeMap<GroupId, Index>,
+    pub(crate) snapshots: VecMap<GroupId, Index>,
 }
 
 /// Lists a core's directory and removes what a crash left unfinished.
@@ -235,7 +235,7 @@ pub(crate) fn list(directory: &Path) -> Result<Listed, RecoverFilesError> {
             *newest = index.max(*newest);
         }
     }
-    listed.segments.sort_unstable();
+    listed.segments.cold_sort();
     Ok(listed)
 }
 

@@ -12,7 +12,6 @@ mod snapshots;
 mod tests;
 mod timing;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -26,6 +25,7 @@ use self::files::open_segment;
 pub(super) use self::files::{segment_name, snapshot_name};
 pub use self::files::{segment_of, snapshot_of};
 use sunstar_base::GroupId;
+use sunstar_base::collections::VecMap;
 use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, SegmentId, WriteId};
 
@@ -42,7 +42,7 @@ const SPARE_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Disk {
     segment_bytes: u64,
     /// Segments ready to be written.
-    files: BTreeMap<SegmentId, Rc<File>>,
+    files: VecMap<SegmentId, Rc<File>>,
     /// What the next `submit` gives the ring.
     queued: Vec<Transfer>,
     spares: Vec<BlockMemory>,

@@ -12,11 +12,11 @@
 //! A snapshot that the disk has no room for is given up, its file removed: it will be begun again. Any
 //! other failure ends the process.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros};
 use sunstar_reactor::{Input, SnapshotWrite};
 use sunstar_wal::BLOCK;
@@ -50,12 +50,12 @@ struct Unfinished {
 /// The writing thread's state.
 pub(super) struct SnapshotFiles {
     directory: PathBuf,
-    open: BTreeMap<u64, Unfinished>,
+    open: VecMap<u64, Unfinished>,
 }
 
 impl SnapshotFiles {
     pub(super) fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned(), open: BTreeMap::new() }
+        Self { directory: directory.to_owned(), open: VecMap::new() }
     }
 
     /// Does a task, and returns what the reactor is to be told.

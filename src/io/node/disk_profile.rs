@@ -10,6 +10,7 @@ use std::{io, thread};
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::Micros;
+use sunstar_base::collections::ColdSort;
 use sunstar_wal::BLOCK;
 
 use super::preflight::create_durable;
@@ -106,7 +107,7 @@ fn sample(file: &File, block: &[u8], in_flight: usize, duration: Micros) -> io::
     })?;
     let elapsed = clock.now().since(began);
     let mut latencies = of_writers.concat();
-    latencies.sort_unstable();
+    latencies.cold_sort();
     Ok(Sample {
         in_flight,
         per_second: latencies.len() as u64 * 1_000_000 / elapsed.0.max(1),

@@ -3,6 +3,7 @@
 //! Everything here blocks, one write after the other, each flushed before the next: it is done once
 //! in a cluster's life, if ever.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ForceError;
@@ -73,7 +74,7 @@ impl OfflineNode {
         for core in (0..self.config.cores()).map(CoreId) {
             survivors.extend(self.recover(core)?.survivors());
         }
-        survivors.sort_unstable_by_key(|survivor| survivor.group);
+        survivors.cold_sort_by_key(|survivor| survivor.group);
         Ok(survivors)
     }
 

@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
 use sunstar_metrics::{KeysReport, PeerReport, RefusedReport, Survey};
 use sunstar_placement::ShardMap;
@@ -129,7 +130,7 @@ impl Core {
         if reports.len() < cores {
             pending.insert(ticket, (asker, reports));
         } else {
-            reports.sort_by_key(|report| report.status.core);
+            reports.cold_sort_by_key(|report| report.status.core);
             asker.answer(self.node_report(reports));
         }
     }

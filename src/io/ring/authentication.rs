@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use sunstar_acl::{EditAnswer, Editor, Guard};
-use sunstar_base::collections::Map;
+use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_resp::{NativeClient, catalogue};
 
@@ -28,7 +28,7 @@ pub(super) struct Authentication {
     /// Administrators who wait until the users are no longer outdated.
     pub(super) parked: Vec<Query>,
     /// Who has asked for each unanswered change of a group, by ticket.
-    pub(super) authors: BTreeMap<u64, (GroupId, String)>,
+    pub(super) authors: VecMap<u64, (GroupId, String)>,
     /// The log has said that anybody can connect.
     pub(super) has_warned: bool,
 }
@@ -64,7 +64,7 @@ impl Authentication {
             handshakes: Handshakes::default(),
             editor: Editor::new(catalogue, random),
             parked: Vec::new(),
-            authors: BTreeMap::new(),
+            authors: VecMap::new(),
             has_warned: false,
         }
     }

@@ -1,11 +1,11 @@
 //! On core 0: administrators' questions that wait for their answers.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
 use sunstar_base::CoreId;
+use sunstar_base::collections::VecMap;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::AdminOutcome;
 
@@ -31,7 +31,7 @@ pub(super) struct Questions {
 }
 
 pub(super) struct Tickets<T> {
-    pub(super) pending: BTreeMap<u64, T>,
+    pub(super) pending: VecMap<u64, T>,
     last: u64,
 }
 
@@ -68,7 +68,7 @@ impl Questions {
 
 impl<T> Tickets<T> {
     const fn new() -> Self {
-        Self { pending: BTreeMap::new(), last: 0 }
+        Self { pending: VecMap::new(), last: 0 }
     }
 
     pub(super) fn issue(&mut self, question: T) -> u64 {

@@ -1,5 +1,6 @@
 //! Rules about groups, their replicas and their slots.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{Incarnation, NodeId};
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, REPLICAS};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
@@ -312,7 +313,7 @@ fn frequent_elections(facts: &Facts<'_>) -> Found {
 fn changing_members(led: &LedGroup<'_>) -> Found {
     let GroupMembers { group, voters, outgoing, voters_next, .. } = led.members;
     let mut voters = voters.clone();
-    voters.sort_unstable();
+    voters.cold_sort();
     let changes = voters != led.intended || !outgoing.is_empty() || !voters_next.is_empty();
     let next = if voters_next.is_empty() { led.intended } else { voters_next };
     let message =

@@ -2,9 +2,9 @@
 //!
 //! Nothing is sent unless somebody asks. A digest is opaque here. An older program answers without one.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::limits::HANDSHAKE_BODY_MAX;
 use sunstar_base::{Micros, NodeId, Time};
 
@@ -22,9 +22,9 @@ pub(super) struct Digests {
     /// What other nodes get.
     pub(super) own: Vec<u8>,
     /// The nodes whose digests are awaited, with the number of the ping that asked, once it is sent.
-    awaited: BTreeMap<NodeId, Option<u64>>,
+    awaited: VecMap<NodeId, Option<u64>>,
     /// The last answer of each node, and when it came.
-    received: BTreeMap<NodeId, (Time, Arc<[u8]>)>,
+    received: VecMap<NodeId, (Time, Arc<[u8]>)>,
 }
 
 impl<S: Copy + Ord> Peering<S> {

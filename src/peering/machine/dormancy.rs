@@ -10,8 +10,9 @@
 //! - Each side closes only the connections that it made. The other side takes that for no failure, and may go on
 //!   watching.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Micros, NodeId, Time};
 
 use super::Peering;
@@ -25,11 +26,11 @@ const IDLE_TIMEOUTS: u64 = 3;
 #[derive(Debug, Default)]
 pub(super) struct Dormancy {
     /// When each was last used.
-    used: BTreeMap<NodeId, Time>,
+    used: VecMap<NodeId, Time>,
     /// This core has no link to these, and has told core 0.
     released: BTreeSet<NodeId>,
     /// On core 0: how many cores have released each node; never zero.
-    releases: BTreeMap<NodeId, u16>,
+    releases: VecMap<NodeId, u16>,
 }
 
 impl<S: Copy + Ord> Peering<S> {
@@ -60,7 +61,7 @@ impl<S: Copy + Ord> Peering<S> {
         let is_idle = |node: &NodeId, at: &mut Time| {
             now.since(*at) >= idle && self.nodes.get(node).is_some_and(|it| it.up && !it.dormant)
         };
-        for (node, _) in self.dormancy.used.extract_if(.., is_idle).collect::<Vec<_>>() {
+        for (node, _) in self.dormancy.used.take_if(is_idle) {
             self.dormancy.released.insert(node);
             self.links.retain(|peer, _| peer.node != node);
             self.close_all(now, |role| role.is_link_to(node), || Ending::Idle);

@@ -14,8 +14,7 @@
 
 mod requests;
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, NodeId};
 
 use crate::effects::{AdminAnswer, Effects};
@@ -52,7 +51,7 @@ pub(crate) struct Question {
 #[derive(Debug, Default)]
 pub(crate) struct Administration {
     /// Requests sent to leaders, by number, each with the node that has it.
-    waiting: BTreeMap<u64, (NodeId, Question)>,
+    waiting: VecMap<u64, (NodeId, Question)>,
     /// Numbers requests. An answer may come for one of an earlier life: that has another number.
     numbered: u64,
     /// To be handed out at the end of the turn.

@@ -29,7 +29,7 @@ impl Administration {
 
     /// Refuses the reads that a lost node was to answer. Its changes may have begun, so they are given up.
     pub(crate) fn contact_lost(&mut self, core: &mut Core, node: NodeId) {
-        let lost: Vec<_> = self.waiting.extract_if(.., |_, (to, _)| *to == node).collect();
+        let lost = self.waiting.take_if(|_, (to, _)| *to == node);
         for (_, (_, Question { ticket, group, asked, only_reads })) in lost {
             let refusal = out_of_reach(node, group);
             match asked {

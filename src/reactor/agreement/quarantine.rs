@@ -22,8 +22,7 @@
 //! give: if that is right, the damage was in memory only; if not, it is found again, since whoever comes
 //! up is compared.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::SnapshotMeta;
 use sunstar_wire::peer::{PeerBody, StateMessage};
@@ -192,7 +191,7 @@ impl Replica {
         let Some(own) = self.agreement.hashes.noted(index).filter(|own| *own != right) else {
             return;
         };
-        let hashes = BTreeMap::from([(core.config.node, own), (leader, right)]);
+        let hashes = VecMap::from_iter([(core.config.node, own), (leader, right)]);
         self.agreement.hashes.told(index, hashes);
         if !self.is_quarantined() {
             self.quarantine(core, now);
@@ -202,7 +201,7 @@ impl Replica {
     /// The leader says that nobody can tell who is right.
     fn undecided(&mut self, core: &mut Core, leader: NodeId, index: Index, hash: u64) {
         let Some(own) = self.agreement.hashes.noted(index) else { return };
-        let hashes = BTreeMap::from([(core.config.node, own), (leader, hash)]);
+        let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
         self.agreement.hashes.told(index, hashes);
         core.divergences.0 += 1;
         self.report(&Judgement::Undecided);

@@ -6,9 +6,9 @@
 
 mod images;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::{Machine, SlotState};
 use sunstar_wire::backup::{BackupRequest, BackupStep, IMAGE_LIFETIME, PAUSE_MAX, Pinned};
@@ -42,13 +42,13 @@ const TOO_MANY: Refusal = (
 #[derive(Default)]
 pub(crate) struct Backups {
     /// By group and backup ID.
-    sessions: BTreeMap<(GroupId, u64), Session>,
+    sessions: VecMap<(GroupId, u64), Session>,
     /// No later than the end of any pause or session.
     deadline: Option<Time>,
     /// Whether any session has a pause, as of the start of this turn's work.
     is_paused: bool,
     /// Requests for images that wait for a leader to apply what it has proposed.
-    pins: BTreeMap<(GroupId, u64), Waiting>,
+    pins: VecMap<(GroupId, u64), Waiting>,
 }
 
 /// One backup of one group.
@@ -145,7 +145,7 @@ impl Backups {
     ) -> Result<(), Refusal> {
         host.served_position(group).ok_or(NO_REPLICA)?;
         let Backups { sessions, pins, .. } = self;
-        let others = sessions.range((group, 0)..=(group, u64::MAX)).filter(|it| *it.0 != key);
+        let others = sessions.iter().filter(|&(other, _)| other.0 == group && *other != key);
         if others.count() >= BACKUPS_MAX {
             return Err(TOO_MANY);
         }

@@ -2,6 +2,7 @@
 //! with the name of the node that has it.
 
 use sunstar_base::call::call_of;
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId, GroupId, NodeId, Sequence, Time, sources};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
@@ -241,7 +242,7 @@ fn answer_map(host: &mut Host, waiting: Waiting) {
     let others = |group: GroupId, first: NodeId| -> Vec<NodeId> {
         let lanes = map.lanes_of(group).skip(1).chain([group]);
         let mut leaders: Vec<NodeId> = lanes.filter_map(|lane| host.leader_of(lane)).collect();
-        leaders.sort_unstable();
+        leaders.cold_sort();
         leaders.dedup();
         leaders.retain(|leader| *leader != first);
         leaders

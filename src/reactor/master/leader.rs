@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{FIRST_EPOCH, Planner, ShardMap};
 
@@ -27,9 +28,9 @@ pub(super) struct Leader {
     pub(super) progress: BTreeMap<GroupId, GroupProgress>,
     /// Which epoch's map each node was told last, and when. Forgotten with the leadership of
     /// group 0, and when the node comes up or its link was lost.
-    pub(super) told: BTreeMap<NodeId, (u64, Time)>,
+    pub(super) told: VecMap<NodeId, (u64, Time)>,
     /// Which epoch's map each node said to have. Forgotten like `told`.
-    known: BTreeMap<NodeId, u64>,
+    known: VecMap<NodeId, u64>,
     /// When nodes that have not said so are told again.
     pub(super) tell_at: Option<Time>,
     /// The term in which this replica leads group 0, if it does.

@@ -24,10 +24,10 @@ mod torn;
 pub(crate) mod versions;
 mod views;
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use sunstar_base::Time;
+use sunstar_base::collections::VecSet;
 use sunstar_placement::ShardMap;
 
 use self::leader::Leader;
@@ -40,7 +40,7 @@ pub(crate) struct Placement {
     /// Shard maps on their way.
     maps: Maps,
     /// Replicas that go by a newer version than is known here, or are to.
-    raising: BTreeSet<usize>,
+    raising: VecSet<usize>,
     /// What the shard master was asked, and what is told of it.
     leader: Leader,
     /// If this node founds the shard master, the slots are to be gathered.

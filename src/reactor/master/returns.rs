@@ -1,7 +1,6 @@
 //! What the groups have answered in a `census`, and how far it is.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_placement::{Master, Reconciliation, ShardMap, SlotRange};
 use sunstar_wire::map::SlotRun;
@@ -26,7 +25,7 @@ pub(super) struct Census {
     pub(super) ask_at: Time,
     pub(super) line_at: Time,
     /// The last answer of each group.
-    pub(super) returns: BTreeMap<GroupId, Return>,
+    pub(super) returns: VecMap<GroupId, Return>,
 }
 
 #[derive(Debug)]
@@ -49,7 +48,7 @@ pub(super) struct Outcome {
 
 impl Census {
     pub(super) fn new(now: Time, round: u64) -> Self {
-        let (stage, returns, line_at) = (Stage::RollCall, BTreeMap::new(), now + LINE_INTERVAL);
+        let (stage, returns, line_at) = (Stage::RollCall, VecMap::new(), now + LINE_INTERVAL);
         Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, returns }
     }
 
@@ -67,7 +66,7 @@ impl Census {
     /// The groups that the operator declared lost and that have not answered for long.
     pub(super) fn abandoned(&self, master: &Master, now: Time) -> Vec<GroupId> {
         let named = self.returns.values().flat_map(|it| &it.abandoned);
-        let named: BTreeSet<_> = named.chain(master.recovered().unwrap_or_default()).collect();
+        let named: VecSet<_> = named.chain(master.recovered().unwrap_or_default()).collect();
         let is_lost = |it: &GroupId| !self.returns.contains_key(it) && !self.is_patient(now);
         named.into_iter().copied().filter(is_lost).collect()
     }

@@ -48,6 +48,7 @@ pub(crate) mod ways;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use sunstar_base::collections::VecSet;
 use sunstar_base::{AlignedBuf, GroupId, Time};
 
 use self::ways::{Origin, Ways};
@@ -59,15 +60,15 @@ pub(crate) struct Movement {
     /// that was another node.
     inbox: VecDeque<(GroupId, Option<Origin>, AlignedBuf)>,
     /// Replicas to be looked at in the next turn.
-    ready: BTreeSet<usize>,
+    ready: VecSet<usize>,
     /// When others are: `replicas[i].moves.due`.
     due: BTreeSet<(Time, usize)>,
     /// Replicas that lead groups which have promised room to slots.
-    promising: BTreeSet<usize>,
+    promising: VecSet<usize>,
     /// Replicas that read slots out.
-    exporting: BTreeSet<usize>,
+    exporting: VecSet<usize>,
     /// Replicas that have dropped slots whose memory is not given back yet.
-    reclaiming: BTreeSet<usize>,
+    reclaiming: VecSet<usize>,
     /// When to give it back.
     reclaim_at: Option<Time>,
     /// When to tell leaders elsewhere that the disk is full.
@@ -80,11 +81,11 @@ impl Movement {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             inbox: VecDeque::new(),
-            ready: BTreeSet::new(),
+            ready: VecSet::new(),
             due: BTreeSet::new(),
-            promising: BTreeSet::new(),
-            exporting: BTreeSet::new(),
-            reclaiming: BTreeSet::new(),
+            promising: VecSet::new(),
+            exporting: VecSet::new(),
+            reclaiming: VecSet::new(),
             reclaim_at: None,
             full_told_at: None,
             ways: Ways::new(seed),

@@ -16,8 +16,7 @@
 //! The way by which a group's leader was heard is used until that one is silent. A link that works again is found by the
 //! next question that is asked by all ways.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 
 /// For so long after a group's leader was heard its way is believed to be open.
@@ -56,14 +55,14 @@ struct Way {
 #[derive(Debug)]
 pub(super) struct Ways {
     /// Of the groups whose leaders spoke to one here.
-    heard: BTreeMap<GroupId, Way>,
+    heard: VecMap<GroupId, Way>,
     /// Chooses who is asked to pass something on.
     random: fastrand::Rng,
 }
 
 impl Ways {
     pub(super) fn new(seed: u64) -> Self {
-        Self { heard: BTreeMap::new(), random: fastrand::Rng::with_seed(seed) }
+        Self { heard: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
     }
 
     /// The leader of `origin.sender` was heard; `passed`: its words were passed on.

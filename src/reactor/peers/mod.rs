@@ -6,8 +6,9 @@
 
 mod strangers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{
     ClusterVersion, CoreId, GroupId, Incarnation, NodeId, PeerCore, Term, Time, WallTime,
 };
@@ -48,15 +49,15 @@ struct NodeClock {
 #[derive(Default)]
 pub(crate) struct Peers {
     /// Which incarnation each node was when it was last reached, and whether none was known before.
-    identities: BTreeMap<NodeId, (Incarnation, bool)>,
-    up: BTreeMap<NodeId, Peer>,
+    identities: VecMap<NodeId, (Incarnation, bool)>,
+    up: VecMap<NodeId, Peer>,
     /// What this core says of versions in each batch.
     pub versions: Versions,
     /// The same of the table of users.
     pub users_version: u64,
     /// What is known of the clocks of nodes that are up.
-    clocks: BTreeMap<NodeId, NodeClock>,
-    batches: BTreeMap<PeerCore, Outgoing>,
+    clocks: VecMap<NodeId, NodeClock>,
+    batches: VecMap<PeerCore, Outgoing>,
     strangers: Strangers,
     /// A hub has sent a shard map in this turn. Its builders are not kept: each would hold on to the size of a map.
     sent_map: bool,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Packet, Request};
 
@@ -53,9 +54,9 @@ pub(crate) struct Broker {
     numbered: u64,
     jobs: BTreeMap<u64, Job>,
     /// Only those that have something to deliver.
-    streams: BTreeMap<Party, Stream>,
+    streams: VecMap<Party, Stream>,
     /// The newest batch of each other node's core and, once it is served, its answers.
-    received: BTreeMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
+    received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
     pub(super) setting: Notifications,
     /// When `flush` is due.
     due: Option<Time>,
@@ -74,8 +75,8 @@ impl Broker {
             run,
             numbered: 0,
             jobs: BTreeMap::new(),
-            streams: BTreeMap::new(),
-            received: BTreeMap::new(),
+            streams: VecMap::new(),
+            received: VecMap::new(),
             setting: Notifications::default(),
             due: None,
             packets: Vec::new(),

@@ -4,8 +4,7 @@
 //! wiped (`raft::Doubt::Blank`). From then on any majority will do. Whoever starts fewer nodes than the
 //! group has members is told what for it waits, or thinks that it hangs.
 
-use std::collections::BTreeSet;
-
+use sunstar_base::collections::VecSet;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::Doubt;
 
@@ -38,8 +37,7 @@ impl FirstStart {
         }
         let blank = || host.replicas.iter().filter(|replica| replica.is_blank());
         let groups = blank().count();
-        let awaited: BTreeSet<NodeId> =
-            blank().flat_map(|replica| replica.raft.unheard()).collect();
+        let awaited: VecSet<NodeId> = blank().flat_map(|replica| replica.raft.unheard()).collect();
         self.line_at = (groups > 0).then(|| now + LINE_INTERVAL);
         if !awaited.is_empty() {
             let names: Vec<String> = awaited.iter().map(NodeId::to_string).collect();

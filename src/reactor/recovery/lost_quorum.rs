@@ -10,8 +10,7 @@
 //! Behind the new voters the log says `Recovered`, so that the group serves nothing before it is reconciled with the
 //! others (`master::census`).
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};
 use sunstar_raft::{Configuration, EntryKind, ForceError};
 use sunstar_wal::{SegmentId, WriteId};
@@ -64,13 +63,13 @@ pub struct Forcing {
     abandoned: Vec<GroupId>,
     /// Of each group: a stamp after all that its lanes hold, and after the entries that name the voters. Lanes are
     /// merged by stamp, and `Recovered` must come behind every old entry and before every new one.
-    stamps: BTreeMap<GroupId, WallTime>,
+    stamps: VecMap<GroupId, WallTime>,
 }
 
 impl Forcing {
     /// `abandoned`: groups of which no replica is left anywhere. `survivors`: those of all cores of the node.
     pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[Survivor]) -> Self {
-        let mut stamps: BTreeMap<GroupId, WallTime> = BTreeMap::new();
+        let mut stamps: VecMap<GroupId, WallTime> = VecMap::new();
         for survivor in survivors {
             let stamp = stamps.entry(survivor.group.base()).or_default();
             stamp.0 = stamp.0.max(survivor.last_timestamp.0.saturating_add(2));

@@ -7,8 +7,9 @@ pub(crate) mod first_start;
 pub(crate) mod losses;
 pub(crate) mod lost_quorum;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, SlotSet, Time};
 use sunstar_kv::Machine;
 use sunstar_placement::{GroupInfo, ShardMap};
@@ -57,7 +58,7 @@ pub(crate) fn recover(
     let map = config.shard_map.clone();
     // A group is on the disk only if a map that was kept before named it: it was forgotten since.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
-    for group in forgotten.collect::<BTreeSet<_>>() {
+    for group in forgotten.collect::<VecSet<_>>() {
         removals.extend(newest.remove(&group).map(|_| group));
         retired.extend(logs.remove(&group).filter(|log| !log.retired).map(|_| group));
     }
@@ -132,7 +133,7 @@ pub(crate) fn recover(
 /// may have come, if the log has lost what it said of any.
 fn groups_of<'a>(
     config: &'a ReactorConfig,
-    snapshots: &BTreeMap<GroupId, Loaded>,
+    snapshots: &VecMap<GroupId, Loaded>,
     logs: &BTreeMap<GroupId, RecoveredGroup>,
     lost_any: bool,
 ) -> Vec<&'a GroupInfo> {
@@ -240,8 +241,8 @@ fn hard_state_of(log: &RecoveredGroup) -> HardState {
 }
 
 /// The newest of each group.
-fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> BTreeMap<GroupId, Loaded> {
-    let mut newest: BTreeMap<GroupId, Loaded> = BTreeMap::new();
+fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, Loaded> {
+    let mut newest: VecMap<GroupId, Loaded> = VecMap::new();
     for LoadedSnapshot(loaded) in snapshots {
         let known = newest.get(&loaded.group).map(|known| known.meta.index);
         if known.is_none_or(|index| index < loaded.meta.index) {

@@ -20,8 +20,7 @@
 //! also what was begun after that place in an earlier term: terms never fall along a log, so that can be
 //! committed no more. A node that was added by such an entry learns from it that it is no member.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Term};
 use sunstar_placement::ShardMap;
 
@@ -31,7 +30,7 @@ use crate::messages::whereabouts::Whereabouts;
 /// All groups.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    groups: BTreeMap<GroupId, Whereabouts>,
+    groups: VecMap<GroupId, Whereabouts>,
     /// Rises with every change.
     revision: u64,
 }
@@ -39,7 +38,7 @@ pub(crate) struct Directory {
 impl Directory {
     /// What a map says: of each group its founders.
     pub(crate) fn new(map: &ShardMap) -> Self {
-        let mut directory = Self { groups: BTreeMap::new(), revision: 0 };
+        let mut directory = Self { groups: VecMap::new(), revision: 0 };
         directory.follow(map);
         directory
     }

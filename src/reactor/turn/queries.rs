@@ -1,5 +1,6 @@
 //! What the reactor's driver may ask between turns, and what it may set before the first.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Limits;
@@ -124,7 +125,7 @@ impl Reactor {
         for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
             lane.leader = self.host.leader_of(lane.lane);
         }
-        statuses.sort_by_key(|status| status.group);
+        statuses.cold_sort_by_key(|status| status.group);
         statuses
     }
 

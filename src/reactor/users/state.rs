@@ -1,7 +1,6 @@
 //! What a core knows of the table of users, here and on other nodes.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Freshness, NodeId, Time, UserTable};
 
 use crate::admin::Asker;
@@ -24,9 +23,9 @@ pub(crate) struct Users {
     pub(super) stored: u64,
     pub(super) writing: u64,
     /// The version that each other core enforces.
-    pub(super) cores: BTreeMap<CoreId, u64>,
+    pub(super) cores: VecMap<CoreId, u64>,
     /// The nodes that were heard since they were last lost.
-    pub(super) nodes: BTreeMap<NodeId, Progress>,
+    pub(super) nodes: VecMap<NodeId, Progress>,
     /// What other nodes were last told of this one.
     pub(super) announced: Progress,
     /// The directory's revision at the last review.

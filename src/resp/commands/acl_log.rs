@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use sunstar_acl::{Log, LogEntry};
 use sunstar_base::Time;
+use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Writer;
 
@@ -30,7 +31,7 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
             _ => Vec::new(),
         });
         let mut entries: Vec<_> = entries.collect();
-        entries.sort_by_key(|entry| Reverse(entry.updated));
+        entries.cold_sort_by_key(|entry| Reverse(entry.updated));
         entries.truncate(count.min(Log::ENTRIES_MAX));
         writer.array(entries.len());
         for entry in &entries {

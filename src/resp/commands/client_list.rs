@@ -1,5 +1,7 @@
 //! `CLIENT LIST`, `CLIENT INFO` and `CLIENT KILL`: the clients of all cores of the node.
 
+use sunstar_base::collections::ColdSort;
+
 use crate::connection::{Connection, Filter};
 use crate::context::{Part, Question};
 use crate::gateway::Gateway;
@@ -21,7 +23,7 @@ pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
             _ => Vec::new(),
         });
         let mut lines: Vec<_> = lines.collect();
-        lines.sort_by_key(|&(client, _)| client);
+        lines.cold_sort_by_key(|&(client, _)| client);
         let texts: Vec<String> = lines.into_iter().map(|(_, line)| line).collect();
         writer.verbatim(&texts.concat());
     })

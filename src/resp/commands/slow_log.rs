@@ -3,6 +3,7 @@
 //! In Redis that is the time of execution. Here it is what the client waited for at this node: durable
 //! replication, elections and moving slots included.
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Writer;
 
@@ -23,7 +24,7 @@ fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
         _ => Vec::new(),
     });
     let mut commands: Vec<_> = commands.collect();
-    commands.sort_by_key(|command| std::cmp::Reverse((command.at, command.id)));
+    commands.cold_sort_by_key(|command| std::cmp::Reverse((command.at, command.id)));
     let max = cx.stats.parameters.amount(Parameter::SlowCommandsMax);
     commands.truncate(usize::try_from(max).unwrap_or(usize::MAX));
     commands

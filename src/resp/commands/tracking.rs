@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
 use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
@@ -139,7 +140,7 @@ impl<'a> Options<'a> {
 /// Those that begin with another, or with which another begins.
 fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
     let (mut sorted, mut found) = (prefixes.to_vec(), BTreeSet::new());
-    sorted.sort_unstable();
+    sorted.cold_sort();
     let mut shortest = None;
     for prefix in sorted {
         match shortest {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
+use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Index};
 use sunstar_wire::resp::{Protocol, Writer};
 
@@ -157,7 +158,7 @@ pub(crate) fn prefix_of<'a>(prefixes: &'a BTreeSet<Vec<u8>>, key: &[u8]) -> Opti
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
     /// Where they were executed.
-    pub(crate) groups: BTreeSet<GroupId>,
+    pub(crate) groups: VecSet<GroupId>,
     /// Multi-step commands that have their reply and still change other groups, by number.
     pub(crate) unfinished: BTreeSet<u64>,
     /// Nobody can tell when the invalidations will come.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::histogram::{FineHistogram, Histogram};
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect};
@@ -253,7 +254,7 @@ impl Statistics {
         let all = Command::all_with_subcommands().map(|it| (it.name, &self.figures[it.id.index()]));
         let mut sent: Vec<_> =
             all.filter(|(_, figures)| figures.calls + figures.rejected > 0).collect();
-        sent.sort_by_key(|&(name, _)| (name.contains('|'), name));
+        sent.cold_sort_by_key(|&(name, _)| (name.contains('|'), name));
         sent.into_iter()
     }
 

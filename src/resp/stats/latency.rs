@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{Micros, WallTime};
 use sunstar_commands::{Command, Flags};
 
@@ -67,7 +68,7 @@ impl Latencies {
         }
         let mut gathered = Self::default();
         for (event, mut samples) in samples {
-            samples.sort_unstable();
+            samples.cold_sort();
             let sum = gathered.0.entry(event.clone()).or_default();
             for (second, millis) in samples {
                 sum.add(second, millis);

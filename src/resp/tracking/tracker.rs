@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::collections::VecSet;
 use sunstar_base::{Change, ConnectionId, GroupId, Index};
 use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
@@ -41,9 +42,9 @@ pub(crate) struct Tracker {
     listeners: BTreeSet<ConnectionId>,
     readers: Readers,
     /// Cores of the node with such clients.
-    cores: BTreeSet<u16>,
+    cores: VecSet<u16>,
     /// Groups whose changes are named.
-    groups: BTreeSet<GroupId>,
+    groups: VecSet<GroupId>,
     /// What was heard this turn: it waits for the answers of the same turn.
     heard: Vec<Change>,
     /// What is to be looked at now.

@@ -1,5 +1,7 @@
 //! The cluster a node is started into: its initial nodes and the identity that follows from them.
 
+use sunstar_base::collections::ColdSort;
+
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, NodeId};
 use crate::placement::NodeInfo;
@@ -10,7 +12,7 @@ use crate::placement::NodeInfo;
 /// A text that names the part that could not be read, and what was expected.
 pub(crate) fn parse_initial_nodes(text: &str) -> Result<Vec<NodeInfo>, String> {
     let mut nodes = text.split(',').map(node).collect::<Result<Vec<_>, _>>()?;
-    nodes.sort_by_key(|node| node.id);
+    nodes.cold_sort_by_key(|node| node.id);
     if let Some(pair) = nodes.windows(2).find(|pair| pair[0].id == pair[1].id) {
         return Err(format!("{} is named twice: every node has one entry", pair[0].id));
     }
@@ -84,7 +86,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), String> {
 /// A cluster of one node without addresses of its own may change its ports.
 pub(crate) fn cluster_id(name: &str, nodes: &[(NodeId, &str)], groups: u32) -> ClusterId {
     let mut nodes = nodes.to_vec();
-    nodes.sort_unstable();
+    nodes.cold_sort();
     let mut hash = Fnv::default();
     hash.field(name.as_bytes());
     for (id, peer_address) in nodes {

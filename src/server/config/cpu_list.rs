@@ -1,5 +1,7 @@
 //! Lists of CPUs as the kernel writes them: `0-3,8`.
 
+use sunstar_base::collections::ColdSort;
+
 use crate::base::limits::CORES_MAX;
 use crate::base::runs;
 
@@ -17,7 +19,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<usize>, String> {
         }
         cpus.extend(first..=last);
     }
-    cpus.sort_unstable();
+    cpus.cold_sort();
     cpus.dedup();
     Ok(cpus)
 }

@@ -5,6 +5,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use sunstar_base::collections::ColdSort;
+
 use crate::base::{CoreId, GroupId, Index};
 use crate::io::{core_root, segment_of, snapshot_of};
 use crate::server::failure::Failure;
@@ -86,7 +88,7 @@ impl Location {
                 cores.push(CoreDirectory::list(name, CoreId(core), &path)?);
             }
         }
-        cores.sort_by_key(|directory| directory.core);
+        cores.cold_sort_by_key(|directory| directory.core);
         if cores.is_empty() {
             let path = root.display();
             return Err(Failure::usage(match wanted.core {

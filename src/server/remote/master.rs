@@ -7,6 +7,8 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::Value;
 
+use sunstar_base::collections::ColdSort;
+
 use super::asking::{Pauses, Unanswered, answer_of, ask};
 use super::{http, status};
 use crate::base::{GroupId, Incarnation, NodeId};
@@ -62,7 +64,8 @@ impl Master {
     /// The addresses, in the order in which to try them.
     pub(crate) fn candidates(&self) -> Vec<&String> {
         let mut addresses: Vec<&String> = self.addresses.iter().collect();
-        addresses.sort_by_key(|&address| self.silent.borrow().iter().position(|it| it == address));
+        addresses
+            .cold_sort_by_key(|&address| self.silent.borrow().iter().position(|it| it == address));
         addresses
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Index};
 use sunstar_placement::ShardMap;
 use sunstar_wal::{LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
@@ -72,8 +73,7 @@ impl Disk {
             let log = read_log(core, &files.volume, superblock.log_config(core))?;
             // Of a group that is at home elsewhere, nothing here ever counted.
             let is_ours = |group: GroupId| ShardMap::home_core(group, superblock.smp) == core;
-            let newest: BTreeMap<GroupId, Index> =
-                snapshots_in(&files.volume).into_iter().collect();
+            let newest: VecMap<GroupId, Index> = snapshots_in(&files.volume).into_iter().collect();
             let mut groups = log.groups;
             if log.lost_any {
                 for info in settings.map.all_groups() {

@@ -1,7 +1,6 @@
 //! The segment files that one core has open, and those it is making.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_wal::SegmentId;
 
 use super::contents::Contents;
@@ -11,10 +10,10 @@ use super::volume::{FileId, FileName, Volume};
 #[derive(Debug, Default)]
 pub(super) struct Segments {
     /// Segments ready to be written.
-    open: BTreeMap<SegmentId, FileId>,
+    open: VecMap<SegmentId, FileId>,
     /// Those whose blocks are allocated and were not written when they became ready: the first write into
     /// a block costs more.
-    unwritten: BTreeSet<SegmentId>,
+    unwritten: VecSet<SegmentId>,
     /// The segment being created that the log waits for.
     hurried: Option<SegmentId>,
 }

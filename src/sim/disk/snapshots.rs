@@ -1,8 +1,9 @@
 //! One core's snapshot files, written by one task that does one thing after the other, as
 //! `io::disk` does.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Index, Micros, Time};
 use sunstar_reactor::SnapshotWrite;
 
@@ -50,7 +51,7 @@ pub(super) struct Snapshots {
     /// The task is at something.
     busy: bool,
     /// Files being written.
-    unfinished: BTreeMap<u64, FileId>,
+    unfinished: VecMap<u64, FileId>,
 }
 
 impl Snapshots {

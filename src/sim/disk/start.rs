@@ -1,7 +1,6 @@
 //! What a start finds on a simulated disk: `io::data_dir`, but for files and threads.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::MapBytesError;
@@ -151,7 +150,7 @@ impl Disk {
 
     pub(super) fn format(&mut self, settings: &Settings<'_>) -> Superblock {
         let cores = (0..settings.smp).map(|_| CoreFiles::default()).collect();
-        self.layouts = BTreeMap::from([(0, cores)]);
+        self.layouts = VecMap::from_iter([(0, cores)]);
         let groups = settings.map.groups.len();
         let incarnation = Incarnation(self.random.u64(1..));
         let log_seed = self.random.u64(1..);
@@ -223,7 +222,7 @@ impl CoreFiles {
     }
 
     fn open(&mut self) {
-        for segment in segments_in(&self.volume).into_keys() {
+        for &segment in segments_in(&self.volume).keys() {
             self.segments.open(&self.volume, segment);
         }
     }
@@ -232,7 +231,7 @@ impl CoreFiles {
 /// Reads what a core's directory holds.
 fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, Refusal> {
     let mut recovered = Recovered { log: read_log(core, volume, config)?, ..Recovered::default() };
-    let newest: BTreeMap<GroupId, Index> = snapshots_in(volume).into_iter().collect();
+    let newest: VecMap<GroupId, Index> = snapshots_in(volume).into_iter().collect();
     for (group, index) in newest {
         let name = FileName::Snapshot(group, index);
         let file = volume.file(volume.open(name).expect("just listed"));
@@ -266,11 +265,11 @@ pub(super) fn read_log(
 fn feed(
     core: CoreId,
     volume: &Volume,
-    segments: &BTreeMap<SegmentId, FileId>,
+    segments: &VecMap<SegmentId, FileId>,
     recovery: &mut Recovery,
 ) -> Result<(), Refusal> {
     let log = |source| Refusal::Log { core, source };
-    let mut ordered = BTreeSet::new();
+    let mut ordered = VecSet::new();
     for (&segment, &file) in segments {
         let name = FileName::Segment(segment);
         let head = volume.file(file).read(0..BLOCK as u64).map_err(unreadable(core, name))?;
@@ -290,7 +289,7 @@ fn unreadable(core: CoreId, file: FileName) -> impl Fn(Unreadable) -> Refusal {
 }
 
 /// The segments that a directory holds.
-fn segments_in(volume: &Volume) -> BTreeMap<SegmentId, FileId> {
+fn segments_in(volume: &Volume) -> VecMap<SegmentId, FileId> {
     let segment = |(name, file)| match name {
         FileName::Segment(segment) => Some((segment, file)),
         _ => None,

@@ -4,8 +4,7 @@
 //! directory was. Changes of names come true in order: a power loss undoes some of those since the last
 //! sync, the newest first. The death of a process loses nothing of either.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index};
 use sunstar_wal::SegmentId;
 
@@ -42,9 +41,9 @@ pub(super) struct FileId(u64);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Volume {
     /// As the running system sees it.
-    entries: BTreeMap<Entry, FileId>,
+    entries: VecMap<Entry, FileId>,
     /// Each file that has a name, or had one on the medium.
-    files: BTreeMap<FileId, Contents>,
+    files: VecMap<FileId, Contents>,
     /// Changes of names since the last sync, oldest first.
     unsynced: Vec<Change>,
     /// The next file's.
@@ -182,7 +181,7 @@ impl Volume {
     }
 
     fn forget_nameless(&mut self) {
-        let named: BTreeSet<FileId> = self.entries.values().copied().collect();
+        let named: VecSet<FileId> = self.entries.values().copied().collect();
         self.files.retain(|id, _| named.contains(id));
     }
 }
@@ -203,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_power_loss_undoes_names_from_the_newest() {
-        let mut outcomes = BTreeMap::new();
+        let mut outcomes = VecMap::new();
         for seed in 0..100 {
             let mut volume = with_one();
             volume.create(TWO.temporary(), Contents::zeroes(1));

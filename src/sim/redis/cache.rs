@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_client::Reply;
 
@@ -35,7 +36,7 @@ struct Cached {
 enum Audit {
     #[default]
     Idle,
-    CatchingUp(BTreeMap<GroupId, Index>),
+    CatchingUp(VecMap<GroupId, Index>),
     FirstPing,
     BetweenPings,
     SecondPing,
@@ -92,7 +93,7 @@ impl Cache {
     }
 }
 
-fn has_caught_up(world: &World, node: NodeId, applied: &BTreeMap<GroupId, Index>) -> bool {
+fn has_caught_up(world: &World, node: NodeId, applied: &VecMap<GroupId, Index>) -> bool {
     // A core with a turn pending may know more than it has told its gateway.
     let Some(process) = &world.nodes[&node].process else { return false };
     process.cores().all(|core| {

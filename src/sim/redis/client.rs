@@ -1,7 +1,6 @@
 //! One Redis client: what it sends, where to, and when it tries again.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_history::{Begun, Operation, Outcome, Record};
@@ -31,11 +30,11 @@ pub(crate) struct RedisClient {
     number: u64,
     chooser: Chooser,
     random: fastrand::Rng,
-    connections: BTreeMap<NodeId, Connection>,
+    connections: VecMap<NodeId, Connection>,
     /// The newest connection's name in the world.
     last_connection: ConnectionId,
     /// Where `MOVED` sent it. Other slots go to `home`.
-    routes: BTreeMap<Slot, NodeId>,
+    routes: VecMap<Slot, NodeId>,
     home: Option<NodeId>,
     /// Requests that wait to be sent.
     backlog: Vec<Request>,
@@ -53,9 +52,9 @@ impl RedisClient {
             number,
             chooser: Chooser::new(number, random.fork()),
             random,
-            connections: BTreeMap::new(),
+            connections: VecMap::new(),
             last_connection: ConnectionId(number << OWN_BITS),
-            routes: BTreeMap::new(),
+            routes: VecMap::new(),
             home: None,
             backlog: Vec::new(),
             session: None,

@@ -9,11 +9,12 @@
 mod model;
 mod queue;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use fastrand::Rng;
 use model::Model;
 use queue::Queue;
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
@@ -30,8 +31,8 @@ const RANKED: &str = "ranked{other}";
 /// All these clients of a run; by default there are none.
 #[derive(Debug, Default)]
 pub(crate) struct Collections {
-    clients: BTreeMap<u64, Client>,
-    queues: BTreeMap<&'static str, Queue>,
+    clients: VecMap<u64, Client>,
+    queues: VecMap<&'static str, Queue>,
 }
 
 #[derive(Debug)]
@@ -71,7 +72,7 @@ impl Collections {
             };
             (number, client)
         });
-        Self { clients: clients.into(), queues: BTreeMap::new() }
+        Self { clients: VecMap::from_iter(clients), queues: VecMap::new() }
     }
 
     /// Sends what is due. With a mean pause, clients also begin new commands.

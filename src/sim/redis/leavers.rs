@@ -2,8 +2,7 @@
 //!
 //! Under faults a node may lose an element or a reply that it holds, so only trials use them before all has settled.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
 
@@ -17,7 +16,7 @@ use crate::world::{Happened, World};
 #[derive(Debug, Default)]
 pub(crate) struct Leavers {
     number: u64,
-    visits: BTreeMap<ConnectionId, Visit>,
+    visits: VecMap<ConnectionId, Visit>,
     /// Whom the next connection goes to.
     node: NodeId,
 }
@@ -34,7 +33,7 @@ struct Visit {
 
 impl Leavers {
     pub(crate) const fn new(number: u64, node: NodeId) -> Self {
-        Self { number, visits: BTreeMap::new(), node }
+        Self { number, visits: VecMap::new(), node }
     }
 
     /// The next connection goes to `node`.

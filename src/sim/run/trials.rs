@@ -1,6 +1,7 @@
 //! The part of a run that sends its trials, and judges them in the end.
 
 use sunstar_base::call::call_of;
+use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, Slot};
 use sunstar_client::{Options, Reply};
 
@@ -141,7 +142,7 @@ impl Run<'_, '_> {
         self.serve(client)?;
         self.go_on_while(NEVER, |run| run.clients[&client].awaits_trials())?;
         let mut told = self.client(client).take_told();
-        told.sort_by_key(|(number, _)| *number);
+        told.cold_sort_by_key(|(number, _)| *number);
         self.end_client(client);
         Ok(told.into_iter().map(|(_, told)| told).collect())
     }

@@ -9,8 +9,9 @@ mod map;
 mod tests;
 mod transfers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
@@ -44,7 +45,7 @@ pub struct Core {
     /// Positions in `channels` without a group, to be given to the next ones.
     vacant: Vec<usize>,
     /// A group's position in `channels`.
-    by_group: BTreeMap<GroupId, usize>,
+    by_group: VecMap<GroupId, usize>,
     /// Channels that may have something to send; each at most once, marked by `Channel::queued`.
     to_pump: Vec<usize>,
     map: MapFetch,
@@ -65,7 +66,7 @@ pub struct Core {
     /// Set by `shut_down`: nothing is taken any more.
     closing: bool,
     /// Replies to `CloseSession` still awaited: request, and the connection it was sent on.
-    farewells: BTreeMap<u64, ConnectionId>,
+    farewells: VecMap<u64, ConnectionId>,
 }
 
 impl Core {
@@ -83,7 +84,7 @@ impl Core {
             refusals: None,
             channels: Vec::new(),
             vacant: Vec::new(),
-            by_group: BTreeMap::new(),
+            by_group: VecMap::new(),
             to_pump: Vec::new(),
             map,
             detours: Detours::default(),
@@ -94,7 +95,7 @@ impl Core {
             is_chaining: false,
             parked: VecDeque::new(),
             closing: false,
-            farewells: BTreeMap::new(),
+            farewells: VecMap::new(),
         }
     }
 

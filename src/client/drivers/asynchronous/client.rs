@@ -1,7 +1,6 @@
 //! The runtime-neutral client, and the driver that shares its state.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::pin::Pin;
@@ -10,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use futures_io::{AsyncRead, AsyncWrite};
 use sunstar_base::call::call_of;
-use sunstar_base::collections::Map;
+use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{ConnectionId, Micros, Time};
 
 use crate::api::{
@@ -50,7 +49,7 @@ pub struct Client<R: Runtime> {
 #[must_use = "nothing happens unless the driver is polled"]
 pub struct Driver<R: Runtime> {
     shared: Rc<Shared<R>>,
-    connections: BTreeMap<ConnectionId, Connection<R::Stream>>,
+    connections: VecMap<ConnectionId, Connection<R::Stream>>,
     /// Sleeps until the moment beside it, which is never later than the core's deadline.
     timer: Option<(Time, LocalFuture<()>)>,
     /// Where received bytes land before the core takes them.
@@ -112,7 +111,7 @@ pub fn connect<R: Runtime>(
     let shared = Rc::new(Shared { runtime, state: RefCell::new(state) });
     let driver = Driver {
         shared: Rc::clone(&shared),
-        connections: BTreeMap::new(),
+        connections: VecMap::new(),
         timer: None,
         buffer: vec![0; BUFFER].into_boxed_slice(),
     };

@@ -1,11 +1,10 @@
 //! The background task of a tokio client: the only owner of its core, connections and timer.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use sunstar_base::collections::Map;
+use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{ConnectionId, Micros, Time};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Sleep};
@@ -43,7 +42,7 @@ pub(super) struct Driver {
     /// By ticket: one for each command that the core has not completed.
     waiters: Map<u64, Waiter>,
     next_ticket: u64,
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: VecMap<ConnectionId, Connection>,
     /// Chooses which of a host's addresses is tried first.
     random: fastrand::Rng,
     /// Where received bytes land before the core takes them.
@@ -87,7 +86,7 @@ impl Driver {
             status,
             waiters: Map::default(),
             next_ticket: 1,
-            connections: BTreeMap::new(),
+            connections: VecMap::new(),
             random: fastrand::Rng::with_seed(options.seed),
             buffer: vec![0; READ_BYTES_MAX].into_boxed_slice(),
             origin,

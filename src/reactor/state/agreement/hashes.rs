@@ -28,9 +28,9 @@
 //! Who is right is for a majority of the voters to say. Where there is none, as between two, nobody is
 //! chosen, and all say so. What becomes of a replica that is wrong: see `quarantine`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::Configuration;
 
@@ -67,7 +67,7 @@ struct Question {
     /// How often it was asked.
     rounds: u32,
     /// Hashes by member, this one's among them.
-    hashes: BTreeMap<NodeId, u64>,
+    hashes: VecMap<NodeId, u64>,
     /// Members that cannot answer because they are known to be wrong.
     quarantined: Vec<NodeId>,
     /// What was made of the hashes so far.
@@ -80,7 +80,7 @@ pub(crate) struct Difference {
     /// After which entry.
     pub index: Index,
     /// What each is known to have had.
-    pub hashes: BTreeMap<NodeId, u64>,
+    pub hashes: VecMap<NodeId, u64>,
 }
 
 /// What hashes say of those that have them.
@@ -210,7 +210,7 @@ impl Hashes {
     }
 
     /// A difference that the leader tells of.
-    pub(crate) fn told(&mut self, index: Index, hashes: BTreeMap<NodeId, u64>) {
+    pub(crate) fn told(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
         self.difference = Some(Difference { index, hashes });
     }
 
@@ -247,7 +247,7 @@ impl Question {
             term,
             index,
             rounds: 0,
-            hashes: BTreeMap::new(),
+            hashes: VecMap::new(),
             quarantined: Vec::new(),
             judgement: Judgement::default(),
         }
@@ -259,8 +259,8 @@ impl Question {
 }
 
 /// What the hashes of a group's members say.
-fn judge(hashes: &BTreeMap<NodeId, u64>, configuration: &Configuration) -> Judgement {
-    let mut support: BTreeMap<u64, usize> = BTreeMap::new();
+fn judge(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> Judgement {
+    let mut support: VecMap<u64, usize> = VecMap::new();
     for (node, &hash) in hashes {
         *support.entry(hash).or_default() += usize::from(configuration.is_voter(*node));
     }

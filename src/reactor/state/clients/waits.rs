@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::call::arguments_of;
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, SessionId, Slot, WallTime};
 use sunstar_kv::{self as kv, Machine};
 use sunstar_wire::client::WriteBatch;
@@ -19,7 +20,7 @@ pub(crate) const SUSPENDING: SessionId = SessionId(u64::MAX);
 const KEPT_FOR: Micros = Micros::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct Waits(BTreeMap<GroupId, Routes>);
+pub(crate) struct Waits(VecMap<GroupId, Routes>);
 
 #[derive(Default)]
 struct Routes {

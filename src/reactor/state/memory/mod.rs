@@ -10,6 +10,7 @@ pub(crate) mod share;
 
 use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Time};
 
 use self::asking::Asking;
@@ -24,7 +25,7 @@ pub(crate) struct Memory {
     /// Groups with a claim that is not answered conclusively, in the order in which they came.
     pub waiting: Vec<GroupId>,
     /// Groups whose next entry waits for room.
-    pub stalled: BTreeSet<GroupId>,
+    pub stalled: VecSet<GroupId>,
     /// When groups have something to do though nothing arrives. Being early does no harm.
     pub alarms: BTreeSet<(Time, GroupId)>,
     /// Unused reservations are not asked for again before.
@@ -34,7 +35,7 @@ pub(crate) struct Memory {
     /// Bytes that only this core's images hold, about (`images`).
     pub image_bytes: u64,
     /// Groups whose states are to get a snapshot for having shrunk.
-    pub shrunk: BTreeSet<GroupId>,
+    pub shrunk: VecSet<GroupId>,
 }
 
 impl Memory {
@@ -42,12 +43,12 @@ impl Memory {
         Self {
             share: Share::new(config),
             waiting: Vec::new(),
-            stalled: BTreeSet::new(),
+            stalled: VecSet::new(),
             alarms: BTreeSet::new(),
             reclaim_at: Time(0),
             replicas: 0,
             image_bytes: 0,
-            shrunk: BTreeSet::new(),
+            shrunk: VecSet::new(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! What each end remembers of the exchange between a lane (`outlet`) and its group's state (`inlet`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros, Time, WallTime};
 use sunstar_merge::HybridClock;
 use sunstar_raft::SnapshotMeta;
@@ -101,7 +102,7 @@ pub(crate) enum Wanted {
 }
 
 /// All other lanes of one group.
-pub(crate) type Inlets = BTreeMap<GroupId, Inlet>;
+pub(crate) type Inlets = VecMap<GroupId, Inlet>;
 
 impl Inlet {
     /// Who awaits the entry at `index`, which is merged now.

@@ -2,8 +2,9 @@
 
 pub(crate) mod ends;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, WallTime};
 use sunstar_merge::{Content, Cut, Entry, LaneView, Merge, MergeConfig, Point};
 use sunstar_placement::GroupInfo;
@@ -94,15 +95,15 @@ pub(crate) struct Merging {
 #[derive(Debug, Default)]
 pub(crate) struct Merges {
     /// What is known of the lanes, but the first, of the groups whose states are at home here.
-    pub inlets: BTreeMap<GroupId, Inlets>,
+    pub inlets: VecMap<GroupId, Inlets>,
     /// Groups of whose lanes one has something new.
-    pub due: BTreeSet<GroupId>,
+    pub due: VecSet<GroupId>,
     /// Lanes here that have something to say: where they are in the tables.
-    pub telling: BTreeSet<usize>,
+    pub telling: VecSet<usize>,
     /// What states here said to lanes here.
     pub said: VecDeque<(GroupId, ToLane)>,
     /// Groups whose lanes wait for a durable snapshot of the state.
-    pub crowded: BTreeSet<GroupId>,
+    pub crowded: VecSet<GroupId>,
 }
 
 impl Merges {
@@ -114,7 +115,7 @@ impl Merges {
     /// Whether nobody waits for entries of lanes, or for their read indices.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.said.is_empty()
-            && self.inlets.values().flat_map(BTreeMap::values).all(Inlet::is_quiescent)
+            && self.inlets.values().flat_map(VecMap::values).all(Inlet::is_quiescent)
     }
 
     /// The replica of a lane may have something to say.

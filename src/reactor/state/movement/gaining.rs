@@ -11,9 +11,9 @@
 //! Whatever is asked for has been promised room (`room`), and the old owner freezes nothing that has not. What it has
 //! frozen already, be it for a leader before this one, is fetched at once and in any case.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot, Time};
 use sunstar_kv::{Arrival, PiecePlace, SlotState};
 use sunstar_wire::map::SlotRun;
@@ -34,12 +34,12 @@ const SLOTS_MAX: (usize, usize) = (32, 128);
 #[derive(Debug, Default)]
 pub(crate) struct Gaining {
     /// The slots being fetched: `SLOTS_MAX` at most, and those that are served by nobody.
-    pulls: BTreeMap<Slot, Pull>,
+    pulls: VecMap<Slot, Pull>,
     small_pieces: SmallPieces,
     /// Those behind it have their turn next.
     cursor: Slot,
     /// Groups that did not answer for some slot: they are down, or have not got all that they are thought to have.
-    silent: BTreeSet<GroupId>,
+    silent: VecSet<GroupId>,
     /// What those have offered since. Their other slots take nobody's turn.
     offered: BTreeSet<Slot>,
 }
@@ -152,19 +152,17 @@ impl Gaining {
         for slot in slots_of(slots) {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            match self.pulls.entry(slot) {
-                Entry::Occupied(pull) => pull.into_mut().frozen = true,
-                Entry::Vacant(place) => {
-                    let pull = place.insert(Pull::new(from));
-                    pull.frozen = true;
-                    go_on(pull, view, (slot, arrival), &mut Room::default(), now, doings);
-                }
+            let is_new = !self.pulls.contains_key(&slot);
+            let pull = self.pulls.entry(slot).or_insert_with(|| Pull::new(from));
+            pull.frozen = true;
+            if is_new {
+                go_on(pull, view, (slot, arrival), &mut Room::default(), now, doings);
             }
         }
     }
 
     fn tell_taken(&mut self, view: View<'_>, doings: &mut Doings) {
-        let mut ended: BTreeMap<(GroupId, u64), Vec<(Slot, GroupId)>> = BTreeMap::new();
+        let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         self.pulls.retain(|&slot, pull| {
             let arrives = view.slots.arriving().contains(&slot);
             if let Some(number) = pull.number.filter(|_| !arrives) {
@@ -206,9 +204,9 @@ impl Gaining {
             if from != NOBODY
                 && (!self.silent.contains(&from) || self.offered.contains(&slot))
                 && has_place()
-                && let Entry::Vacant(place) = self.pulls.entry(slot)
+                && !self.pulls.contains_key(&slot)
             {
-                place.insert(Pull::new(from));
+                self.pulls.insert(slot, Pull::new(from));
                 self.offered.remove(&slot);
                 self.cursor = slot;
             }

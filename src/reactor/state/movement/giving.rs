@@ -18,8 +18,9 @@
 //! is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen only when there is room
 //! for the whole last round.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, Micros, Slot, Time};
 use sunstar_kv::{Machine, SlotExport, SlotPieces, SlotState};
 use sunstar_wire::map::SlotRun;
@@ -55,7 +56,7 @@ const ASKS_TO_INQUIRE: u32 = 5;
 #[derive(Default)]
 pub(crate) struct Giving {
     /// The slots being read out.
-    exports: BTreeMap<Slot, Export>,
+    exports: VecMap<Slot, Export>,
     pace: Pace,
     small_pieces: SmallPieces,
     /// When the new owners were asked last what they serve.
@@ -320,7 +321,7 @@ impl Giving {
         self.asked_at = Some(now);
         self.asked = self.asked.saturating_add(1);
         doings.wake(now + ASK_EVERY);
-        let mut by_freeze: BTreeMap<(GroupId, u64), Vec<(Slot, GroupId)>> = BTreeMap::new();
+        let mut by_freeze: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         for slot in frozen {
             let Leg { group: to, epoch } =
                 handover_of(view, slot).expect("it is frozen for somebody");

@@ -18,8 +18,7 @@ pub(crate) mod room;
 pub(crate) mod state;
 pub(crate) mod view;
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Term, Time};
 
 use self::gaining::Gaining;
@@ -44,7 +43,7 @@ pub(crate) struct Moves {
     offers: Offers,
     pleading: Pleading,
     /// Members whose disks are full, and when they said so first and last.
-    pub full: BTreeMap<NodeId, (Time, Time)>,
+    pub full: VecMap<NodeId, (Time, Time)>,
     /// In which epoch it last tried to begin a later one, and when.
     advanced: Option<(u64, Time)>,
     pub report: Report,

@@ -3,8 +3,7 @@
 //! A new owner guesses from the map's latest handovers who holds a slot, and is right unless somebody skipped epochs.
 //! Only the holder knows for sure. So it says so until the slot is gone, even while its own log takes no entry.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Slot, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::map::SlotRun;
@@ -44,7 +43,7 @@ impl Offers {
             *self = Self { epoch: map.epoch, count: 0, next_at };
         }
         if now >= self.next_at {
-            let mut by_owner: BTreeMap<GroupId, Vec<(Slot, GroupId)>> = BTreeMap::new();
+            let mut by_owner: VecMap<GroupId, Vec<(Slot, GroupId)>> = VecMap::new();
             let served = view.machine.served_slots().iter();
             for slot in served.filter(|&slot| map.group_of(slot) != view.group) {
                 by_owner.entry(map.group_of(slot)).or_default().push((slot, view.group));

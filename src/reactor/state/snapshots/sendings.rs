@@ -14,9 +14,10 @@
 //! A turn sends a piece or two, whatever the number of transfers, and a node is sent no more than a window
 //! while it does not answer: what groups say to each other meanwhile waits behind that on the same link.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::{Bound, Range};
+use std::collections::VecDeque;
+use std::ops::Range;
 
+use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_kv::Machine;
 use sunstar_wire::peer::PeerBody;
@@ -154,7 +155,7 @@ impl Sending {
 #[derive(Default)]
 pub(crate) struct Sendings {
     /// At most `SENDINGS_MAX`.
-    under_way: BTreeMap<(GroupId, NodeId), Sending>,
+    under_way: VecMap<(GroupId, NodeId), Sending>,
     /// When silent followers are looked for next; set while there are transfers.
     check_at: Option<Time>,
     /// Who was sent a piece last: the others come first.
@@ -164,7 +165,7 @@ pub(crate) struct Sendings {
     /// What is left of transfers that are over.
     ended: Vec<SnapshotStream>,
     /// Transfers that were dropped for their cost, and have not succeeded since.
-    dropped: BTreeSet<(GroupId, NodeId)>,
+    dropped: VecSet<(GroupId, NodeId)>,
 }
 
 /// Bytes of state that transfers may hold on to, all together, unless there is only one.
@@ -256,8 +257,7 @@ impl Sendings {
             let goes = peers.is_up(key.1) && sending.has_piece(self.on_their_way_to(key.1));
             goes.then_some(*key)
         };
-        let after = self.served.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut later = self.under_way.range((after, Bound::Unbounded));
+        let mut later = self.under_way.iter().skip_while(|&(&key, _)| Some(key) <= self.served);
         later.find_map(may).or_else(|| self.under_way.iter().find_map(may))
     }
 
@@ -325,7 +325,7 @@ impl Sendings {
         &mut self,
         ends: impl Fn(&(GroupId, NodeId), &Sending) -> bool,
     ) -> Vec<(GroupId, NodeId)> {
-        let ended = self.under_way.extract_if(.., |key, sending| ends(key, sending));
+        let ended = self.under_way.take_if(|key, sending| ends(key, sending)).into_iter();
         let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
         self.ended.extend(streams);
         keys

@@ -1,7 +1,8 @@
 //! Reads of the log that wait or are in flight (`storage::old_entries`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId};
 use sunstar_wal::{BatchNumber, Stretch};
 
@@ -21,7 +22,7 @@ pub(crate) enum Wanted {
 pub(crate) struct OldEntries {
     pub waiting: VecDeque<Wanted>,
     /// By the number of the read.
-    pub reading: BTreeMap<u64, (Wanted, Stretch)>,
+    pub reading: VecMap<u64, (Wanted, Stretch)>,
     /// Reads begun since start: numbers them, and is shown in the status.
     pub count: u64,
 }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
 
+use sunstar_base::collections::ColdSort;
+
 /// Elements that one command adds while the collection is filled.
 const BULK: usize = 360;
 
@@ -78,8 +80,8 @@ impl Model {
         let (name, rest) = command.split_once(' ').expect("it has a key");
         let numbers: Vec<u64> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
         match name {
-            "HGETALL" => told.as_chunks_mut::<2>().0.sort_unstable(),
-            "SMEMBERS" => told.sort_unstable(),
+            "HGETALL" => told.as_chunks_mut::<2>().0.cold_sort(),
+            "SMEMBERS" => told.cold_sort(),
             _ => {}
         }
         let expected = if name == "DEL" {
@@ -151,7 +153,7 @@ impl Model {
 
     fn ranked(&self) -> Vec<[u64; 2]> {
         let mut all: Vec<_> = self.map.iter().map(|(&member, &score)| [member, score]).collect();
-        all.sort_by_key(|&[_, score]| score);
+        all.cold_sort_by_key(|&[_, score]| score);
         all
     }
 
