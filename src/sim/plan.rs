@@ -129,7 +129,7 @@ impl Plan {
         let patience = self.gateways.map_or(Micros::from_secs(4), |it| it.patience);
         (self.gateways, self.upgrade_after) = (Some(Gateways { forward: true, patience }), None);
         self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK);
-        self.stormy = Micros::from_secs(25);
+        self.stormy = Micros::from_secs(15);
         self.redis_habits = self.habits.for_redis(2, 2 * self.stormy.0 / PIPELINE_PAUSES);
     }
 

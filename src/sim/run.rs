@@ -243,7 +243,6 @@ impl<'a, 'b> Run<'a, 'b> {
             }
             self.look_after_clients()?;
             self.look_after_trials()?;
-            self.look_after_spreading();
             self.check_overdraft()?;
             self.tell();
         }
@@ -294,6 +293,7 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         let until = self.limits.commands_until.map_or(NEVER, |until| Time(until.0));
         self.busy &= now < until;
+        self.look_after_spreading();
         self.look_after_redis_clients();
         while self.busy && self.clients.len() < self.plan.habits.clients {
             let lifetime = self.random.u64(0..=2 * self.plan.lifetime.0);

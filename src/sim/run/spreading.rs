@@ -3,7 +3,7 @@
 //! Virtual cores are never full, so nodes report a load that is made up. All that follows from it is the real thing.
 
 use sunstar_base::{Micros, Time};
-use sunstar_placement::{CoreLoad, NodeLoad, ShardMap};
+use sunstar_placement::{CoreLoad, FIRST_EPOCH, NodeLoad, ShardMap};
 
 use super::Run;
 
@@ -27,7 +27,9 @@ impl Run<'_, '_> {
     pub(super) fn look_after_spreading(&mut self) {
         let (now, map) = (self.world.now(), self.world.out.map.clone());
         self.spreading.relay_pause_us = (self.limits.spreading && self.busy).then(|| {
-            if self.world.invariants.moving().is_empty() { PAUSE_US } else { MOVING_PAUSE_US }
+            // Gathering follows the first map at once, and is over before a long pause would be.
+            let rests = map.epoch > FIRST_EPOCH && self.world.invariants.moving().is_empty();
+            if rests { PAUSE_US } else { MOVING_PAUSE_US }
         });
         if map.layout.is_automatic() && self.busy && self.spreading.report_at <= now {
             self.spreading.report_at = now + REPORT_EVERY;
