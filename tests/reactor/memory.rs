@@ -357,8 +357,9 @@ fn a_slot_without_room_for_a_long_last_round_moves_once_it_is_left_alone() {
     let key = writer.keys[0].clone();
     let slot = Slot::of_key(key.as_bytes()).number();
     let mut overwrite = |cluster: &mut Cluster, letter: u8| {
-        for part in 0..10 {
-            let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 100 << 10]);
+        // Values of about a piece each: the slot is written faster than it is copied.
+        for part in 0..4 {
+            let (key, value) = (format!("{{{key}}}{part}"), vec![letter; 250 << 10]);
             let mut put = || writer.client.write(cluster, OperationKind::Put, &key, &value).status;
             assert!((0..10).any(|_| put() == Status::Ok));
         }
