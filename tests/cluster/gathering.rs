@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Shape, wait_until};
 
-use crate::support::testbed;
+use crate::support::{STEADY, testbed};
 
 fn start(shape: Shape, arguments: &[&str]) -> (Cluster, Connection) {
     let mut cluster = testbed().prepare(shape);
@@ -36,7 +36,7 @@ fn count_until(cluster: &Cluster, redis: &mut Connection, layout: &str) -> Value
 
 #[test]
 fn a_new_cluster_is_gathered_when_it_is_ready_and_fills_an_added_node() {
-    let (mut cluster, mut redis) = start(Shape { nodes: 3, smp: 1 }, &["--resp-forward"]);
+    let (mut cluster, mut redis) = start(Shape { nodes: 3, smp: 1 }, &["--resp-forward", STEADY]);
     assert_eq!(status(&cluster)["cores"][0]["groups"][1]["slots"], 16_384);
     let said = cluster.ctl().command(&["status"]).output().expect("the program runs").stdout;
     let said = String::from_utf8_lossy(&said);

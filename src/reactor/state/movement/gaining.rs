@@ -68,6 +68,9 @@ impl Gaining {
         for (&slot, pull) in &mut self.pulls {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             go_on(pull, view, (slot, arrival), &mut room, now, doings);
+            if pull.is_overdue() {
+                self.small_pieces.forget();
+            }
             if crowded && pull.is_to_yield() {
                 yielding.push(slot);
                 self.silent.extend(view.skips_epochs().then_some(pull.from));
@@ -98,7 +101,9 @@ impl Gaining {
         if !view.slots.accepts(slot, epoch) || !pull.comes((arrival, number), bytes.len() as u64) {
             return;
         }
-        self.small_pieces.note(bytes.len());
+        if !pull.is_overdue() {
+            self.small_pieces.note(bytes.len());
+        }
         pull.frozen |= is_final;
         pull.number = Some(epoch);
         doings.order_if(&Order::Piece { epoch, bytes }, is_final);

@@ -113,6 +113,11 @@ impl SmallPieces {
         self.0 = if bytes <= SMALL_PIECE_BYTES { self.0 + 1 } else { self.0 / 2 };
     }
 
+    /// A piece is overdue. It is asked for again and again, so many slots in flight would swamp a slow core.
+    pub(super) const fn forget(&mut self) {
+        self.0 = 0;
+    }
+
     /// How many slots may move at a time, between the limits for large and for small ones.
     pub(super) fn slots_max(&self, (large, small): (usize, usize)) -> usize {
         self.0.clamp(large, small)

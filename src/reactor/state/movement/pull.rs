@@ -95,6 +95,11 @@ impl Pull {
         self.lacking
     }
 
+    /// Whether its piece had to be asked for again.
+    pub(super) const fn is_overdue(&self) -> bool {
+        self.tries > 1
+    }
+
     /// Whether others may have its turn.
     pub(super) const fn is_to_yield(&self) -> bool {
         self.tries > TRIES_TO_YIELD
