@@ -11,5 +11,5 @@ fn pipelines_keep_their_order_and_meet_no_error_through_the_first_spreading() {
     let count = |event| report.redis.get(event).copied().unwrap_or(0);
     assert!(count("pipeline while gathering") > 20, "{report:?}");
     assert!(count("pipeline while spreading") > 20, "{report:?}");
-    assert_eq!(count("error while gathering or spreading"), 0, "{report:?}");
+    assert_eq!(count("error while spreading"), 0, "{report:?}");
 }

@@ -130,8 +130,10 @@ impl Relay {
         ledger.count("pipeline across slots");
         if let Some(event) = rearrangement(world) {
             ledger.count(event);
-            if lap.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
-                ledger.count("error while gathering or spreading");
+            // Runners do not wait until a new cluster is ready, and its first version lacks their commands.
+            let is_ready = world.out.map.layout != Layout::New;
+            if is_ready && lap.replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
+                ledger.count("error while spreading");
             }
         }
         self.judge(at, &lap).map_err(|detail| ("a pipeline takes effect out of order", detail))
