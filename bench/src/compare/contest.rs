@@ -1,12 +1,11 @@
 //! Several systems take turns under the same Redis loads.
 //!
 //! ```text
-//! start and fill all │ for each round and load: probe the disk, then each system in changing order
+//! start and fill all │ for each round, and each system in changing order: probe the disk, then every load
 //! ```
 //!
-//! All systems stay up throughout. The runs that a ratio compares are thus a second apart, and the rounds of
-//! one load are far apart, so that a slow spell of the machine spoils only one of them. Our clusters are suspended
-//! between their turns: a new node zeroes log segments in the background, which would slow the disk for the others.
+//! Our clusters are suspended between their turns: a new node zeroes log segments in the background, which would
+//! slow the disk for the others. A turn covers all loads, because each pause is followed by an election.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -87,6 +86,7 @@ impl Contestant {
 
     fn measure(&self, rig: &Rig, load: &Load) -> Result<Run, BenchError> {
         let (address, pids) = (self.address()?, self.pids());
+        cpu::await_idle(&pids, IDLE_TIMEOUT)?;
         let (drove, used) = cpu::during(&pids, || rig.drive(address, load))?;
         if let Servers::Valkey(servers) = &self.servers
             && servers[0].replicas_online()? < servers.len() - 1
@@ -114,12 +114,11 @@ impl Contestant {
         }
     }
 
-    fn describe(&self) -> Result<System, BenchError> {
-        let groups = match &self.servers {
+    fn groups(&self) -> Result<Option<usize>, BenchError> {
+        Ok(match &self.servers {
             Servers::Valkey(_) => None,
             Servers::Sunstar(nodes, _) => Some(nodes.serving_groups()?.len()),
-        };
-        Ok(System { name: self.name.clone(), groups })
+        })
     }
 }
 
@@ -133,28 +132,34 @@ pub(super) fn run(
     loads: impl IntoIterator<Item = Load>,
 ) -> Result<Results, BenchError> {
     let count = contestants.len();
-    let empty = |load| Row { load, probes_us: Vec::new(), runs: vec![Vec::new(); count] };
+    let empty = |load| Row { load, runs: vec![Vec::new(); count] };
     let mut rows: Vec<_> = loads.into_iter().map(empty).collect();
+    let mut systems: Vec<_> =
+        contestants.iter().map(|it| System { name: it.name.clone(), groups: None }).collect();
+    let mut probes_us = Vec::new();
     for round in 0..rig.options.rounds.get() {
-        for row in &mut rows {
-            row.probes_us.push(rig.probe()?);
-            for position in (0..count).map(|turn| (round + turn) % count) {
-                let contestant = &mut contestants[position];
-                eprint!("round {} | {} | {}: ", round + 1, row.label(), contestant.name);
-                let run = contestant.take_turn(|it| it.measure(rig, &row.load))?;
-                eprintln!("{:.0}/s", run.ops_per_s);
-                row.runs[position].push(run);
-            }
+        for position in (0..count).map(|turn| (round + turn) % count) {
+            probes_us.push(rig.probe()?);
+            systems[position].groups = contestants[position].take_turn(|contestant| {
+                for row in &mut rows {
+                    eprint!("round {} | {} | {}: ", round + 1, row.label(), contestant.name);
+                    let run = contestant.measure(rig, &row.load)?;
+                    eprintln!("{:.0}/s", run.ops_per_s);
+                    row.runs[position].push(run);
+                }
+                contestant.groups()
+            })?;
         }
     }
-    let systems = contestants.iter_mut().map(|it| it.take_turn(Contestant::describe));
-    Ok(Results { systems: systems.collect::<Result<_, _>>()?, rows })
+    Ok(Results { systems, rows, probes_us })
 }
 
 /// What a contest measured.
 pub(crate) struct Results {
     systems: Vec<System>,
     rows: Vec<Row>,
+    /// A raw durable write before each turn.
+    probes_us: Vec<f64>,
 }
 
 struct System {
@@ -165,8 +170,6 @@ struct System {
 
 struct Row {
     load: Load,
-    /// A raw durable write before each round.
-    probes_us: Vec<f64>,
     /// By system, then by round.
     runs: Vec<Vec<Run>>,
 }
@@ -183,7 +186,7 @@ impl Results {
 
     /// Every raw durable write that was timed, in µs.
     pub(crate) fn probes_us(&self) -> Vec<f64> {
-        self.rows.iter().flat_map(|row| &row.probes_us).copied().collect()
+        self.probes_us.clone()
     }
 
     /// A table of throughput and the servers' CPU time.
@@ -224,7 +227,7 @@ impl Results {
                 "nodes": shape.nodes,
                 "cores": shape.cores,
                 "load": row.load,
-                "probe_us": Spread::of(row.probes_us.iter().copied()),
+                "probe_us": Spread::of(self.probes_us.iter().copied()),
                 "systems": self.systems.iter().enumerate().map(system).collect::<Value>(),
             });
             println!("{line}");
@@ -279,7 +282,8 @@ mod tests {
         let system = |name: &str, groups| System { name: name.into(), groups };
         let results = Results {
             systems: vec![system("A", None), system("B", Some(1))],
-            rows: vec![Row { load: Load::set(), probes_us: vec![90.0], runs: runs.to_vec() }],
+            rows: vec![Row { load: Load::set(), runs: runs.to_vec() }],
+            probes_us: vec![90.0],
         };
         let expected = [
             "| Command | Clients × pipeline | A | B | B ÷ A |",
