@@ -99,6 +99,11 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
+    /// Whether a wait for streams that have parted ends with the IDs behind which it has waited.
+    pub const fn hands_back_waits(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether a group runs no command that follows one which it cannot run now.
     pub const fn stops_chains(self) -> bool {
         self.0 >= Self::FIFTH.0

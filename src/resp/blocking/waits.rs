@@ -3,6 +3,7 @@
 //! ```text
 //! START ─▶ +WAITING ─▶ RENEW ─▶ +WAITING ─▶ … ─▶ the reply
 //!               ├── CLIENT UNBLOCK, the node stops ─▶ CANCEL ─▶ +CANCELLED, or the reply
+//!               ├── its keys move to different groups ─▶ the gateway polls them
 //!               └── the client's input ends, CLIENT KILL ─▶ `returns`
 //! ```
 //!
@@ -18,7 +19,8 @@ use sunstar_commands::Command;
 use super::handover::release_record;
 use super::state::Blocking;
 use crate::connection::{
-    Blocked, Connection, Ending, OUTAGE_MAX, Pending, Popped, Progress, SHORT_MAX, Shape, Wait,
+    Blocked, Connection, Ending, OUTAGE_MAX, Pending, Popped, Prefetch, Progress, ReplyMode,
+    SHORT_MAX, Shape, Wait,
 };
 use crate::context::Context;
 use crate::plan::Way;
@@ -48,7 +50,8 @@ pub(crate) fn block(
     }
     let ending = cx.is_stopping.then_some(Ending::Stopping);
     let wait = wait_of(cx, state, slot, call);
-    let mut blocked = Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending };
+    let mut blocked =
+        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_poll: false };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
@@ -103,6 +106,16 @@ impl Blocking {
             // The end of its input is noticed only if it is read.
             cx.outbox.ready.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
+        }
+        if let Progress::Replied { reply, is_kept } = &progress
+            && let Some(request) = blocked.request_to_poll(reply)
+        {
+            begin_anew(&mut state, &pending, &request, blocked.has_waited);
+            release_record(
+                cx,
+                &Popped { wait: blocked.wait, reply: reply.clone(), is_kept: *is_kept },
+            );
+            return go_on(cx, tracker, state);
         }
         // Time spent waiting is neither latency nor idleness.
         let is_prompt =
@@ -281,6 +294,17 @@ impl Blocking {
             state.is_closing = true;
             cx.outbox.touched.push(connection);
         }
+    }
+}
+
+/// Has a command executed again whose keys have parted. With a [`Prefetch`] it is polled, and keeps its timeout.
+fn begin_anew(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
+    state.settle(pending.place, true, |_| {});
+    state.input.put_back(request);
+    state.prefetch =
+        Some(Box::new(Prefetch { began: Some(pending.began), has_waited, ..Prefetch::default() }));
+    if pending.silent && state.replies.mode == ReplyMode::On {
+        state.replies.mode = ReplyMode::Skip;
     }
 }
 

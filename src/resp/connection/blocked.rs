@@ -1,10 +1,11 @@
 //! A connection's command that waits for an element.
 
 use sunstar_base::call::{arguments_of, call_of};
-use sunstar_base::scope::unscoped;
+use sunstar_base::scope::{SLOT_ELSEWHERE, unscoped};
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
+use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::protocol::{INNER, Shared};
 
@@ -34,6 +35,8 @@ pub(crate) struct Blocked {
     /// Steps refused in a row.
     pub(crate) refusals: u32,
     pub(crate) ending: Option<Ending>,
+    /// The gateway takes the wait over if its keys turn out to be in several groups.
+    pub(crate) may_poll: bool,
 }
 
 /// Why a wait is cancelled.
@@ -102,6 +105,21 @@ impl Wait {
 }
 
 impl Blocked {
+    /// If the wait is to be taken over after this reply: its command as a client would send it, with each `$` resolved.
+    pub(crate) fn request_to_poll(&self, reply: &[u8]) -> Option<Vec<u8>> {
+        let error = reply.strip_prefix(b"-").filter(|_| self.may_poll && self.ending.is_none())?;
+        let ids = error.strip_prefix(SLOT_ELSEWHERE.as_bytes())?.trim_ascii_end();
+        let ids: Vec<_> = ids.split(|&byte| byte == b' ').skip(1).collect();
+        let call = arguments_of(&self.wait.command)?;
+        let (args, mut request) = (unscoped(&call), Vec::new());
+        let mut writer = Writer::new(&mut request, Protocol::Resp2);
+        writer.array(args.len());
+        for argument in args[..args.len().checked_sub(ids.len())?].iter().chain(&ids) {
+            writer.bulk(argument);
+        }
+        Some(request)
+    }
+
     /// Notes a step's outcome, and returns whether another step follows.
     pub(crate) const fn goes_on(&mut self, progress: &Progress) -> bool {
         match progress {

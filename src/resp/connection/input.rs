@@ -66,6 +66,12 @@ impl Input {
         }
     }
 
+    /// Has a command that was taken executed again, before all others.
+    pub(crate) fn put_back(&mut self, request: &[u8]) {
+        self.query = [request, &self.query[self.start..]].concat();
+        (self.start, self.parser) = Default::default();
+    }
+
     /// Moves the backlog's first chunk to `query`, and returns its length.
     pub(crate) fn refill(&mut self, budget: &Budget) -> usize {
         let chunk = self.backlog.chunks.pop_front().unwrap_or_default();

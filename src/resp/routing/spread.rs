@@ -42,7 +42,10 @@ impl Router {
             self.spread(cx, state, command, work)
         } else if state.prefetch.is_none() && cx.view.is_one_group(&work.slots) {
             // One that is polled stays so when its slots move: to begin again would move its timeout and its `$`.
-            block(cx, state, command, work.slots[0], &work.whole())
+            let may_poll = self.is_atomic(state.mode()) && cx.version.hands_back_waits();
+            let verdict = block(cx, state, command, work.slots[0], &work.whole());
+            state.waiting.blocked.iter_mut().for_each(|blocked| blocked.may_poll = may_poll);
+            verdict
         } else {
             self.poll_keys(cx, state, command, args)
         }

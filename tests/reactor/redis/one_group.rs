@@ -218,3 +218,28 @@ fn a_message_waits_for_the_writes_before_it_even_if_its_client_leaves() {
     assert_eq!(door.hear(subscriber), "");
     assert_eq!(released(&mut door, subscriber), "*3 $7 message $4 news $1 1");
 }
+
+#[test]
+fn a_blocked_client_goes_on_waiting_when_its_keys_part() {
+    let mut door = gathered();
+    let writer = door.connect(9);
+    door.say(writer, "SELECT 3\r\nXADD {b}s 1-1 f old");
+    let waits = [
+        ("BLPOP a b 0", "*2 $1 b $1 x"),
+        ("BLMOVE c {b}to LEFT LEFT 0", "$1 y"),
+        ("XREAD BLOCK 0 STREAMS d {b}s $ $", "*1 *2 $4 {b}s *1 *2 $3 2-1 *2 $1 f $3 new"),
+        ("BZPOPMIN e {b}z 2", "*-1"),
+    ];
+    let clients = [1, 2, 3, 4].map(|number| door.connect(number));
+    for (client, (command, _)) in clients.into_iter().zip(waits) {
+        door.ask(client, &format!("SELECT 3\r\n{command}\r\nPING"));
+    }
+    let (began, slot) = (door.cluster.now, Slot::of_key(b"b").number());
+    door.pass(50);
+    move_slots(&mut door, (slot, slot), GroupId(2));
+    door.say(writer, "RPUSH b x\r\nRPUSH c y\r\nXADD {b}s 2-1 f new");
+    for (client, (command, reply)) in clients.into_iter().zip(waits) {
+        assert_eq!(door.heard(client), format!("+OK {reply} +PONG"), "{command}");
+    }
+    assert!(door.cluster.now.since(began).0 < 2_150_000, "the timeout has begun anew");
+}

@@ -253,6 +253,12 @@ fn run(
             return Ok(Some(Wait::new(0, Kind::List, &[], 0)));
         }
         Failure::Held | Failure::NoRoom(_) => return Err(failure),
+        // Its gateway goes on waiting, and `$` must keep its meaning.
+        Failure::Elsewhere if space.rules().hands_back_waits() => {
+            let mut words = vec![failure.text().to_owned()];
+            words.extend(space.positions.iter().map(ToString::to_string));
+            reply.error(&words.join(" "));
+        }
         _ => reply.error(failure.text()),
     }
     Ok(None)
