@@ -27,13 +27,13 @@ impl Router {
                 return self.spread_command(cx, state, command, args);
             }
             Ok(Some(found)) => found,
+            Err(Unfit::CrossSlot) if state.mode().forwards() => {
+                return self.spread_command(cx, state, command, args);
+            }
             _ if !state.takes(way) => return Verdict::Wait,
             // Its count of keys is wrong. Any group can say how.
             Ok(None) => {
                 return begin_keyed(cx, state, command, way.into(), args.at(0), args);
-            }
-            Err(Unfit::CrossSlot) if state.mode().forwards() => {
-                return self.spread_command(cx, state, command, args);
             }
             Err(unfit) => return cx.reject(state, command, &unfit.text()),
         };

@@ -123,11 +123,13 @@ fn a_script_that_loops_across_groups_ends_and_changes_nothing() {
 }
 
 #[test]
-fn a_script_that_surprises_its_pipeline_is_refused_rather_than_overtaken() {
+fn a_script_that_surprises_a_pipeline_of_several_groups_is_refused_rather_than_overtaken() {
     let mut door = Door::atomic(1);
     let client = door.connect(1);
     let script = |key: &str| format!("EVAL \"return redis.call('incr', ARGV[1])\" 1 a {key}\r\n");
     door.say(client, &script("a").repeat(20));
+    // So the next pipeline is deferred, and is no chain.
+    door.say(client, "GET a\r\nGET b\r\nGET c");
     let pipeline = format!("{}SET b 10", script("b"));
     assert!(door.say(client, &pipeline).starts_with("-TRYAGAIN"));
     assert_eq!(door.say(client, &format!("{pipeline}\r\nGET b")), ":11 +OK $2 10");
