@@ -27,7 +27,8 @@ impl KeysReport {
         let outlook = match forecast {
             Some(forecast) => format!(" Now {forecast}."),
             None if layout.is_automatic() => {
-                " They stay until all nodes report their load and nothing moves.".to_owned()
+                " They stay while slots move, or a node is down or has --auto-placement=false."
+                    .to_owned()
             }
             None => String::new(),
         };

@@ -250,6 +250,7 @@ fn no_two_rows_share_a_field() {
         "1",
         "77",
         "true",
+        "false",
         "a:1",
         "a:1/a:2",
         THREE,
