@@ -27,7 +27,8 @@ impl Host {
 
 #[test]
 fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
-    for (version, left) in [(ClusterVersion::FOURTH, MANY), (ClusterVersion::NEWEST, 0)] {
+    let (old, new) = (ClusterVersion::FOURTH, ClusterVersion::NEWEST);
+    for (version, is_local, left) in [(old, false, MANY), (new, false, 0), (new, true, 0)] {
         let mut host = Host::of_version(version);
         host.there("SET o stays");
         host.there("MOVE o 1");
@@ -36,11 +37,21 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
             let call = [call_of(["MSET"]), call_of(pairs)].concat();
             host.entry(Operation::Call { slot: other(), call: &call });
         }
-        if version.commits_without_limits() {
-            let local = [Step::Local.head(), call_of(["ACROSS", "KEYSPACE", "FLUSHDB"])].concat();
-            assert_eq!(host.step(slot(), &local), Told::Foreign.to_bytes(), "it needs no journal");
+        if is_local {
+            let flush = call_of(["KEYSPACE", "FLUSHDB"]);
+            let local =
+                |call: &[u8]| [&Step::Local.head()[..], &call_of(["ACROSS"]), call].concat();
+            let exec = local(&call_of([&b"EXEC"[..], b"0", &flush]));
+            assert_eq!(
+                host.step(slot(), &exec),
+                Told::Foreign.to_bytes(),
+                "its journal is too long"
+            );
+            let done = Told::Committed(Vec::new(), b"+OK\r\n");
+            assert_eq!(host.step(slot(), &local(&flush)), done.to_bytes());
+        } else {
+            assert_eq!(host.commit_run(&["KEYSPACE FLUSHDB"], Limits::STANDARD), "+OK");
         }
-        assert_eq!(host.commit_run(&["KEYSPACE FLUSHDB"], Limits::STANDARD), "+OK");
         assert_eq!(host.machine.keys(), 1 + left as u64, "version {version}");
     }
 }
