@@ -202,6 +202,6 @@ fn a_node_has_recovered_only_when_it_has_applied_its_log() {
     cluster.node(1).start();
     let node = cluster.node(0);
     node.await_ready();
-    assert!(node.log_since_start().contains("all cores have recovered"));
+    wait_until("it says so", || node.log_since_start().contains("all cores have recovered"));
     assert!(Connection::connect(resp[0]).ask("GET k").contains('v'));
 }
