@@ -1,5 +1,6 @@
 //! Work whose keys one group has: what it costs, and its order when it meets holds or its slots leave.
 
+use sunstar::base::call::call_of;
 use sunstar::base::{ClusterVersion, ConnectionId, GroupId, NodeId, SLOT_COUNT, Slot};
 use sunstar::reactor::PlacementOperation;
 
@@ -137,7 +138,7 @@ fn assert_costs_as_one_group(mut door: Door, work: &[String]) {
         assert!(frames <= 4, "{frames} for {commands:?}");
     }
     for step in ["CLAIM", "HOLD", "TRY"] {
-        assert!(!door.has_sent(step.as_bytes()), "{step}");
+        assert!(!door.has_sent(&call_of(["CROSS", step])), "{step}");
     }
 }
 
