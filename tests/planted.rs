@@ -74,6 +74,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("RunOverHeldSlots", &["redis::across_keyspace::a_held_run"]),
     ("HeldRunFrozen", &["redis::across_keyspace::a_held_run"]),
     ("MergedRepliesSwapped", &["redis::across::transactions_on_the_same"]),
+    ("OwnDates", &["redis::across_time::"]),
     ("RoomPromisedTwice", &["memory::groups_"]),
     ("ImagesOutgrowRoom", &["memory::images::"]),
     ("FullMemoryRefusesFrames", &["refusals::"]),

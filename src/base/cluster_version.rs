@@ -74,8 +74,23 @@ impl ClusterVersion {
         self.0 >= Self::FOURTH.0
     }
 
+    /// Whether commands on strings, bitmaps, sorted sets and places, and scans, take options that are newer than Redis 7.2.
+    pub const fn has_newer_options(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether older commands and the interface of scripts are as in Redis 7.4 where that differs from 7.2.
+    pub const fn follows_redis_7_4(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether the shard master gathers and spreads slots, and maps say so.
     pub const fn has_layouts(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether streams have consumer groups, count what they remove, and are trimmed and read as finely as in Redis.
+    pub const fn has_consumer_groups(self) -> bool {
         self.0 >= Self::FIFTH.0
     }
 
@@ -101,6 +116,11 @@ impl ClusterVersion {
 
     /// Whether a wait for streams that have parted ends with the IDs behind which it has waited.
     pub const fn hands_back_waits(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether locks are on keys and have a queue, and a transaction across groups has one date.
+    pub const fn locks_keys(self) -> bool {
         self.0 >= Self::FIFTH.0
     }
 

@@ -1,4 +1,4 @@
-//! What a pipeline locks for one command (`schema/across.md`): a key, or a whole slot.
+//! What a pipeline of cluster version 4 locks for one command (`schema/across.md`): a key, or a whole slot.
 //!
 //! Thousands of commands may be in flight, so locks on whole slots would meet all the time.
 

@@ -204,6 +204,14 @@ impl Command {
         self.subcommands().find(|it| it.own_name().as_bytes().eq_ignore_ascii_case(name))
     }
 
+    /// What a group executes if `word` follows its name: a subcommand such as `XGROUP CREATE`, or else itself.
+    #[inline]
+    #[must_use]
+    pub fn narrowed(&'static self, word: Option<&[u8]>) -> &'static Self {
+        let word = word.filter(|_| self.is_container() && self.id.is_keyed());
+        word.and_then(|word| self.subcommand(word)).unwrap_or(self)
+    }
+
     /// Its name without that of its container.
     pub fn own_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, own)| own)

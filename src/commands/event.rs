@@ -18,6 +18,8 @@ pub enum Event {
     Store(Label),
     /// The same for each time that a key is named.
     StoreEach(Label),
+    /// Like `Store`, then `expire` or `persist` if the key's expiry has changed.
+    StoreTimed(Label),
     /// Like `Store`, and the key counts as new even if it existed.
     Replace(Label),
     /// These two events.

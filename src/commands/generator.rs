@@ -54,8 +54,9 @@ impl Sample {
         expand(&synopsis, repeats, random, &mut names);
         let mut words: Vec<_> = command.name.split('|').map(str::to_ascii_uppercase).collect();
         words.extend(names.iter().map(|&name| match name {
+            "num-vertices" => (2 + repeats).to_string(),
             _ if is_token(name) => name.to_owned(),
-            "numkeys" | "numfields" => repeats.to_string(),
+            "numkeys" | "numfields" | "numids" => repeats.to_string(),
             _ => values::draw(command, name, &names, random).replace(values::FIRST_KEY, &keys[0]),
         }));
         let mut key_count = 0;

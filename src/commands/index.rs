@@ -56,6 +56,12 @@ impl Command {
         candidates(&OF_GROUPS, name).find(|command| is_it(command.name.as_bytes()))
     }
 
+    /// The same of a whole call, which may name a subcommand.
+    #[inline]
+    pub fn executed_for(args: &[&[u8]]) -> Option<&'static Self> {
+        Some(Self::of_call(args.first()?)?.narrowed(args.get(1).copied()))
+    }
+
     /// Whether `name`, in any case, is its name.
     #[inline]
     pub fn is_named(&self, name: &[u8]) -> bool {

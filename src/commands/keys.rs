@@ -92,6 +92,10 @@ impl Keys {
     ) -> StepBy<Range<usize>> {
         match self.search {
             Search::Range => self.bounds(count).step_by(self.step.unsigned_abs() as usize),
+            Search::Counted => {
+                let step = self.step.unsigned_abs() as usize;
+                self.find_movable(count, &argument).unwrap_or_default().step_by(step)
+            }
             _ => self.find_movable(count, &argument).unwrap_or_default().step_by(1),
         }
     }
@@ -124,11 +128,17 @@ impl Keys {
             Search::Counted => {
                 let at = self.bounds(count).next()?;
                 let keys = usize::try_from(decimal::read(argument(at))?).ok()?;
-                return (keys < count - at).then(|| at + 1..at + 1 + keys);
+                let words = keys.checked_mul(self.step.unsigned_abs() as usize)?;
+                return (words < count - at).then(|| at + 1..at + 1 + words);
             }
             Search::Streams => {
-                let first =
-                    1 + (1..count).find(|&at| argument(at).eq_ignore_ascii_case(b"STREAMS"))?;
+                let is = |at, word: &str| argument(at).eq_ignore_ascii_case(word.as_bytes());
+                // Where there is room for `GROUP`, its two names may be any word.
+                let next = |&at: &usize| {
+                    Some(at + if self.first > 1 && at < count && is(at, "GROUP") { 3 } else { 1 })
+                };
+                let mut options = std::iter::successors(Some(1), next).take_while(|&at| at < count);
+                let first = 1 + options.find(|&at| is(at, "STREAMS"))?;
                 return (count - first).is_multiple_of(2).then(|| first..first.midpoint(count));
             }
             Search::Keyword(keyword) => keyword,

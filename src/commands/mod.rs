@@ -12,12 +12,13 @@
 //! the arity, flags and keys of a command that groups execute change only with a new cluster version. Entries hold
 //! names: an [`Id`] is never stored or sent.
 //!
-//! Source: `COMMAND` and `COMMAND DOCS` of Redis 7.2.
+//! Source: `COMMAND` and `COMMAND DOCS` of Redis 7.4, and of Redis 8.8 and Valkey 9.1 for what is newer.
 
 #![expect(non_camel_case_types, reason = "an id is spelled like its command")]
 
 mod category;
 mod command;
+pub mod cursor;
 mod event;
 mod families;
 mod flags;

@@ -47,6 +47,9 @@ const SEARCHES: [Search; 6] = [
     Search::Streams,
 ];
 
+/// The step of counted keys that are each followed by a value.
+const COUNTED_PAIRS: i32 = -7;
+
 impl Signature {
     /// The signature of the command `name`, in any case. A linear search, meant for building tables at compile time.
     ///
@@ -93,6 +96,7 @@ impl Keys {
     pub const fn search(self) -> Search {
         match self.step {
             -6..0 => SEARCHES[self.step.unsigned_abs() as usize - 1],
+            COUNTED_PAIRS => Search::Counted,
             _ => Search::Range,
         }
     }
@@ -116,11 +120,13 @@ impl Keys {
         self.typed().pattern(args)
     }
 
-    /// What a command does to these keys, as `COMMAND` words it. For `SET` and `BITFIELD` that depends on the options.
+    /// What a command does to these keys, as `COMMAND` words it. For some, such as `SET`, that depends on the options.
     pub fn access_in(&self, args: &[&[u8]]) -> &'static str {
         let Some(all) = self.access.strip_suffix(" variable_flags") else { return self.access };
         match Command::named(args[0]).and_then(|command| (command.narrower)(args)) {
             Some(access) if access.contains(Access::RO) => "RO access",
+            Some(access) if access.contains(Access::RW) => "RW update",
+            Some(access) if access.contains(Access::RM) => "RM delete",
             Some(_) => "OW update",
             None => all,
         }
@@ -128,6 +134,7 @@ impl Keys {
 
     const fn typed(self) -> crate::Keys {
         let Self { first, last, step, .. } = self;
+        let step = if step == COUNTED_PAIRS { 2 } else { step };
         crate::Keys { access: Access::empty(), first, last, step, search: self.search() }
     }
 }
@@ -215,6 +222,7 @@ const KEYS: &[[Keys; RUNS]] = &{
             let crate::Keys { first, last, step, search, .. } = row.keys[run];
             let step = match search {
                 Search::Range => step,
+                Search::Counted if step == 2 => COUNTED_PAIRS,
                 Search::Counted => -1,
                 Search::Keyword(word) if word.eq_ignore_ascii_case("STORE") => -2,
                 Search::Keyword(_) => -3,

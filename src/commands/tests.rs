@@ -30,7 +30,8 @@ fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
         for name in [row.name, &upper] {
             assert_eq!(id(Command::listed_as(name.as_bytes())) == Some(row.id), !is_call, "{name}");
         }
-        let is_executed = id(Command::of_call(upper.as_bytes())) == Some(row.id);
+        let words: Vec<_> = upper.split('|').map(str::as_bytes).collect();
+        let is_executed = id(Command::executed_for(&words)) == Some(row.id);
         assert_eq!(is_executed, is_call || row.id.is_keyed(), "{row:?}");
         assert!(Command::of_call(row.name.as_bytes()).is_none(), "{row:?}");
     }
@@ -45,7 +46,18 @@ fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
     for row in rows().filter(|row| row.id.is_keyed() && !row.keys.is_empty()) {
         assert_ne!(row.reads(), row.has(Flags::WRITE), "{row:?}");
         let is_silent = matches!(row.event.of(&[&b"LEFT"[..]; 6]), Event::Silent);
-        assert_eq!(is_silent, row.reads() || row.id == Id::PFDEBUG, "{row:?}");
+        // Their handlers record what events they have.
+        let is_own = matches!(
+            row.id,
+            Id::XACK
+                | Id::XACKDEL
+                | Id::XAUTOCLAIM
+                | Id::XCLAIM
+                | Id::XDELEX
+                | Id::XNACK
+                | Id::XREADGROUP
+        );
+        assert_eq!(is_silent, is_own || row.reads() || row.id == Id::PFDEBUG, "{row:?}");
     }
 }
 
@@ -70,6 +82,8 @@ fn needs_follow_from_the_arguments() {
     let (read, write) =
         (|key| Need::Key(key, KeyAccess::READ), |key| Need::Key(key, KeyAccess::WRITE));
     check("MSET a 1 b 2", &[write(b"a"), write(b"b")]);
+    check("MSETEX 2 a 1 b 2 EX 5", &[write(b"a"), write(b"b")]);
+    check("MSETEX 9223372036854775807 a 1", &[]);
     check("BITOP AND t a b", &[write(b"t"), read(b"a"), read(b"b")]);
     check("COPY a b REPLACE", &[read(b"a"), write(b"b")]);
     check("SET a get", &[write(b"a")]);
@@ -77,6 +91,7 @@ fn needs_follow_from_the_arguments() {
     check("BITFIELD a GET u8 0", &[read(b"a")]);
     check("ONCE a t 1 GET b", &[Need::Key(b"a", KeyAccess::ALL)]);
     check("SORT a BY w* STORE t", &[read(b"a"), Need::AllKeys(b"w*"), write(b"t")]);
+    check("XREADGROUP NOACK GROUP streams streams STREAMS a >", &[read(b"a")]);
     check("SPUBLISH c text", &[Need::Channel(b"c")]);
     check("PSUBSCRIBE a* b*", &[Need::Channels(b"a*"), Need::Channels(b"b*")]);
 }
@@ -87,6 +102,7 @@ fn signatures_spell_the_rows_out() {
     assert_eq!((SET.name, SET.arity, SET.flags), ("set", -3, "write denyoom"));
     assert_eq!(SET.keys, [signature::Keys::one("RW access update variable_flags")]);
     assert_eq!(SET.keys[0].access_in(&[b"set", b"k", b"v"]), "OW update");
+    assert!(Signature::of("MSETEX").keys[0].find(8, |_| b"2").eq([2, 4]));
     assert!(signature::accepts(2, 2) && !signature::accepts(2, 3));
     assert!(signature::accepts(-2, 3) && !signature::accepts(-2, 1));
     for row in rows().filter(|row| row.id.is_keyed()) {

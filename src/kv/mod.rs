@@ -12,7 +12,7 @@
 //! └─ Metadata                         what the host keeps in the state, its "annex": opaque bytes
 //! ```
 //!
-//! Each folder imports only those before it: `api`, `state`, `calls`, `commands`, `machine`, `snapshot`.
+//! Each folder imports only those before it: `api`, `state`, `locks`, `calls`, `commands`, `machine`, `snapshot`.
 //!
 //! **Exactly-once.** A command carries (session, sequence). The first execution's result is kept in
 //! the session until the client says, by `lowest_awaited`, that it has it; a retry gets that result
@@ -33,7 +33,7 @@
 //!
 //! **Calls and replies beyond a frame** travel in pieces, which wait in records: `commands/entry/stage`.
 //!
-//! **Transactions across groups** hold slots, which are then served to nobody else: `commands/cross`.
+//! **Transactions across groups** (`commands/cross`) lock keys, for which others then wait in a queue: `locks`.
 //!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
 //! nothing that is due is seen by a command or a read, and entries remove it little by little.
@@ -48,6 +48,7 @@
 mod api;
 mod calls;
 mod commands;
+mod locks;
 mod machine;
 mod planted;
 mod snapshot;
@@ -56,6 +57,8 @@ mod state;
 pub use planted::PLANTED_BUGS;
 pub use sunstar_meter::Progress;
 pub use sunstar_store::effects::Event;
+#[doc(hidden)]
+pub use sunstar_store::indexes::{KeyLock, LockMode};
 pub use sunstar_store::slots::{Arrival, IMAGE_PAGES, SlotCounts, SlotState};
 pub use sunstar_store::transfer::{
     PieceError, PiecePlace, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
@@ -65,6 +68,8 @@ pub use self::api::allowance::Allowance;
 pub use self::api::command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
 pub use self::api::limits::Limits;
 pub use self::api::lookups::Lookups;
+#[doc(hidden)]
+pub use self::calls::named_keys::{lock_of, named_keys};
 pub use self::commands::dispatch::only_shrinks;
 pub use self::commands::entry::draft::{Draft, Drafter};
 pub use self::machine::Machine;

@@ -53,7 +53,7 @@ sunstar_base::planted_bugs! {
     HeldSlotRead,
     /// A write that is no call does not wait for the hold of its slot.
     HeldSlotWritten,
-    /// A call on several slots of one group looks only at the hold of the first.
+    /// A call on several slots of one group looks only at the locks of the first.
     HeldNeighbourUsed,
     /// A home whose hold was abandoned tells everybody who asks that its transaction is alive.
     AskingRenewsHold,
@@ -73,4 +73,14 @@ sunstar_base::planted_bugs! {
     CommitMeetsLimit,
     /// A command runs although the one that it follows could not.
     ChainGoesOn,
+    /// A key that is not there counts as free.
+    AbsentKeyUnlocked,
+    /// A new lock passes those who wait for its keys.
+    LockPassesQueue,
+    /// A slot that is to leave keeps no new locks away.
+    MoveStarves,
+    /// A key stays reserved for a blocked client that has been served from another.
+    ReservationLeftBehind,
+    /// Each slot of a transaction goes by its own clock.
+    OwnDates,
 }

@@ -27,9 +27,9 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    pub(crate) fn new(lua: &Lua, sandbox: &Table) -> Result<Self> {
+    pub(crate) fn new(lua: &Lua, sandbox: &Table, has_clock: bool) -> Result<Self> {
         let builder = Builder { lua, sandbox };
-        let libraries = builder.libraries()?;
+        let libraries = builder.libraries(has_clock)?;
 
         let script = builder.globals(&libraries)?;
         script.raw_set("_G", &script)?;
@@ -57,7 +57,7 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    fn libraries(&self) -> Result<Vec<(&'static str, Table)>> {
+    fn libraries(&self, has_clock: bool) -> Result<Vec<(&'static str, Table)>> {
         let stock = self.lua.globals();
         self.freeze(&stock.get::<Function>("getmetatable")?.call("")?)?;
         let libraries = [
@@ -79,7 +79,11 @@ impl Builder<'_> {
             self.freeze(&table)?;
             Ok((name, table))
         };
-        libraries.into_iter().map(open).collect()
+        libraries
+            .into_iter()
+            .chain(has_clock.then_some(("os", Some(Group::Os))))
+            .map(open)
+            .collect()
     }
 
     fn globals(&self, libraries: &[(&str, Table)]) -> Result<Table> {

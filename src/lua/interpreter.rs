@@ -21,6 +21,8 @@ pub(crate) struct Limits {
     pub(crate) memory: usize,
     /// Then `memory` is what a run may hold after a collection. Between two it may have twice as much.
     pub(crate) collects_garbage: bool,
+    /// Whether there is `os.clock`. A further global changes the order of all, so older rules need a state of their own.
+    pub(crate) has_clock: bool,
 }
 
 pub(crate) const LIMITS: Limits = Limits {
@@ -28,6 +30,7 @@ pub(crate) const LIMITS: Limits = Limits {
     compile_work: 25_000_000,
     memory: 64 << 20,
     collects_garbage: false,
+    has_clock: false,
 };
 
 /// If garbage is collected, a run may also hold its keys and arguments so many times over.
@@ -97,7 +100,7 @@ impl Interpreter {
             cache_bytes: 0,
             #[cfg(test)]
             reading: (0, 0),
-            environment: Environment::new(&lua, &sandbox)?,
+            environment: Environment::new(&lua, &sandbox, limits.has_clock)?,
             suspension: Suspension::new(&lua)?,
             collection: limits.collects_garbage.then(|| Collection::enable(&lua)).transpose()?,
             live_bytes: lua.used_memory(),
@@ -153,6 +156,7 @@ impl Interpreter {
         self.with_run(Some(host), invocation.seed, |run, dispatcher| {
             let (work, memory, globals) =
                 (invocation.work_max, self.memory_max(invocation), &self.environment);
+            run.borrow_mut().work_granted = work as u64;
             let mut name = None;
             let outcome: Outcome = if let Some(wanted) = invocation.function {
                 self.load_library(&chunk, dispatcher, (work, memory))?;

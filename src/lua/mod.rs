@@ -1,4 +1,4 @@
-//! Lua 5.1 with the scripting interface of Redis 7.2, for a replicated state machine.
+//! Lua 5.1 with the scripting interface of Redis 7.4, for a replicated state machine.
 //!
 //! A run is a pure function of its [`Invocation`] and the [`Host`]'s replies. Its calls, its reply and the point at
 //! which it reaches a limit do not depend on earlier runs, addresses, the processor or the C library.
@@ -51,6 +51,11 @@ pub trait Host {
 
     /// Whether the script pays for all bytes that Lua and its libraries handle: from cluster version 5 on.
     fn meters_all_bytes(&self) -> bool {
+        false
+    }
+
+    /// Whether the script has `os.clock` and the errors of Redis 7.4: from cluster version 5 on.
+    fn follows_redis_7_4(&self) -> bool {
         false
     }
 
@@ -130,13 +135,16 @@ pub struct Function {
 }
 
 thread_local! {
-    /// One that does not collect garbage, and one that does. Absent while it is in use: a script that starts while
+    /// By whether it collects garbage, and has a clock. Absent while it is in use: a script that starts while
     /// another is suspended opens one of its own.
-    static SPARE: [Cell<Option<Box<Interpreter>>>; 2] = const { [const { Cell::new(None) }; 2] };
+    static SPARE: [Cell<Option<Box<Interpreter>>>; 4] = const { [const { Cell::new(None) }; 4] };
 }
 
-fn with_interpreter<T>(collects_garbage: bool, work: impl FnOnce(&mut Interpreter) -> T) -> T {
-    let (which, limits) = (usize::from(collects_garbage), Limits { collects_garbage, ..LIMITS });
+/// Those of the newest cluster version.
+const NEWEST: Limits = Limits { collects_garbage: true, has_clock: true, ..LIMITS };
+
+fn with_interpreter<T>(limits: Limits, work: impl FnOnce(&mut Interpreter) -> T) -> T {
+    let which = 2 * usize::from(limits.collects_garbage) + usize::from(limits.has_clock);
     let spare = SPARE.with(|spare| spare[which].take());
     let mut interpreter = spare.unwrap_or_else(|| Box::new(Interpreter::new(limits)));
     let result = work(&mut interpreter);
@@ -155,7 +163,9 @@ pub fn close_interpreters() {
 /// # Errors
 /// If it reaches a limit.
 pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, Exceeded> {
-    with_interpreter(invocation.collects_garbage, |interpreter| interpreter.run(invocation, host))
+    let (collects_garbage, has_clock) = (invocation.collects_garbage, host.follows_redis_7_4());
+    let limits = Limits { collects_garbage, has_clock, ..LIMITS };
+    with_interpreter(limits, |interpreter| interpreter.run(invocation, host))
 }
 
 /// Compiles a script, for `SCRIPT LOAD`.
@@ -163,7 +173,7 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, Exce
 /// # Errors
 /// If its shebang or syntax is wrong.
 pub fn check(source: &[u8]) -> Result<(), String> {
-    with_interpreter(true, |interpreter| interpreter.check(source))
+    with_interpreter(NEWEST, |interpreter| interpreter.check(source))
 }
 
 /// Runs a library's top level, for `FUNCTION LOAD`.
@@ -172,7 +182,7 @@ pub fn check(source: &[u8]) -> Result<(), String> {
 /// If it does not compile, fails, or registers nothing.
 pub fn describe(source: &[u8]) -> Result<Library, String> {
     sunstar_meter::begin_call(u64::MAX);
-    with_interpreter(true, |interpreter| interpreter.describe(source))
+    with_interpreter(NEWEST, |interpreter| interpreter.describe(source))
 }
 
 /// The name of a script: its SHA-1 digest in lower case.

@@ -146,7 +146,7 @@ const COMMANDS: &[Family] = &[
     ),
     counter(
         "sunstar_cross_group_conflicts",
-        "Times that such a transaction found a slot held, or was taken for abandoned",
+        "Times that such a transaction met a lock, or was taken for abandoned",
         Sum(|it| it.meters.cross.conflicts),
     ),
     counter(
@@ -156,7 +156,7 @@ const COMMANDS: &[Family] = &[
     ),
     gauge(
         "sunstar_cross_group_held_slots",
-        "Slots that transactions hold in the groups that this node leads",
+        "Slots in which transactions hold locks, in the groups that this node leads",
         Sum(|it| it.meters.cross.held_slots),
     ),
     gauge(

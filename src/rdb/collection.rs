@@ -6,7 +6,7 @@ use sunstar_meter::extend;
 
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
-use crate::{Error, Value, packed, stream};
+use crate::{Error, StreamState, Value, packed, stream};
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub struct Collection {
     /// Of each element's name and value, which follow each other in `bytes`.
     sizes: Vec<[usize; 2]>,
     bytes: Vec<u8>,
+    /// Of a stream, unless it is empty.
+    state: Option<Box<StreamState>>,
 }
 
 /// Bytes of one packed encoding, at most, unless an element may be longer.
@@ -39,7 +41,7 @@ const PACKED_MAX: usize = 16 << 20;
 impl Collection {
     /// One without elements.
     pub const fn new(kind: Type) -> Self {
-        Self { kind, sizes: Vec::new(), bytes: Vec::new() }
+        Self { kind, sizes: Vec::new(), bytes: Vec::new(), state: None }
     }
 
     /// Its type.
@@ -48,8 +50,10 @@ impl Collection {
     }
 
     /// Bytes that it takes in memory.
-    pub const fn size(&self) -> usize {
-        self.bytes.len() + size_of_val(self.sizes.as_slice())
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+            + size_of_val(self.sizes.as_slice())
+            + self.state.as_deref().map_or(0, StreamState::size)
     }
 
     /// Appends an element.
@@ -67,6 +71,21 @@ impl Collection {
             .map(move |sizes| sizes.map(|size| rest.split_off(..size).unwrap_or_default()))
     }
 
+    /// A stream's counters and groups.
+    pub fn stream_state(&self) -> &StreamState {
+        self.state.as_deref().unwrap_or(const { &StreamState::EMPTY })
+    }
+
+    /// Sets those.
+    pub fn set_stream_state(&mut self, state: StreamState) {
+        self.state = (state != StreamState::EMPTY).then(|| Box::new(state));
+    }
+
+    /// The code of the oldest encoding that holds all of it.
+    pub(crate) fn code(&self) -> u8 {
+        if self.kind == Type::Stream { self.stream_state().code() } else { self.kind as u8 }
+    }
+
     /// The score that the value of a sorted set's element stands for.
     pub fn score(value: &[u8]) -> f64 {
         value.try_into().map_or(f64::NAN, f64::from_le_bytes)
@@ -82,9 +101,9 @@ impl Collection {
         &mut self.bytes[name..name + value]
     }
 
-    pub(crate) fn write(&self, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
+    pub(crate) fn write(&self, code: u8, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
         if self.kind == Type::Stream {
-            return stream::write(self, out, is_for_redis_8_8);
+            return stream::write(self, code, out, is_for_redis_8_8);
         }
         push_length(out, self.sizes.len());
         for [name, value] in self.elements() {

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use sunstar_base::ClusterVersion;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, STEP_BYTES};
@@ -18,6 +19,8 @@ pub(crate) struct Input<R> {
     pub(crate) text_max: usize,
     /// How its listpacks are read.
     pub(crate) listpack: Unpack,
+    /// A type that this cluster version lacks is skipped.
+    pub(crate) rules: ClusterVersion,
 }
 
 /// LZF turns three bytes into 264 at best.
@@ -38,6 +41,7 @@ impl<R: Read> Input<R> {
             position: 0,
             text_max: LONG_VALUE_MAX,
             listpack: packed::listpack,
+            rules: ClusterVersion::NEWEST,
         }
     }
 

@@ -15,18 +15,21 @@
 
 mod collection;
 mod error;
+mod groups;
 mod input;
 mod packed;
 pub mod payload;
 mod reader;
 mod stream;
+mod stream_id;
 mod value;
 mod writer;
 
 pub use collection::{Collection, Type};
 pub use error::Error;
+pub use groups::{Consumer, ConsumerGroup, PendingEntry, StreamState};
 pub use reader::{Item, Reader, Record};
-pub use stream::StreamId;
+pub use stream_id::StreamId;
 pub use value::{Kind, Value};
 pub use writer::Writer;
 

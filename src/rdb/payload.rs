@@ -3,9 +3,11 @@
 //! Replicas call these functions while they apply entries. A change to any result, such as accepting a newer RDB
 //! version or another type, needs a new cluster version.
 
+use sunstar_base::ClusterVersion;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, STEP_BYTES};
 
+use crate::groups::WITH_RELEASES;
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
 use crate::{
@@ -45,15 +47,20 @@ pub fn write_long_string<'a>(
     write(&digest.finalize().to_le_bytes());
 }
 
-/// The payload of a collection.
+/// The payload of a collection. If `XNACK` has released entries, it is one of Redis 8.8.
 pub fn of_collection(collection: &Collection) -> Vec<u8> {
-    let mut payload = vec![collection.kind() as u8];
-    collection.write(&mut payload, false);
-    seal(payload)
+    let code = collection.code();
+    let (mut payload, needs_redis_8_8) = (vec![code], code == WITH_RELEASES);
+    collection.write(code, &mut payload, needs_redis_8_8);
+    seal_as(payload, if needs_redis_8_8 { REDIS_8_8 } else { VERSION })
 }
 
-fn seal(mut payload: Vec<u8>) -> Vec<u8> {
-    payload.extend(VERSION.to_le_bytes());
+fn seal(payload: Vec<u8>) -> Vec<u8> {
+    seal_as(payload, VERSION)
+}
+
+fn seal_as(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+    payload.extend(version.to_le_bytes());
     payload.extend(checksum_of(&payload).to_le_bytes());
     payload
 }
@@ -92,7 +99,7 @@ pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
 /// # Errors
 /// As that.
 pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    decode(payload, [VALUE_MAX, size_max], version_max)
+    decode(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD)
 }
 
 /// As [`read`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
@@ -100,17 +107,31 @@ pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<V
 /// # Errors
 /// Also [`Error::Version`] if the version is neither Valkey 9's nor at most `version_max`.
 pub fn read_long(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    decode(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max)
+    read_by(payload, size_max, version_max, ClusterVersion::NEWEST)
+}
+
+/// As [`read_long`], but a type that a cluster version lacks is [`Value::Unsupported`].
+///
+/// # Errors
+/// As that.
+pub fn read_by(
+    payload: &[u8],
+    size_max: usize,
+    version_max: u16,
+    rules: ClusterVersion,
+) -> Result<Value, Error> {
+    decode(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max, rules)
 }
 
 fn decode(
     payload: &[u8],
     [text_max, size_max]: [usize; 2],
     version_max: u16,
+    rules: ClusterVersion,
 ) -> Result<Value, Error> {
     let (body, version) = unseal(payload, version_max)?;
     let mut input = Input::new(body);
-    input.text_max = text_max;
+    (input.text_max, input.rules) = (text_max, rules);
     if version_max <= REDIS_7_4 {
         input.listpack = packed::unchecked_listpack;
     }

@@ -1,4 +1,4 @@
-//! Streams without consumer groups, written in the encoding of Redis 5.
+//! Streams, written in the oldest encoding that holds all of them.
 //!
 //! ```text
 //! stream:  (base ID, node)*   length   last ID   [more counters]   groups   [producers]
@@ -6,7 +6,6 @@
 //! entry:   flags  ms − base  sequence − base   (value×n | m (field value)×m)   its number of texts
 //! ```
 
-use std::fmt;
 use std::io::Read;
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
@@ -15,49 +14,8 @@ use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
 use crate::packed::{self, Listpack};
-use crate::value::Field::{self, Bytes, Lengths, Repeated, Text};
-use crate::value::skip;
 use crate::writer::{push_length, push_number, push_string};
-use crate::{Collection, Error, Kind, Type, Value};
-
-/// The ID of a stream's entry: milliseconds in the upper half, and a sequence number in the lower.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StreamId(pub u128);
-
-impl StreamId {
-    /// `0-0`, which no entry has.
-    pub const ZERO: Self = Self(0);
-    /// The highest ID.
-    pub const MAX: Self = Self(u128::MAX);
-
-    /// The ID `ms-sequence`.
-    pub const fn new(ms: u64, sequence: u64) -> Self {
-        Self((ms as u128) << 64 | sequence as u128)
-    }
-
-    /// Its milliseconds and its sequence number.
-    #[expect(clippy::cast_possible_truncation, reason = "takes the lower half")]
-    pub const fn parts(self) -> [u64; 2] {
-        [(self.0 >> 64) as u64, self.0 as u64]
-    }
-
-    /// Bytes that sort as IDs do.
-    pub const fn to_bytes(self) -> [u8; 16] {
-        self.0.to_be_bytes()
-    }
-
-    /// The ID in the first 16 bytes; zero if there are fewer.
-    pub fn from_bytes(bytes: &[u8]) -> Self {
-        Self(bytes.first_chunk().map_or(0, |id| u128::from_be_bytes(*id)))
-    }
-}
-
-impl fmt::Display for StreamId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [ms, sequence] = self.parts();
-        write!(f, "{ms}-{sequence}")
-    }
-}
+use crate::{Collection, Error, Kind, StreamId, Type, Value, groups};
 
 // An entry's flags.
 const DELETED: u64 = 1;
@@ -68,14 +26,6 @@ const NODE_BYTES: usize = 4 << 10;
 const NODE_BYTES_MAX: usize = 4 * VALUE_MAX;
 
 const INVALID: Error = Error::Invalid("stream");
-const DATE: Field = Bytes(8);
-const ID: Field = Bytes(16);
-const PENDING: Field = Repeated(&[ID, DATE, Lengths(1)]);
-const CONSUMERS: Field = Repeated(&[Text, DATE, Repeated(&[ID])]);
-const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[ID])]);
-/// What `XADD … IDMP` remembers for some seconds: two settings, each producer's recent IDs, and two counters.
-const PRODUCERS: &[Field] =
-    &[Lengths(2), Repeated(&[Text, Repeated(&[Text, Lengths(2)])]), Lengths(2)];
 
 /// Reads the encoding of code 15, 19, 21, 26 or 27.
 pub(crate) fn read(
@@ -98,7 +48,13 @@ pub(crate) fn read(
         }
     }
     let (length, last) = (input.length()?, StreamId::new(input.length()?, input.length()?));
-    if skip_groups(input, code)? > 0 {
+    if input.rules.has_consumer_groups() {
+        let room = size_max.saturating_sub(decoder.stream.size());
+        match groups::read(input, (code, length), room)? {
+            Some(state) => decoder.stream.set_stream_state(state),
+            None => decoder.is_too_large = true,
+        }
+    } else if groups::skip_all(input, code)? > 0 {
         return Ok(Value::Unsupported(Kind("stream with consumer groups".to_owned())));
     }
     let Decoder { mut stream, top, is_too_large: false, .. } = decoder else {
@@ -109,22 +65,6 @@ pub(crate) fn read(
     }
     stream.first_value_mut().copy_from_slice(&last.to_bytes());
     Ok(Value::Collection(stream))
-}
-
-/// Skips the groups, the counters that serve them and the producers, and returns how many groups there are.
-fn skip_groups(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
-    let (counters, group): (_, &[Field]) = match code {
-        15 => (0, &[Text, Lengths(2), PENDING, CONSUMERS]),
-        19 => (5, &[Text, Lengths(3), PENDING, CONSUMERS]),
-        21 | 26 => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS]),
-        // With the entries that `XNACK` has released.
-        _ => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS, Repeated(&[ID])]),
-    };
-    skip(input, &[Lengths(counters)])?;
-    let groups = input.length()?;
-    (0..groups).try_for_each(|_| skip(input, group))?;
-    skip(input, if code >= 26 { PRODUCERS } else { &[] })?;
-    Ok(groups)
 }
 
 struct Decoder {
@@ -191,7 +131,7 @@ pub(crate) fn is_disputed(stream: &Collection) -> bool {
     entries.flatten().any(packed::is_disputed)
 }
 
-pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
+pub(crate) fn write(stream: &Collection, code: u8, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
     let mut entries = stream.elements();
     let last = entries.next().map_or(StreamId::ZERO, |[_, last]| StreamId::from_bytes(last));
     let (length, mut nodes, mut count) = (entries.len(), Vec::new(), 0);
@@ -209,10 +149,12 @@ pub(crate) fn write(stream: &Collection, out: &mut Vec<u8>, is_for_redis_8_8: bo
     }
     push_length(out, count);
     out.append(&mut nodes);
-    let ([ms, sequence], groups) = (last.parts(), 0);
-    for number in [length as u64, ms, sequence, groups] {
+    let [ms, sequence] = last.parts();
+    for number in [length as u64, ms, sequence] {
         push_number(out, number);
     }
+    let first = stream.elements().nth(1).map_or(StreamId::ZERO, |[id, _]| StreamId::from_bytes(id));
+    groups::write(stream.stream_state(), (code, length as u64), first, out);
 }
 
 fn node_of(entries: &[(StreamId, Vec<&[u8]>)], mut node: Listpack) -> Vec<u8> {

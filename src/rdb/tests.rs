@@ -83,7 +83,7 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         holding("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
         holding("hash:small", Type::Hash, "a=1"),
         holding("hash:large", Type::Hash, &format!("a={long}")),
-        other("stream:a", "stream with consumer groups"),
+        by_name(key("stream:a", Value::Collection(stream_in(FIXTURES[0])), None)),
     ]);
     let traits =
         [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true), (1, 3, true), (1, 3, true)];
@@ -104,6 +104,34 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         assert!(matches!(found.pop(), Some(Item::Key(last)) if last.database == database));
         let code = b"#!lua name=library\nredis.register_function('one', function() return 1 end)";
         assert_eq!(found, vec![Item::Library(code.into()); libraries]);
+    }
+}
+
+fn stream_in(file: &[u8]) -> Collection {
+    let stream = |item| match item {
+        Item::Key(Record { value: Value::Collection(it), .. }) if it.kind() == Type::Stream => {
+            Some(it)
+        }
+        _ => None,
+    };
+    items(file).unwrap().into_iter().find_map(stream).unwrap()
+}
+
+#[test]
+fn consumer_groups_are_read_and_written_back_unless_they_disagree() {
+    for mut stream in FIXTURES.map(stream_in) {
+        let mut state = stream.stream_state().clone();
+        let [group] = &mut state.groups[..] else { panic!("{stream:?}") };
+        let (entry, id) = (group.pending[0], StreamId::new(1, 1));
+        assert_eq!((group.last, entry.id, entry.owner, entry.count), (id, id, Some(0), 1));
+        assert_eq!([&group.name[..], &group.consumers[0].name], [&b"group"[..], b"reader"]);
+        let mut writer = Writer::new(std::io::Cursor::new(Vec::new()));
+        writer.collection(b"k", &stream, None).unwrap();
+        let file = writer.finish_file().unwrap().into_inner();
+        assert_eq!((&file[..9], &stream_in(&file)), (&b"REDIS0011"[..], &stream));
+        group.pending.push(entry);
+        stream.set_stream_state(state);
+        assert!(matches!(payload::read(&payload::of_collection(&stream)), Err(Error::Invalid(_))));
     }
 }
 
@@ -144,6 +172,18 @@ fn what_redis_8_has_added_is_read_or_named() {
     let mut stream = Collection::new(Type::Stream);
     stream.push(&[0; 16], ID);
     stream.push(ID, &sunstar_base::call::call_of(["f", "v"]));
+    let (mut grouped, id) = (stream.clone(), StreamId::new(1, 1));
+    let pending = vec![PendingEntry { id, owner: None, time_ms: 0, count: 1 }];
+    let (name, entries_read, consumers) = ("g".into(), Some(1), Vec::new());
+    let groups = vec![ConsumerGroup {
+        name,
+        last: id,
+        entries_read,
+        consumers,
+        pending,
+        released: vec![id],
+    }];
+    grouped.set_stream_state(StreamState { groups, ..StreamState::default() });
     let stream = key("k", Value::Collection(stream), None);
     let released = [b"\x01\x01g\x01\x01\x01\x01", ID, &[0; 8], b"\x01\0\x01", ID].concat();
     let cases: [(&[&[u8]], Item); 5] = [
@@ -152,7 +192,7 @@ fn what_redis_8_has_added_is_read_or_named() {
             &[b"\x1a\x01k", NODE, b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0"],
             stream,
         ),
-        (&[b"\x1b\x01k", NODE, &released, NO_PRODUCER], other("k", "stream with consumer groups")),
+        (&[b"\x1b\x01k", NODE, &released, NO_PRODUCER], key("k", Value::Collection(grouped), None)),
         (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], other("k", "array")),
         // This one is made up, since only modules attach metadata.
         (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], other("k", "key with a module's metadata")),

@@ -21,7 +21,7 @@ pub enum Value {
     Unsupported(Kind),
 }
 
-/// The name of a type, such as `stream with consumer groups`, or a module's `TYPE`, such as `ReJSON-RL`.
+/// The name of a type, such as `array`, or a module's `TYPE`, such as `ReJSON-RL`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind(pub String);
 

@@ -1,9 +1,10 @@
 //! Writes a snapshot, key by key.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Seek, Write};
 
 use sunstar_base::decimal;
 
+use crate::groups::{WITH_ACTIVITY, WITH_RELEASES};
 use crate::{CRC, Collection, Digest, code};
 
 /// Writes version 9, which Redis 5 and later and every Valkey load. It buffers its output.
@@ -14,6 +15,8 @@ pub struct Writer<W> {
     buffer: Vec<u8>,
     database: u8,
     is_for_redis_8_8: bool,
+    /// The header that the keys so far need, if that is not the one which was written.
+    later_header: Option<&'static [u8; 9]>,
 }
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -22,7 +25,14 @@ impl<W: Write> Writer<W> {
     /// Begins a snapshot, in database 0.
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
-        Self { sink, digest: CRC.digest(), buffer, database: 0, is_for_redis_8_8: false }
+        Self {
+            sink,
+            digest: CRC.digest(),
+            buffer,
+            database: 0,
+            is_for_redis_8_8: false,
+            later_header: None,
+        }
     }
 
     /// Begins a snapshot with these libraries of functions. If there are any, it has version 10, which takes Redis 7.
@@ -60,7 +70,7 @@ impl<W: Write> Writer<W> {
         self.record((code::STRING, key), expiry_ms, |out| push_string(out, value))
     }
 
-    /// Adds a collection in the same way.
+    /// Adds a collection in the same way. If it has consumer groups, end with [`Self::finish_file`].
     ///
     /// # Errors
     /// If the sink fails.
@@ -71,7 +81,14 @@ impl<W: Write> Writer<W> {
         expiry_ms: Option<i64>,
     ) -> io::Result<()> {
         let is_for_redis_8_8 = self.is_for_redis_8_8;
-        self.record((value.kind() as u8, key), expiry_ms, |out| value.write(out, is_for_redis_8_8))
+        let (code, header) = match value.code() {
+            // A stream's counters alone are not worth a file that older servers refuse.
+            _ if value.stream_state().groups.is_empty() => (value.kind() as u8, None),
+            WITH_RELEASES if is_for_redis_8_8 => (WITH_RELEASES, Some(b"REDIS0014")),
+            _ => (WITH_ACTIVITY, Some(b"REDIS0011")),
+        };
+        self.later_header = self.later_header.max(header);
+        self.record((code, key), expiry_ms, |out| value.write(code, out, is_for_redis_8_8))
     }
 
     fn record(
@@ -106,6 +123,28 @@ impl<W: Write> Writer<W> {
         self.sink.write_all(&self.buffer)?;
         self.buffer.clear();
         Ok(())
+    }
+}
+
+impl<W: Read + Write + Seek> Writer<W> {
+    /// As [`Self::finish`], but first raises the version in the header if a key has needed that. So a file gets the oldest
+    /// version that can hold it, without a look at all keys beforehand.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn finish_file(mut self) -> io::Result<W> {
+        if let Some(header) = self.later_header {
+            self.drain()?;
+            self.sink.rewind()?;
+            self.sink.write_all(header)?;
+            self.digest = CRC.digest();
+            self.digest.update(header);
+            while (&mut self.sink).take(BUFFER_BYTES as u64).read_to_end(&mut self.buffer)? > 0 {
+                self.digest.update(&self.buffer);
+                self.buffer.clear();
+            }
+        }
+        self.finish()
     }
 }
 

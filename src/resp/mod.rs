@@ -44,7 +44,7 @@
 //! of shared buffers (`protocol/rope.rs`), and a long reply is converted as its client takes it
 //! (`connection/long_reply.rs`).
 //!
-//! Sources: the documentation of Redis 7.2; "Redis Cluster specification".
+//! Sources: the documentation of Redis 7.4; "Redis Cluster specification".
 
 mod access;
 mod blocking;

@@ -4,7 +4,9 @@ use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_base::locked_key::{self, LockedKey, locked_keys_of};
 
+use crate::dating::Timing;
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
+use crate::locks::ANY_OWNER;
 
 /// Stands for the first byte of [`Answer::Committed`] where `LOCAL` has used another slot than its own.
 pub const STRAYED: u8 = 13;
@@ -23,7 +25,7 @@ pub enum Answer<'a> {
     Needs(u64, Vec<(Slot, &'a [u8])>),
     /// The slot is held.
     Receipt(&'a [u8]),
-    /// Another transaction holds the slot; whether that is the older one.
+    /// A key is locked; whether by somebody for whom the transaction must not wait while it has locks itself.
     Busy(bool),
     /// The slots that are to run, and the call's reply.
     Committed(Vec<Slot>, &'a [u8]),
@@ -75,10 +77,19 @@ impl<'a> Answer<'a> {
         }
     }
 
+    /// What a coordinator is to wait for, which follows `Busy` or `Draining` in a group that has a queue.
+    pub fn wanted(bytes: &[u8]) -> Option<&[u8]> {
+        let ([5, _, wanted @ ..] | [10, wanted @ ..]) = bytes else { return None };
+        (wanted.len() > ANY_OWNER.len()).then_some(wanted)
+    }
+
     /// `None` if the bytes are something else, such as a reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (sign, mut rest) = bytes.split_first()?;
-        Some(match *sign {
+        let (&(mut sign), mut rest) = bytes.split_first()?;
+        if Timing::of(bytes).is_some() {
+            (sign, rest) = (sign - Timing::MARK, &rest[..rest.len() - Timing::BYTES]);
+        }
+        Some(match sign {
             1 => Self::Foreign,
             2 => Self::Stamped(take_word(&mut rest)?, rest),
             3 => {
@@ -88,7 +99,7 @@ impl<'a> Answer<'a> {
                 Self::Needs(fence, parts.as_chunks().0.iter().map(need).collect::<Option<_>>()?)
             }
             4 => Self::Receipt(rest),
-            5 => Self::Busy(rest == [1]),
+            5 => Self::Busy(rest.starts_with(&[1])),
             6 | STRAYED => Self::Committed(slots_of(take_argument(&mut rest)?)?, rest),
             7 => Self::Aborted,
             8 => Self::Alive,

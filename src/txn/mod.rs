@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! coordinator ──TRY call, receipts──▶ primary slot ──▶ Needs: these requests must be answered by other slots
-//!             ──HOLD requests───────▶ each other slot ──▶ prepared: a receipt with the replies; the slot is locked
+//!             ──HOLD requests───────▶ each other slot ──▶ prepared: a receipt with the replies; their keys are locked
 //!             ──TRY call, receipts──▶ primary slot ──▶ Committed: executed there, and decided for all
 //!             ──RUN─────────────────▶ each other slot;  then FORGET at the primary
 //! ```
@@ -19,7 +19,9 @@
 
 mod answer;
 pub mod coordinator;
+pub mod dating;
 pub mod encoding;
+pub mod locks;
 mod planted;
 mod slot_ranges;
 mod step;

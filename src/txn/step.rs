@@ -3,7 +3,9 @@
 use sunstar_base::call::push_argument;
 use sunstar_base::sources;
 
+use crate::dating::Terms;
 use crate::encoding::take_argument;
+use crate::locks::LOCKS;
 use crate::transaction::Transaction;
 
 /// The first argument of every step.
@@ -85,7 +87,8 @@ impl Step {
 
     /// What its call begins with.
     pub fn head(self) -> Vec<u8> {
-        let mut call = HEAD.to_vec();
+        let mut call = Vec::with_capacity(160);
+        call.extend_from_slice(HEAD);
         push_argument(&mut call, NAMES[self as usize].1);
         call
     }
@@ -94,6 +97,15 @@ impl Step {
     pub fn of(self, transaction: &Transaction) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &transaction.to_bytes());
+        call
+    }
+
+    /// The same with its terms.
+    pub fn on_terms(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
+        let (mut call, mut named) = (self.head(), Vec::with_capacity(80));
+        named.extend(transaction.to_bytes());
+        terms.write(&mut named);
+        push_argument(&mut call, &named);
         call
     }
 
@@ -107,6 +119,9 @@ impl Step {
     /// Whether a call is one of the steps that a hold does not keep away.
     pub fn passes_holds(call: &[u8]) -> bool {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
+        if take_argument(&mut &*call) == Some(LOCKS) {
+            return true;
+        }
         let step =
             call.strip_prefix(HEAD).and_then(|mut rest| Self::named(take_argument(&mut rest)?));
         step.is_some_and(|step| {

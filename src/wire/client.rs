@@ -15,8 +15,8 @@ pub use reply::{
     Answers, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
 };
 pub use request::{
-    BY_SLOT, EXPECT_ABSENT, FOLLOWS, Operation, OperationKind, Operations, ReadBatch, Request,
-    WriteBatch, operation_kinds, parse_request, route,
+    APART, BY_SLOT, EXPECT_ABSENT, FOLLOWS, Operation, OperationKind, Operations, ReadBatch,
+    Request, WriteBatch, operation_kinds, parse_request, route,
 };
 pub use request_builder::{
     RequestBuilder, SealedRequest, encode_close_session, encode_map_request, encode_open_session,

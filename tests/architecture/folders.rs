@@ -14,7 +14,7 @@ use crate::source::{SourceFile, named_paths};
 pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ("src/client", &["api", "core", "drivers"]),
     ("src/io/admin", &["replacement"]),
-    ("src/kv", &["api", "state", "calls", "commands", "machine", "snapshot"]),
+    ("src/kv", &["api", "state", "locks", "calls", "commands", "machine", "snapshot"]),
     (
         "src/kv/commands",
         &[

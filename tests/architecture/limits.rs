@@ -40,7 +40,7 @@ const CURRENT: &[Limit] = &[
     ("`ONCE` sessions per", "kv/commands/transactions/once.rs", "RECORDS_MAX"),
     ("Scripts cached by", "kv/commands/scripts/registry.rs", "EVALUATED_MAX"),
     ("Size of those scripts", "kv/commands/scripts/registry.rs", "EVALUATED_BYTES_MAX"),
-    ("Clients that wait", "kv/commands/blocking/mod.rs", "LINE_MAX"),
+    ("Clients that wait", "kv/commands/blocking/lines.rs", "LINE_MAX"),
     ("Data that one call", "kv/commands/blocking/mod.rs", "GROWTH_MAX"),
     ("Arguments of a blocking", "kv/commands/blocking/mod.rs", "COMMAND_MAX"),
     ("Time that a blocking", "resp/connection/blocked.rs", "OUTAGE_MAX"),
@@ -66,7 +66,7 @@ const EARLIER: &[Limit] = &[
     ("Instructions of a script", "kv/commands/scripts/mod.rs", "FIRST_WORK_MAX"),
     ("Elements processed", "kv/calls/work.rs", "FIRST_ELEMENTS_MAX"),
     ("Bytes processed", "kv/calls/work.rs", "FIRST_BYTES_MAX"),
-    ("Sources of `BITOP`", "kv/commands/bitmaps/mod.rs", "OPERANDS_MAX"),
+    ("Sources of `BITOP`", "kv/commands/bitmaps/bitop.rs", "OPERANDS_MAX"),
     ("A blocking command's", "kv/commands/blocking/mod.rs", "FIRST_COMMAND_MAX"),
 ];
 
@@ -83,7 +83,7 @@ const INTERNAL: &[&str] = &[
     "base/limits.rs PEER_FRAME_BODY_MAX",
     "base/limits.rs PING_BODY_MAX",
     "kv/commands/blocking/mod.rs COPIES_MAX",
-    "kv/commands/blocking/mod.rs ID_MAX",
+    "kv/commands/blocking/records.rs ID_MAX",
     "kv/commands/describing.rs DEPTH_MAX",
     "kv/commands/describing.rs KEY_BYTES_MAX",
     "kv/commands/describing.rs NAMED_MAX",

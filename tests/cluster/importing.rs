@@ -91,15 +91,15 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
 
     let report =
         import(&cluster, FIXTURE, &["--merge", "--skip-unsupported", "--skipped-file=list"]);
-    let reason = "type stream with consumer groups";
-    let streams = json!({"reason": reason, "count": 1, "changes": 0, "examples": ["\"stream:a\""]});
-    assert_eq!((&report["keys"], &report["skipped"][1]), (&json!(15), &streams));
-    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 3);
+    let skipped = &report["skipped"][0];
+    assert_eq!((&report["keys"], &skipped["count"]), (&json!(16), &json!(2)));
+    assert_eq!(skipped["reason"], "type hash with expiring fields");
+    assert_eq!(fs::read_to_string(cluster.directory().join("list")).unwrap().lines().count(), 2);
     assert_eq!(client.get(b"earlier").unwrap().value.unwrap(), b"1");
 
     let exported = export(&cluster, &[]);
     client.put(b"later", b"1").unwrap();
-    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 16);
+    assert_eq!(import(&cluster, &exported, &["--flush"])["keys"], 17);
     assert_eq!(client.get(b"later").unwrap().value, None);
     assert_eq!(client.get(b"string:lzf").unwrap().value.unwrap(), b"abc".repeat(100));
     let elsewhere = client.query(b"string:elsewhere", &[b"IN", b"3", b"GET", b"string:elsewhere"]);

@@ -1,6 +1,8 @@
-//! Clients of Redis at the gateway of one node, before real reactors.
+//! Clients of Redis at the gateway of one node, or of each, before real reactors.
 
-use std::collections::BTreeMap;
+mod gateways;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use sunstar::base::{
@@ -20,16 +22,28 @@ const ROUNDS: usize = 5_000;
 /// Where the gateway's connections to reactors begin to be counted: clients of Redis have lower ones.
 const NATIVE: u64 = 1 << 32;
 
-/// The connection for the reads of its barriers.
-const BARRIERS: ConnectionId = ConnectionId(2 * NATIVE);
+/// Plus a gateway's node: the connection for the reads of its barriers.
+const BARRIERS: u64 = 2 * NATIVE;
+
+/// The node of [`Door::gateway`].
+const FIRST: NodeId = NodeId(1);
 
 /// A cluster with a gateway on its first node.
 pub(crate) struct Door {
     pub(crate) cluster: Cluster,
     pub(crate) gateway: Gateway,
     settings: Settings,
-    /// Whom each of the gateway's connections reaches.
-    nodes: BTreeMap<ConnectionId, NodeId>,
+    /// The gateways of other nodes, and the node of each client that has chosen one.
+    others: BTreeMap<NodeId, Gateway>,
+    homes: BTreeMap<ConnectionId, NodeId>,
+    /// By the gateway's node and its name for the connection.
+    links: BTreeMap<(NodeId, ConnectionId), Link>,
+    links_made: u64,
+    /// Pairs (gateway, node) between which everything waits, in both directions.
+    pub(crate) stalled: BTreeSet<(NodeId, NodeId)>,
+    /// Rounds for which a link stalls by itself now and then, at most.
+    pub(crate) delay_max: u64,
+    random: fastrand::Rng,
     /// What clients were sent and have not looked at.
     sent: BTreeMap<ConnectionId, Vec<u8>>,
     /// All that the gateway has sent to reactors.
@@ -47,6 +61,16 @@ pub(crate) struct Door {
     is_deaf: bool,
 }
 
+/// A gateway's connection to a reactor.
+struct Link {
+    node: NodeId,
+    /// The reactor's name for it.
+    remote: ConnectionId,
+    /// Frames that wait for the end of a stall.
+    unsent: Vec<u8>,
+    stalled_until: Time,
+}
+
 impl Door {
     pub(crate) fn new(nodes: u64, forward: bool) -> Self {
         Self::of_version(nodes, forward, ClusterVersion::NEWEST)
@@ -58,13 +82,16 @@ impl Door {
     }
 
     fn of_groups((nodes, groups): (u64, u32), forward: bool, newest: ClusterVersion) -> Self {
-        let mut cluster = Cluster::new(nodes, groups, 4 << 20, 7);
+        Self::once_ready(Cluster::new(nodes, groups, 4 << 20, 7), forward, newest)
+    }
+
+    fn once_ready(mut cluster: Cluster, forward: bool, newest: ClusterVersion) -> Self {
         for node in cluster.ids().into_iter().filter(|_| newest != ClusterVersion::NEWEST) {
             cluster.step(node, Input::HoldVersion { newest });
         }
         cluster.run_until(ROUNDS, |cluster| {
             let is_newest = |status: &GroupStatus| status.version == newest.0;
-            (1..=groups).all(|group| cluster.leader(GroupId(group)).is_some())
+            cluster.map().groups.iter().all(|group| cluster.leader(group.id).is_some())
                 && cluster.groups().iter().all(|(_, status)| is_newest(status))
                 && cluster.is_settled()
         });
@@ -93,14 +120,21 @@ impl Door {
         let mut gateway = Gateway::new(settings.clone(), view(&cluster));
         gateway.see_version(newest);
         gateway.enable_barriers();
-        cluster.gateway = Some((gateway.view().node, Vec::new()));
-        let (nodes, sent, frames, stuck, closed, is_atomic, resolves, lost, deaf_after, is_deaf) =
+        cluster.gateways = [(FIRST, Vec::new())].into();
+        let (others, homes, links, links_made, stalled, delay_max) = Default::default();
+        let (sent, frames, stuck, closed, is_atomic, resolves, lost, deaf_after, is_deaf) =
             Default::default();
         Self {
             cluster,
             gateway,
             settings,
-            nodes,
+            others,
+            homes,
+            links,
+            links_made,
+            stalled,
+            delay_max,
+            random: fastrand::Rng::with_seed(0),
             sent,
             frames,
             stuck,
@@ -129,10 +163,14 @@ impl Door {
         door
     }
 
-    /// The gateway learns of the newest map.
+    /// The gateways learn of their nodes' newest maps, of the leaders, and of who is down.
     pub(crate) fn update_view(&mut self) {
-        let map = self.cluster.map_of(self.gateway.view().node).into();
-        self.gateway.see(View { map, ..view(&self.cluster) });
+        let mut view = view(&self.cluster);
+        view.nodes.iter_mut().for_each(|(&id, node)| node.is_up = self.cluster.is_up(id));
+        for node in self.gateways() {
+            let map = self.cluster.map_of(node).into();
+            self.at(node).see(View { node, map, ..view.clone() });
+        }
     }
 
     /// Milliseconds until commands are answered, and the answers.
@@ -164,7 +202,8 @@ impl Door {
     pub(crate) fn connect(&mut self, client: u64) -> ConnectionId {
         let address: SocketAddr = "127.0.0.1:5000".parse().expect("an address");
         let connection = ConnectionId(client);
-        self.gateway.connected(connection, (address, address), 0, self.cluster.now);
+        let now = self.cluster.now;
+        self.gateway_of(connection).connected(connection, (address, address), 0, now);
         connection
     }
 
@@ -177,8 +216,8 @@ impl Door {
 
     /// The same, and nobody waits for the answers.
     pub(crate) fn ask(&mut self, client: ConnectionId, commands: &str) {
-        let lines = format!("{commands}\r\n");
-        self.gateway.received(client, lines.as_bytes(), self.cluster.now);
+        let (lines, now) = (format!("{commands}\r\n"), self.cluster.now);
+        self.gateway_of(client).received(client, lines.as_bytes(), now);
     }
 
     /// A client sends bytes in pieces, as a socket would bring them; what it is answered.
@@ -193,8 +232,7 @@ impl Door {
 
     /// What a client was sent and has not looked at.
     pub(crate) fn heard(&mut self, client: ConnectionId) -> String {
-        let bytes = self.sent.remove(&client).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).replace("\r\n", " ").trim_end().to_owned()
+        on_one_line(&self.sent.remove(&client).unwrap_or_default())
     }
 
     /// Each line's command, and behind `=>` the reply to it.
@@ -209,7 +247,7 @@ impl Door {
     pub(crate) fn settle(&mut self) {
         for _ in 0..ROUNDS {
             self.pump();
-            if !self.gateway.is_busy() {
+            if !self.gateway.is_busy() && !self.others.values().any(Gateway::is_busy) {
                 return;
             }
             self.round();
@@ -241,22 +279,20 @@ impl Door {
         self.pump();
     }
 
-    /// A node that is not the gateway's ends.
+    /// A node that is not the first ends, with its gateway.
     pub(crate) fn crash(&mut self, node: NodeId) {
+        self.kill_gateway(node, true);
         self.cluster.crash(node);
-        for (connection, _) in self.nodes.extract_if(.., |_, own| *own == node) {
-            self.gateway.core_closed(connection, self.cluster.now);
+        let now = self.cluster.now;
+        let broken: Vec<_> = self.links.extract_if(.., |_, link| link.node == node).collect();
+        for ((at, connection), _) in broken {
+            self.at(at).core_closed(connection, now);
         }
     }
 
     /// The gateway dies with its clients, and a new one starts. `is_noticed`: the nodes see its connections close.
     pub(crate) fn restart(&mut self, is_noticed: bool) {
-        for (connection, node) in std::mem::take(&mut self.nodes) {
-            if is_noticed {
-                let connection = ConnectionId(connection.0 + NATIVE);
-                self.cluster.step(node, Input::ClientClosed { connection });
-            }
-        }
+        self.drop_links(FIRST, is_noticed);
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
         self.gateway.see_version(self.cluster.reactor(NodeId(1)).cluster_version());
         self.gateway.enable_barriers();
@@ -267,37 +303,66 @@ impl Door {
         self.cluster.replies.clear();
     }
 
+    fn drop_links(&mut self, at: NodeId, is_noticed: bool) {
+        for (_, link) in self.links.extract_if(.., |&(own, _), _| own == at) {
+            if is_noticed {
+                self.cluster.step(link.node, Input::ClientClosed { connection: link.remote });
+            }
+        }
+    }
+
     /// A turn of every node.
     fn round(&mut self) {
         self.cluster.round();
-        self.gateway.tick(self.cluster.now);
-        if self.resolves {
-            let unfinished = self.cluster.reactor(self.gateway.view().node).unfinished();
-            self.gateway.resolve(&unfinished, self.cluster.now);
-        }
         self.is_deaf &= self.deaf_after.is_some();
-        for connection in self.nodes.keys().copied().collect::<Vec<_>>() {
-            let replies = self.cluster.replies.remove(&ConnectionId(connection.0 + NATIVE));
-            if let Some(bytes) = replies.filter(|_| !self.is_deaf) {
-                self.gateway.core_received(connection, &bytes, self.cluster.now);
+        for at in self.gateways() {
+            self.turn(at);
+        }
+    }
+
+    fn turn(&mut self, at: NodeId) {
+        let now = self.cluster.now;
+        let gateway = self.others.get_mut(&at).unwrap_or(&mut self.gateway);
+        gateway.tick(now);
+        if self.resolves {
+            gateway.resolve(&self.cluster.reactor(at).unfinished(), now);
+        }
+        for (&(_, connection), link) in self.links.iter_mut().filter(|((own, _), _)| *own == at) {
+            if now < link.stalled_until || self.stalled.contains(&(at, link.node)) {
+                continue;
+            }
+            if !link.unsent.is_empty() {
+                self.cluster.send(link.node, link.remote, std::mem::take(&mut link.unsent));
+            }
+            if let Some(bytes) = self.cluster.replies.remove(&link.remote).filter(|_| !self.is_deaf)
+            {
+                gateway.core_received(connection, &bytes, now);
+            }
+            if self.random.u64(0..=self.delay_max) == 0 {
+                link.stalled_until = now + Micros::from_millis(self.random.u64(0..=self.delay_max));
             }
         }
-        if let Some(bytes) = self.cluster.replies.remove(&BARRIERS) {
+        if let Some(bytes) = self.cluster.replies.remove(&ConnectionId(BARRIERS + at.0)) {
             for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
-                self.gateway.barrier_answered(&parse_reply(&frame).expect("a reply").head);
+                gateway.barrier_answered(&parse_reply(&frame).expect("a reply").head);
             }
         }
-        let changes = self.cluster.changes.remove(&self.gateway.view().node);
-        self.gateway.changed(changes.unwrap_or_default());
-        for message in self.cluster.gateway.iter_mut().flat_map(|(_, inbox)| inbox.drain(..)) {
-            self.gateway.brokered(message, self.cluster.now);
+        gateway.changed(self.cluster.changes.remove(&at).unwrap_or_default());
+        for message in self.cluster.gateways.entry(at).or_default().drain(..) {
+            gateway.brokered(message, now);
         }
-        self.gateway.end_turn();
+        gateway.end_turn();
     }
 
     fn pump(&mut self) {
+        for at in self.gateways() {
+            self.perform(at);
+        }
+    }
+
+    fn perform(&mut self, at: NodeId) {
         let now = self.cluster.now;
-        while let Some(output) = self.gateway.poll() {
+        while let Some(output) = self.at(at).poll() {
             match output {
                 Output::EditUsers { .. } => unreachable!("no client sends ACL"),
                 Output::Core(Action::Connect { connection, address }) => {
@@ -305,63 +370,77 @@ impl Door {
                     let node = nodes.find(|node| node.client_address == address);
                     let node = node.expect("a node of the cluster").id;
                     if self.cluster.is_up(node) {
-                        self.nodes.insert(connection, node);
-                        self.gateway.core_connected(connection, now);
+                        self.links_made += 1;
+                        let remote = ConnectionId(NATIVE + self.links_made);
+                        let link = Link { node, remote, unsent: Vec::new(), stalled_until: now };
+                        self.links.insert((at, connection), link);
+                        self.at(at).core_connected(connection, now);
                     } else {
-                        self.gateway.core_closed(connection, now);
+                        self.at(at).core_closed(connection, now);
                     }
                 }
-                Output::Core(Action::Send { connection }) => self.send(connection),
-                Output::Core(Action::Close { connection }) => _ = self.nodes.remove(&connection),
+                Output::Core(Action::Send { connection }) => self.send(at, connection),
+                Output::Core(Action::Close { connection }) => {
+                    self.links.remove(&(at, connection));
+                }
                 Output::Send { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
                 }
                 Output::Deliver { connection, .. } if self.stuck.contains(&connection) => {}
                 Output::Deliver { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
-                    self.gateway.written(connection);
+                    self.at(at).written(connection);
                 }
                 Output::Close { connection } | Output::Cut { connection, .. } => {
                     self.closed.push(connection);
-                    self.gateway.closed(connection);
+                    self.at(at).closed(connection);
                 }
                 Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
                 Output::TellChanges { wanted } => {
-                    self.cluster.step(self.gateway.view().node, Input::TellChanges { wanted });
+                    self.cluster.step(at, Input::TellChanges { wanted });
                 }
                 Output::PubSub(message) => {
-                    self.cluster.step(self.gateway.view().node, Input::PubSub(message));
+                    self.cluster.step(at, Input::PubSub(message));
                 }
                 Output::Tell { core, .. } => panic!("there is no core {core}"),
             }
         }
-        while let Some(frame) = self.gateway.take_barrier_read() {
+        while let Some(frame) = self.at(at).take_barrier_read() {
             if !contains(&frame, self.lost) {
-                self.cluster.send(self.gateway.view().node, BARRIERS, frame.to_vec());
+                self.cluster.send(at, ConnectionId(BARRIERS + at.0), frame.to_vec());
             }
         }
     }
 
     /// Greetings are answered here, as sockets do; the rest is for the reactors.
-    fn send(&mut self, connection: ConnectionId) {
-        let node = self.nodes[&connection];
-        let frames = AlignedBuf::copy_of(self.gateway.core_unsent(connection));
-        self.gateway.core_sent(connection, frames.len());
+    fn send(&mut self, at: NodeId, connection: ConnectionId) {
+        let Link { node, remote, stalled_until, .. } = self.links[&(at, connection)];
+        let (now, lost) = (self.cluster.now, self.lost);
+        let is_stalled = now < stalled_until || self.stalled.contains(&(at, node));
+        let frames = AlignedBuf::copy_of(self.at(at).core_unsent(connection));
+        self.at(at).core_sent(connection, frames.len());
         self.frames.extend_from_slice(&frames);
         self.is_deaf |= contains(&frames, self.deaf_after);
-        for frame in trusted_frames(&frames).filter(|frame| !contains(frame.bytes, self.lost)) {
+        for frame in trusted_frames(&frames).filter(|frame| !contains(frame.bytes, lost)) {
             if frame.kind != FrameKind::ClientHello {
-                let connection = ConnectionId(connection.0 + NATIVE);
-                self.cluster.send(node, connection, frame.bytes.to_vec());
+                let link = self.links.get_mut(&(at, connection)).expect("found above");
+                link.unsent.extend(frame.bytes);
+                if !is_stalled {
+                    self.cluster.send(node, remote, std::mem::take(&mut link.unsent));
+                }
                 continue;
             }
             let mut reply = Vec::new();
-            let (cluster, protocol) = (self.gateway.view().cluster, PROTOCOL_VERSION);
+            let (cluster, protocol) = (self.at(at).view().cluster, PROTOCOL_VERSION);
             ClientHelloReply { protocol, cluster, node, core: CoreId(0), smp: 1, refusal: None }
                 .encode(&mut reply);
-            self.gateway.core_received(connection, &reply, self.cluster.now);
+            self.at(at).core_received(connection, &reply, now);
         }
     }
+}
+
+fn on_one_line(replies: &[u8]) -> String {
+    String::from_utf8_lossy(replies).replace("\r\n", " ").trim_end().to_owned()
 }
 
 fn contains(bytes: &[u8], part: Option<&[u8]>) -> bool {

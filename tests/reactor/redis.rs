@@ -2,16 +2,24 @@
 
 mod across;
 mod across_blocking;
+mod across_isolation;
 mod across_keyspace;
+mod across_locks;
 mod across_memory;
 mod across_pipelines;
 mod across_pops;
 mod across_reads;
 mod across_rounds;
+mod across_sharing;
+mod across_time;
+mod across_waiters;
 mod collections;
+mod consumer_groups;
 mod fourth_version;
+mod histories;
 mod leaving;
 mod one_group;
+mod rivals;
 mod sizes;
 
 use super::front_door::Door;
@@ -470,6 +478,11 @@ fn keys_of_several_slots_where_nobody_is_to_know_of_them() {
          UNLINK a c => :1
          DBSIZE => :0
          CLUSTER SLOTS => -ERR This instance has cluster support disabled
+         MSETEX 4 a 1 b 2 {a}x 3 a 4 EXAT 8000000000 => :1
+         MSETEX 2 a 5 b 5 EX 0 => -ERR invalid expire time in 'msetex' command
+         MSETEX 2 a 5 b 5 XX => -CROSSSLOT Keys in request don't hash to the same slot
+         MGET a b {a}x => *3 $1 4 $1 2 $1 3
+         EXPIRETIME b => :8000000000
          MSETNX a 1 b 2 => -CROSSSLOT Keys in request don't hash to the same slot
          RENAME a b => -CROSSSLOT Keys in request don't hash to the same slot",
     );

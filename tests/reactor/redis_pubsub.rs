@@ -31,6 +31,9 @@ fn events_have_the_names_of_redis() {
         SET @a 1 PX 20;SETNX @a 2;LPUSH @a x => new a set a expire a expired a
         MSET @a 1 @a 2;RENAME @a @b => new a set a set a new b rename_from a rename_to b
         EXPIRE @b 9;GETEX @b PERSIST;PERSIST @b;EXPIRE @b 0 => expire b persist b del b
+        SET @c EX;SET @c 1 IFEQ EX;DELEX @c IFEQ 2;DELIFEQ @c 1 => new c set c set c del c
+        MSETEX 1 @c EX;MSETEX 1 @c 1 EX 99;INCREX @c EX 50 ENX => new c set c set c expire c incrby c
+        INCREX @c PERSIST;INCREX @c UBOUND 0;INCREX @c EX 99 ENX;DELEX @c => incrby c persist c incrby c expire c del c
         RPUSH @l x;LTRIM @l 0 9;RPOPLPUSH @l @l => new l rpush l ltrim l lpush l rpop l
         LMOVE @l @m LEFT RIGHT;LMPOP 2 @l @m RIGHT => new m rpush m lpop l del l rpop m del m
         HSET @h f 1;HSET @h f 1;HDEL @h g;HDEL @h f => new h hset h hset h hdel h del h

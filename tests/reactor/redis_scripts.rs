@@ -47,6 +47,7 @@ fn a_new_gateway_finds_scripts_until_they_are_flushed() {
     door.restart(true);
     let lines = format!(
         "1 INCR $a; EVALSHA {ONE} 1 $z; MULTI; INCR $a; EVALSHA {TWO} 1 $z; EXEC => :1 :1 +OK *2 :2 :2
+         1 SCRIPT SHOW {ONE}; SCRIPT SHOW 0 => $8 return 1 -NOSCRIPT No matching script.
          1 SCRIPT EXISTS {ONE} 0; SCRIPT FLUSH; EVALSHA {ONE} 0 => *2 :1 :0 +OK -NOSCRIPT…
          1 MULTI; INCR $a; EVALSHA {ONE} 0; EXEC => +OK *2 :3 -NOSCRIPT…
          1 MULTI; SCRIPT LOAD 'return 1'; EVALSHA {ONE} 0; EXEC => +OK *2 $40 {ONE} :1"

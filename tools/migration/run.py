@@ -230,7 +230,7 @@ def unsupported(lab, _):
     redis("MSET", "huge", "x" * 3 * MIB, "log", "now a string")
     fence([redis])
     found = {row["reason"]: (row["count"], row["changes"]) for row in job.end()["skipped"]}
-    check(found == {"type stream with consumer groups": (1, 1), "database 16": (0, 1),
+    check(found == {"type stream with consumer groups (needs cluster version 5)": (1, 1), "database 16": (0, 1),
                     "empty key": (1, 0), "key above 16 KiB": (1, 0), "value above 1 MiB": (2, 4)}, found)
     check(sorted(sunstar("KEYS", "*")) == [b"kept", b"log"], "an outdated value was kept")
     Import(lab, f"{redis.url}/16", sunstar).end("the databases 0 to 15")
@@ -296,7 +296,7 @@ def payloads(lab, _):
             check(collection(redis, key) == collection(sunstar, key) == collection(redis, "taken"), f"{key} changed")
     redis.script(f"XGROUP CREATE log g 0 MKSTREAM; SETRANGE large {512 * MIB} x")
     errors = sunstar.pipeline([["RESTORE", key, 0, redis("DUMP", key)] for key in ("log", "large")])
-    check("type stream" in str(errors[0]) and "exceeds" in str(errors[1]), errors)
+    check(sunstar("XINFO", "GROUPS", "log") == redis("XINFO", "GROUPS", "log") and "exceeds" in str(errors[1]), errors)
 
 
 def main():

@@ -32,7 +32,7 @@ SADD set:numbers 1 2; SADD set:small a b; SADD set:large a {LONG};
 ZADD zset:small 1 a; ZADD zset:large 1.5 a inf {LONG}; HSET hash:small a 1; HSET hash:large a {LONG};
 XADD stream:plain 1-1 a 1; XADD stream:plain 2-1 b 2; XADD stream:plain 3-1 a 3; XDEL stream:plain 2-1;
 XADD stream:empty MAXLEN 0 5-5 a 1; XADD stream:trimmed 1-1 a 1; XADD stream:trimmed MAXLEN ~ 0 LIMIT 9 2-1 a 1;
-XADD lacking:groups 1-1 a 1; XGROUP CREATE lacking:groups g 0; XREADGROUP GROUP g reader STREAMS lacking:groups >;
+XADD stream:groups 1-1 a 1; XGROUP CREATE stream:groups g 0; XREADGROUP GROUP g reader STREAMS stream:groups >;
 SORT list:large ALPHA LIMIT 0 2 STORE list:sorted; SET string:moved 1; MOVE string:moved 3;
 HINCRBYFLOAT hash:small b 0.5
 """
@@ -68,7 +68,7 @@ def change(redis):
     """Writes after the copy or the base, to every type."""
     rng = random.Random(1)
     redis.pipeline([command for _ in range(1_000) for command in random_writes(rng, KEYS)])
-    redis.script("XADD stream:plain 4-1 a 4; RENAME lacking:groups lacking:renamed; PERSIST list:small; DEL set:small")
+    redis.script("XADD stream:plain 4-1 a 4; RENAME stream:groups stream:renamed; PERSIST list:small; DEL set:small")
     redis.script("SELECT 3; APPEND string:moved 2; SELECT 0; FUNCTION DELETE deleted")
     redis("FUNCTION", "LOAD", "REPLACE", library("changed", 2))
 
@@ -76,7 +76,8 @@ def change(redis):
 def content(server, key):
     kind = server("TYPE", key)
     if kind == "stream":
-        return server("XRANGE", key, "-", "+")
+        groups = [(row[:8], server("XPENDING", key, row[1])) for row in server("XINFO", "GROUPS", key)]
+        return server("XRANGE", key, "-", "+"), groups
     if kind == "string" and server("GETRANGE", key, 0, 3) == b"HYLL":
         value = server("GET", key)
         return value[:8] + value[16:]

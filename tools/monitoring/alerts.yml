@@ -338,8 +338,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A transaction across groups has held a slot for over 30 s, so commands on its keys fail"
-          description: "The transaction is very large, or another of its groups is down. Bring that group back, and the slot is freed. The status page of {{ $labels.instance }} has the details."
+          summary: "A transaction across groups has locked keys for over 30 s, so commands on them fail"
+          description: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarOverloaded
         expr: sunstar_health_problems{rule="overloaded"} > 0
         for: 5m

@@ -4,7 +4,7 @@ use std::fmt;
 
 use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
 use sunstar_wire::client::{
-    FOLLOWS, Operation, Request, RequestBuilder, SealedRequest, parse_request,
+    APART, FOLLOWS, Operation, Request, RequestBuilder, SealedRequest, parse_request,
 };
 use sunstar_wire::frame::scan_trusted;
 
@@ -43,8 +43,10 @@ impl Staged {
         if self.callers.is_empty() {
             self.first_sequence = sequence;
         }
+        let is_apart = self.callers.last().is_some_and(|last| last.stream != caller.stream);
         self.callers.push(caller);
         let Fields { kind, flags, key, value, expected, .. } = *fields;
+        let flags = flags | if is_apart { APART } else { 0 };
         let operation = Operation { sequence, kind, flags, key, value, expected };
         self.builder.push_with(&operation, fields.tail_length(), |out| fields.write_tail(out));
     }
@@ -136,7 +138,7 @@ pub(super) fn strays_of(frame: &SealedRequest, callers: &[Caller], strays: &mut 
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        Fields { kind, flags: flags & !FOLLOWS, key, value, tail: None, expected, reads }
+        Fields { kind, flags: flags & !(FOLLOWS | APART), key, value, tail: None, expected, reads }
     });
     if atomic {
         strays.push(Stray::new(&fields.collect::<Vec<_>>(), callers[0]));

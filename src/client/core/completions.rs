@@ -10,7 +10,10 @@ use crate::api::{Applied, Completion, Effect, Evidence, Outcome};
 /// Tickets from here on, 2^40 of them, are the core's own. Callers count from zero or down from the largest.
 pub(super) const FIRST_STEP: u64 = 0xa5c3_9e00_0000_0000;
 
-/// Whether a ticket is that of a step of a transfer.
+/// The ticket of steps whose outcome concerns nobody.
+pub(super) const UNAWAITED: u64 = FIRST_STEP;
+
+/// Whether a ticket is that of a step of a transfer, or of a place in a queue.
 #[inline]
 pub(super) const fn is_step(ticket: u64) -> bool {
     ticket >> 40 == FIRST_STEP >> 40

@@ -13,7 +13,8 @@
 //! lasts is left now and then for the group that the map names, and the map is fetched again: it names a former
 //! owner while the new one has no leader.
 //!
-//! A group that names itself has the slot, and a transaction holds it.
+//! A group that names itself has the slot, and a key is locked. A command comes here only if it cannot wait in the
+//! queue (`queued`): before cluster version 5, or while the group cannot write.
 //!
 //! An answer from a group that is not asked for the slot any more turns nobody: of many commands
 //! that come back together, the first turns the slot and the others follow.

@@ -21,6 +21,7 @@ mod long;
 mod machine;
 mod map_fetch;
 mod planted;
+mod queued;
 mod routing;
 mod shared;
 mod sources;

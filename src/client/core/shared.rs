@@ -69,6 +69,8 @@ pub(super) struct Misplaced {
     pub(super) asked: usize,
     /// The group to ask instead; zero: not known.
     pub(super) named: GroupId,
+    /// What the command is to wait for, if it has met a lock that has a queue.
+    pub(super) wanted: Vec<u8>,
 }
 
 /// What a client went through, since its beginning.

@@ -26,6 +26,8 @@ pub(super) struct Caller {
     pub(super) deadline: Time,
     /// With `Options::in_order`, counts submissions: strays are routed in this order. Otherwise zero.
     pub(super) serial: u64,
+    /// Commands of one stream keep their order within a slot, also if one of them waits for a lock.
+    pub(super) stream: u64,
     /// It is sent only right behind the command with the serial before its own (`machine/chains`).
     pub(super) follows: bool,
     /// Its reply is that of a call, not a value.

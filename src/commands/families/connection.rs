@@ -2,6 +2,17 @@
 
 use super::prelude::*;
 
+/// The alternatives that `CLIENT KILL` and `CLIENT LIST` share in their synopses.
+macro_rules! client_filters {
+    () => {
+        "ID client-id ... | TYPE <client-type: NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB> | USER username | \
+         ADDR ip:port | LADDR ip:port | SKIPME <skipme: YES | NO> | MAXAGE seconds | IDLE seconds | NAME name | \
+         FLAGS flags | LIB-NAME libname | LIB-VER libver | DB db | CAPA capa | IP ip | NOT-ID client-id ... | \
+         NOT-TYPE client-type | NOT-USER username | NOT-ADDR ip:port | NOT-LADDR ip:port | NOT-NAME name | \
+         NOT-FLAGS flags | NOT-LIB-NAME libname | NOT-LIB-VER libver | NOT-DB db | NOT-CAPA capa | NOT-IP ip"
+    };
+}
+
 family! {
     Connection(ConnectionCommand), Command::of_group("connection", Categories::CONNECTION);
 
@@ -11,6 +22,9 @@ family! {
         CLIENT_CACHING("client|caching", 3, [NOSCRIPT LOADING STALE], Safe, "6.0.0",
             "Instructs the server whether to track the keys in the next request.")
             { synopsis: "<mode: YES | NO>" }
+        CLIENT_CAPA("client|capa", -3, [NOSCRIPT LOADING STALE ALLOW_BUSY], Safe, "8.0.0",
+            "Declares what the client can handle.")
+            { synopsis: "capability ..." }
         CLIENT_GETNAME("client|getname", 2, [NOSCRIPT LOADING STALE], Safe, "2.6.9",
             "Returns the name of the connection.") {}
         CLIENT_GETREDIR("client|getredir", 2, [NOSCRIPT LOADING STALE], Safe, "6.0.0",
@@ -22,13 +36,10 @@ family! {
             { tips: &[NONDETERMINISTIC] }
         CLIENT_KILL("client|kill", -3, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "2.4.0",
             "Terminates open connections.")
-            { synopsis: "<filter: ip:port | <new-format: ID client-id | TYPE <client-type: NORMAL | MASTER | SLAVE \
-                  | REPLICA | PUBSUB> | USER username | ADDR ip:port | LADDR ip:port | SKIPME <skipme: YES | NO>> \
-                  ...>" }
+            { synopsis: concat!("<filter: ip:port | <new-format: ", client_filters!(), "> ...>") }
         CLIENT_LIST("client|list", -2, [ADMIN NOSCRIPT LOADING STALE UNAUDITED], Dangerous, "2.4.0",
             "Lists open connections.")
-            { synopsis: "[TYPE <client-type: NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id ...]",
-              tips: &[NONDETERMINISTIC] }
+            { synopsis: concat!("[filter: ", client_filters!(), "] ..."), tips: &[NONDETERMINISTIC] }
         CLIENT_NO_EVICT("client|no-evict", 3, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "7.0.0",
             "Sets the client eviction mode of the connection.")
             { synopsis: "<enabled: ON | OFF>" }

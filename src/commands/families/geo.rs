@@ -30,14 +30,18 @@ family! {
     GEORADIUSBYMEMBER_RO("georadiusbymember_ro", -5, [READONLY], Safe, "3.2.10", "Read-only GEORADIUSBYMEMBER.")
         { synopsis: "key member radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [count-block: \
               COUNT count [ANY]] [order: ASC | DESC]", keys: &[first(RO_ACCESS)] }
-    GEOSEARCH("geosearch", -7, [READONLY], Safe, "6.2.0", "Finds members in a circle or box.")
-        { synopsis: "key <from: FROMMEMBER member | FROMLONLAT <fromlonlat: longitude latitude>> <by: <circle: \
-              BYRADIUS radius <unit: M | KM | FT | MI>> | <box: BYBOX width height <unit: M | KM | FT | MI>>> \
+    GEOSEARCH("geosearch", -7, [READONLY], Safe, "6.2.0", "Finds members in a circle, box or polygon.")
+        { synopsis: "key <area: <around: <from: FROMMEMBER member | FROMLONLAT <fromlonlat: longitude latitude>> <by: <circle: \
+              BYRADIUS radius <unit: M | KM | FT | MI>> | <box: BYBOX width height <unit: M | KM | FT | MI>>>> | \
+              <polygon: BYPOLYGON num-vertices <first: longitude latitude> <second: longitude latitude> \
+              <further: longitude latitude> ...>> \
               [order: ASC | DESC] [count-block: COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
           keys: &[first(RO_ACCESS)] }
     GEOSEARCHSTORE("geosearchstore", -8, [WRITE DENYOOM], Safe, "6.2.0", "Stores what GEOSEARCH finds.")
-        { synopsis: "destination source <from: FROMMEMBER member | FROMLONLAT <fromlonlat: longitude latitude>> \
+        { synopsis: "destination source <area: <around: <from: FROMMEMBER member | FROMLONLAT <fromlonlat: longitude latitude>> \
               <by: <circle: BYRADIUS radius <unit: M | KM | FT | MI>> | <box: BYBOX width height <unit: M | KM | FT \
-              | MI>>> [order: ASC | DESC] [count-block: COUNT count [ANY]] [STOREDIST]",
+              | MI>>>> | \
+              <polygon: BYPOLYGON num-vertices <first: longitude latitude> <second: longitude latitude> \
+              <further: longitude latitude> ...>> [order: ASC | DESC] [count-block: COUNT count [ANY]] [STOREDIST]",
           keys: &[first(OW_UPDATE), second(RO_ACCESS)], event: Store(sorted_set("geosearchstore")) }
 }

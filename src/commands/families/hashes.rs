@@ -31,7 +31,8 @@ family! {
     HRANDFIELD("hrandfield", -2, [READONLY], Safe, "6.2.0", "Picks fields at random.")
         { synopsis: "key [options: count [WITHVALUES]]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
     HSCAN("hscan", -3, [READONLY], Safe, "2.8.0", "Lists fields and values in steps.")
-        { synopsis: "key cursor [MATCH pattern] [COUNT count]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
+        { synopsis: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]", keys: &[first(RO_ACCESS)],
+          tips: &[NONDETERMINISTIC] }
     HSET("hset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields and counts the new ones.")
         { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: Always(hash("hset")) }
     HSETNX("hsetnx", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes a field unless it exists.")

@@ -53,6 +53,8 @@ family! {
             { tips: &[ALL_SHARDS, ONE_SUCCEEDED] }
         SCRIPT_LOAD("script|load", 3, [NOSCRIPT STALE], Safe, "2.6.0", "Stores a script for the whole cluster.")
             { synopsis: "script", tips: &[ALL_NODES, ALL_SUCCEEDED] }
+        SCRIPT_SHOW("script|show", 3, [NOSCRIPT STALE], Safe, "8.0.0", "Returns the source of a script.")
+            { synopsis: "sha1" }
         SCRIPT_HELP("script|help", 2, [LOADING STALE], Safe, "5.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]

@@ -19,7 +19,7 @@ family! {
     SINTERCARD("sintercard", -3, [READONLY], Safe, "7.0.0", "Counts an intersection.")
         { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted(1, RO_ACCESS)] }
     SINTERSTORE("sinterstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores an intersection.")
-        { synopsis: "destination key ...", keys: &[first(RW_UPDATE), from(2, RO_ACCESS)],
+        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), from(2, RO_ACCESS)],
           event: Store(set("sinterstore")) }
     SISMEMBER("sismember", 3, [READONLY FAST], Safe, "1.0.0", "Tests for a member.")
         { synopsis: "key member", keys: &[first(RO)] }

@@ -30,12 +30,12 @@ family! {
     ZINCRBY("zincrby", 4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds to a score.")
         { synopsis: "key increment member", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(sorted_set("zincr")) }
     ZINTER("zinter", -3, [READONLY], Safe, "6.2.0", "Lists an intersection.")
-        { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX>] [WITHSCORES]",
+        { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] [WITHSCORES]",
           keys: &[counted(1, RO_ACCESS)] }
     ZINTERCARD("zintercard", -3, [READONLY], Safe, "7.0.0", "Counts an intersection.")
         { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted(1, RO_ACCESS)] }
     ZINTERSTORE("zinterstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores an intersection.")
-        { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX>]",
+        { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
           keys: &[first(OW_UPDATE), counted(2, RO_ACCESS)], event: Store(sorted_set("zinterstore")) }
     ZLEXCOUNT("zlexcount", 4, [READONLY FAST], Safe, "2.8.9", "Counts a range of names.")
         { synopsis: "key min max", keys: &[first(RO_ACCESS)] }
@@ -79,14 +79,15 @@ family! {
     ZREVRANK("zrevrank", -3, [READONLY FAST], Safe, "2.0.0", "Finds a member's rank from the top.")
         { synopsis: "key member [WITHSCORE]", keys: &[first(RO_ACCESS)] }
     ZSCAN("zscan", -3, [READONLY], Safe, "2.8.0", "Lists members and scores in steps.")
-        { synopsis: "key cursor [MATCH pattern] [COUNT count]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
+        { synopsis: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]", keys: &[first(RO_ACCESS)],
+          tips: &[NONDETERMINISTIC] }
     ZSCORE("zscore", 3, [READONLY FAST], Safe, "1.2.0", "Reads a score.")
         { synopsis: "key member", keys: &[first(RO_ACCESS)] }
     ZUNION("zunion", -3, [READONLY], Safe, "6.2.0", "Lists a union.")
-        { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX>] [WITHSCORES]",
+        { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] [WITHSCORES]",
           keys: &[counted(1, RO_ACCESS)] }
     ZUNIONSTORE("zunionstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores a union.")
-        { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX>]",
+        { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
           keys: &[first(OW_UPDATE), counted(2, RO_ACCESS)], event: Store(sorted_set("zunionstore")) }
 }
 

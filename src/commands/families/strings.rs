@@ -16,6 +16,15 @@ family! {
     DECRBY("decrby", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Decrements a number from the integer value of a key. Uses 0 as initial value if the key doesn't exist.")
         { synopsis: "key decrement", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+    DELEX("delex", -2, [WRITE FAST REMOVES_KEYS], Safe, "8.4.0", "Deletes a key if its value or digest compares as asked.")
+        { synopsis: "key [condition: IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
+          keys: &[first(RW_DELETE.union(Access::VARIABLE_FLAGS))], narrower: delex_access,
+          event: Store(generic("del")), version: ClusterVersion::FIFTH }
+    DELIFEQ("delifeq", 3, [WRITE FAST REMOVES_KEYS], Safe, "9.0.0", "Deletes a key if it has this value.")
+        { synopsis: "key value", keys: &[first(RM_DELETE)], event: Store(generic("del")),
+          version: ClusterVersion::FIFTH }
+    DIGEST("digest", 2, [READONLY FAST], Safe, "8.4.0", "Returns the XXH3 hash of a string.")
+        { synopsis: "key", keys: &[first(RO_ACCESS)], version: ClusterVersion::FIFTH }
     GET("get", 2, [READONLY FAST], Safe, "1.0.0", "Returns the string value of a key.")
         { synopsis: "key", keys: &[first(RO_ACCESS)] }
     GETDEL("getdel", 2, [WRITE FAST REMOVES_KEYS], Safe, "6.2.0",
@@ -40,6 +49,11 @@ family! {
     INCRBYFLOAT("incrbyfloat", 3, [WRITE DENYOOM FAST], Safe, "2.6.0",
         "Increment the floating point value of a key by a number. Uses 0 as initial value if the key doesn't exist.")
         { synopsis: "key float-increment", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrbyfloat")) }
+    INCREX("increx", -2, [WRITE DENYOOM FAST], Safe, "8.8.0", "Adds to a number within bounds, and sets its expiry.")
+        { synopsis: "key [by: BYFLOAT float-increment | BYINT increment] [SATURATE] [LBOUND lower-bound] [UBOUND \
+              upper-bound] [expiration: EX seconds | PX milliseconds | EXAT \
+              unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]", keys: &[first(RW_ACCESS_UPDATE)],
+          event: ByOptions(increx_event), version: ClusterVersion::FIFTH }
     LCS("lcs", -3, [READONLY], Safe, "7.0.0", "Finds the longest common substring.")
         { synopsis: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
           keys: &[Keys::range(1, 2, RO_ACCESS)] }
@@ -49,6 +63,11 @@ family! {
         "Atomically creates or modifies the string values of one or more keys.")
         { synopsis: "<data: key value> ...", keys: &[pairs(OW_UPDATE)], event: StoreEach(string("set")),
           tips: &[MULTI_SHARD, ALL_SUCCEEDED] }
+    MSETEX("msetex", -4, [WRITE DENYOOM], Safe, "8.4.0", "Sets several strings with one expiry, all or none.")
+        { synopsis: "numkeys <data: key value> ... [condition: NX | XX] [expiration: EX seconds | PX milliseconds | EXAT \
+              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
+          keys: &[Keys { step: 2, ..counted(1, OW_UPDATE) }], event: ByOptions(msetex_event),
+          tips: &[MULTI_SHARD, ALL_SUCCEEDED], version: ClusterVersion::FIFTH }
     MSETNX("msetnx", -3, [WRITE DENYOOM], Safe, "1.0.1",
         "Atomically modifies the string values of one or more keys only when all keys don't exist.")
         { synopsis: "<data: key value> ...", keys: &[pairs(OW_INSERT)], event: StoreEach(string("set")) }
@@ -58,7 +77,8 @@ family! {
           event: Both(string("set"), generic("expire")) }
     SET("set", -3, [WRITE DENYOOM], Safe, "1.0.0",
         "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.")
-        { synopsis: "key value [condition: NX | XX] [GET] [expiration: EX seconds | PX milliseconds | EXAT \
+        { synopsis: "key value [condition: NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \
+              [GET] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(VARIABLE)],
           key_notes: Some("RW and ACCESS due to the optional `GET` argument"), narrower: set_access,
           event: ByOptions(set_event) }
@@ -78,17 +98,46 @@ family! {
 }
 
 const EXPIRIES: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
+const COMPARISONS: &[&str] = &["IFEQ", "IFNE", "IFDEQ", "IFDNE"];
+
+/// Whether one of these options stands from `position` on.
+fn has(args: &[&[u8]], position: usize, options: &[&str]) -> bool {
+    args.iter().skip(position).any(|word| is(word, options))
+}
 
 fn set_access(args: &[&[u8]]) -> Option<Access> {
-    (!args.iter().skip(3).any(|option| is(option, &["GET"]))).then_some(OW_UPDATE)
+    (!has(args, 3, &["GET"])).then(|| if has(args, 3, COMPARISONS) { RW_UPDATE } else { OW_UPDATE })
+}
+
+fn delex_access(args: &[&[u8]]) -> Option<Access> {
+    (!has(args, 2, COMPARISONS)).then_some(RM_DELETE)
 }
 
 fn set_event(args: &[&[u8]]) -> Event {
-    let expires = args[3..].iter().any(|option| is(option, EXPIRIES));
-    if expires { Both(string("set"), generic("expire")) } else { Store(string("set")) }
+    let mut words = args[3..].iter();
+    while let Some(word) = words.next() {
+        if is(word, EXPIRIES) {
+            return Both(string("set"), generic("expire"));
+        } else if is(word, COMPARISONS) {
+            // The value may read like an option.
+            words.next();
+        }
+    }
+    Store(string("set"))
+}
+
+fn msetex_event(args: &[&[u8]]) -> Event {
+    let pairs = Id::MSETEX.command().keys[0].find(args.len(), |at| args[at]).len();
+    let expires = has(args, 2 + 2 * pairs, EXPIRIES);
+    if expires { Both(string("set"), generic("expire")) } else { StoreEach(string("set")) }
+}
+
+fn increx_event(args: &[&[u8]]) -> Event {
+    let added = string(if has(args, 2, &["BYFLOAT"]) { "incrbyfloat" } else { "incrby" });
+    let always_expires = has(args, 2, EXPIRIES) && !has(args, 2, &["ENX"]);
+    if always_expires { Both(added, generic("expire")) } else { Event::StoreTimed(added) }
 }
 
 fn getex_event(args: &[&[u8]]) -> Event {
-    let expires = args[2..].iter().any(|option| is(option, EXPIRIES));
-    Store(generic(if expires { "expire" } else { "persist" }))
+    Store(generic(if has(args, 2, EXPIRIES) { "expire" } else { "persist" }))
 }

@@ -2,10 +2,10 @@
 
 use fastrand::Rng;
 
-use super::values::LONG;
+use super::values::{FIRST_KEY, LONG};
 use crate::Command;
 
-/// A value: the commands that make it, without their key and with `;` between them.
+/// A value: the commands that make it, without their key unless they say where, and with `;` between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content(&'static str);
 
@@ -26,6 +26,10 @@ const CONTENTS: &[(&str, &str)] = &[
     ("sorted-set", "ZADD 1 1 2 LONG 3 3 N N"),
     ("geo", "GEOADD 1 1 1 2 2 2 3 3 3 N N N"),
     ("stream", "XADD 1 a N;XADD 2 b 2;XADD 4 c LONG"),
+    (
+        "stream",
+        "XADD 1 a N;XADD 2 b 2;XGROUP CREATE <key> g 0;XREADGROUP GROUP g 1 STREAMS <key> >;XADD 4 c LONG",
+    ),
 ];
 
 impl Content {
@@ -46,7 +50,10 @@ impl Content {
         let text = self.0.replace("LONG", LONG).replace('N', &(4 + number).to_string());
         let command = |line: &str| {
             let mut words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-            words.insert(1, key.to_owned());
+            match words.iter_mut().find(|word| *word == FIRST_KEY) {
+                Some(word) => key.clone_into(word),
+                None => words.insert(1, key.to_owned()),
+            }
             words
         };
         text.split(';').map(command).collect()

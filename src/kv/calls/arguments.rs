@@ -2,7 +2,9 @@
 
 use std::ops::{Deref, Range};
 
+use sunstar_base::ClusterVersion;
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_store::collection::Kind;
 
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::number;
@@ -102,6 +104,23 @@ pub(crate) fn pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
         [count] => at_least(0, count, "ERR value is out of range, must be positive").map(Some),
         _ => Err(SYNTAX),
     }
+}
+
+/// Whether an option of a scan is `NOVALUES` or `NOSCORES`. `scanned` is `None` for keys.
+pub(crate) fn omits_values(
+    word: &[u8],
+    scanned: Option<Kind>,
+    rules: ClusterVersion,
+) -> Result<bool, Failure> {
+    let (kind, error) = match word {
+        _ if !rules.has_newer_options() => return Ok(false),
+        _ if is(word, "NOVALUES") => (Kind::Hash, "ERR NOVALUES option can only be used in HSCAN"),
+        _ if is(word, "NOSCORES") => {
+            (Kind::SortedSet, "ERR NOSCORES option can only be used in ZSCAN")
+        }
+        _ => return Ok(false),
+    };
+    if scanned == Some(kind) { Ok(true) } else { Err(fixed(error)) }
 }
 
 /// The ranks from one index to another, both included. Negative ones count from the end.

@@ -23,7 +23,7 @@ impl<'a> Call<'a> {
     #[inline]
     pub(crate) fn resolve(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
         let (scope, args) = space.enter(args);
-        Self { scope, args, command: Command::of_call(args[0]).filter(|it| space.knows(it)) }
+        Self { scope, args, command: Command::executed_for(args).filter(|it| space.knows(it)) }
     }
 
     pub(crate) fn id(self) -> Option<Id> {
@@ -62,7 +62,7 @@ impl<'a> Call<'a> {
     /// count too, so that they get the reply that an entry would give.
     pub(crate) fn reads(self) -> bool {
         let args = if self.command.is_some() { self.args } else { unscoped(self.args) };
-        self.command.or_else(|| Command::of_call(args[0])).is_some_and(|it| match (it.id, args) {
+        self.command.or_else(|| Command::executed_for(args)).is_some_and(|it| match (it.id, args) {
             (Id::CALL_SESSION, [_, sub, ..]) => sub.eq_ignore_ascii_case(b"INFO"),
             (Id::CALL_KEYSPACE, [_, name, ..]) => Command::named(name).is_some_and(Command::reads),
             _ => it.reads(),

@@ -1,4 +1,4 @@
-//! Why a command fails, in the words that Redis 7.2 has for it.
+//! Why a command fails, in the words that Redis 7.4 has for it.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ pub(crate) enum Failure {
     TooLarge,
     /// A key is in a slot that the group does not serve.
     Elsewhere,
-    /// A key is in a slot that a transaction holds. The call is undone, and its client sends it again.
+    /// A key is locked. The call is undone, and its client sends it again.
     Held,
     /// A blocking command found nothing. Only `BLOCK` lets this happen, and no client is told.
     WouldBlock(Box<Wait>),

@@ -21,11 +21,13 @@ use super::arguments::Args;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
 use super::remote::Remote;
 use super::reply::Reply;
+use super::usage::{Role, Usage};
 use super::wait::Attempt;
 use super::work;
 use crate::api::allowance::Room;
 use crate::api::command::Place;
 use crate::api::limits::Limits;
+use crate::locks::conflicts::Conflict;
 use crate::planted::{Mistake, makes};
 use crate::state::{CallSavepoint, State};
 
@@ -56,6 +58,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) attempt: Attempt,
     /// Those of the waiter whose command runs again; otherwise empty.
     pub(crate) positions: Vec<StreamId>,
+    /// Set by a command that would block, if time alone will give it something: in how many milliseconds.
+    pub(crate) ready_in_ms: Option<u64>,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
     pub(crate) created: VecDeque<(Kind, u8, Vec<u8>)>,
     /// Whose its pieces are, if its client takes long replies and the rules know them.
@@ -72,7 +76,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) run: Option<RangeInclusive<Slot>>,
     /// Bytes that such a transaction puts before the call's reply.
     pub(crate) reply_head: usize,
-    /// An element was to go back to a slot that is held.
+    pub(crate) usage: Usage,
+    /// An element was to go back to a key that is locked.
     pub(crate) has_met_hold: bool,
     /// It has asked for another slot than its own.
     pub(crate) has_strayed: Cell<bool>,
@@ -144,6 +149,7 @@ impl<'a> Keyspace<'a> {
             sources: BTreeMap::new(),
             attempt: Attempt::Only,
             positions: Vec::new(),
+            ready_in_ms: None,
             created: VecDeque::new(),
             owner: None,
             string_max: usize::MAX,
@@ -152,6 +158,7 @@ impl<'a> Keyspace<'a> {
             remote: None,
             run: None,
             reply_head: 0,
+            usage: Usage::new(Role::Command),
             has_met_hold: false,
             has_strayed: Cell::new(false),
             draws: Cell::new(0),
@@ -224,15 +231,33 @@ impl<'a> Keyspace<'a> {
             }
             tables if tables.serves(slot) => Ok(()),
             tables if tables.owns(slot) && makes(Mistake::HeldNeighbourUsed) => Ok(()),
-            tables if tables.owns(slot) => Err(Failure::Held),
+            tables if tables.owns(slot) => Err(self.meet(Conflict::with_hold(slot))),
             _ => Err(Failure::Elsewhere),
         }
+    }
+
+    /// The failure of a call that has met a lock. Its first one is what it waits for.
+    #[cold]
+    pub(crate) fn meet(&self, conflict: Conflict) -> Failure {
+        self.usage.conflict.update(|first| first.or(Some(conflict)));
+        Failure::Held
+    }
+
+    /// Whether it has met one, and can wait for it in the queue.
+    pub(crate) fn may_queue(&self) -> bool {
+        self.usage.conflict.get().is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
     }
 
     /// Goes to the slot of a key.
     pub(crate) fn at_key(&mut self, key: &[u8]) -> &mut Self {
         self.slot = Slot::of_key(key);
         self
+    }
+
+    /// The record that was just stored is accepted however full the memory is.
+    pub(crate) fn exempt_record(&mut self) {
+        let tables = self.tables().bytes();
+        self.room.exempt(tables);
     }
 
     /// Undoes what the call has done since `savepoint`, and the work that it has taken.
@@ -273,19 +298,6 @@ impl<'a> Keyspace<'a> {
         if self.scope.is_across { Slot::of_key(key) } else { self.slot }
     }
 
-    /// Fails unless every key of the database is in scope.
-    pub(crate) fn check_all_slots(&self) -> Outcome {
-        let tables = self.tables();
-        if !(self.scope.is_across && tables.has_all_slots()) || self.remote.is_some() {
-            return Err(Failure::Elsewhere);
-        }
-        if tables.has_holds() && !makes(Mistake::KeyspaceIgnoresHolds) {
-            Err(Failure::Held)
-        } else {
-            Ok(())
-        }
-    }
-
     /// The number under which the database is stored in a slot.
     pub(crate) fn stored_database(&self, slot: Slot) -> u8 {
         self.tables().order(slot).stored(self.scope.database)
@@ -308,8 +320,10 @@ impl<'a> Keyspace<'a> {
         let draws = if let Access::Read(state) = self.access { &state.draws } else { &self.draws };
         let Place { index, position } = self.origin.place;
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
-        usize::try_from(content_hash::of_words(self.now_ms(), &words) % end as u64)
-            .expect("below `end`")
+        usize::try_from(
+            content_hash::of_words(self.tables().now_ms(self.slot), &words) % end as u64,
+        )
+        .expect("below `end`")
     }
 
     /// The next random number is the one of this ordinal.
@@ -319,6 +333,7 @@ impl<'a> Keyspace<'a> {
 
     /// The slot's time, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
+        self.usage.has_read_clock.set(true);
         self.tables().now_ms(self.slot)
     }
 
@@ -327,7 +342,12 @@ impl<'a> Keyspace<'a> {
         self.tables().date_ahead_ms(self.slot)
     }
 
-    /// The same as a signed number, as Redis counts.
+    /// The time of day, in milliseconds.
+    pub(crate) fn date(&self) -> u64 {
+        self.now_ms().saturating_add_signed(self.date_ahead())
+    }
+
+    /// The slot's time as a signed number, as Redis counts.
     pub(crate) fn now(&self) -> i64 {
         self.now_ms().cast_signed()
     }

@@ -64,8 +64,17 @@ impl Decimal {
 
     /// The sum, if it is within the bounds.
     pub(crate) fn plus(self, other: Self) -> Option<Self> {
-        let sum = self.0.checked_add(other.0)?;
-        (sum.abs() < LIMIT).then_some(Self(sum))
+        Self::of_units(self.0.checked_add(other.0)?)
+    }
+
+    /// In units of its last digit.
+    pub(crate) const fn units(self) -> i128 {
+        self.0
+    }
+
+    /// The reverse, if it is within the bounds.
+    pub(crate) fn of_units(units: i128) -> Option<Self> {
+        (units.unsigned_abs() < LIMIT.unsigned_abs()).then_some(Self(units))
     }
 
     /// As text, without an exponent and without zeros that say nothing.

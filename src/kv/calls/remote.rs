@@ -47,6 +47,8 @@ pub(crate) struct Remote {
     pub(crate) needs_runs: bool,
     /// It has met a command that a draft does not help, such as one that asks for the time.
     pub(crate) needs_home: bool,
+    /// A script has asked for the time.
+    pub(crate) has_told_time: bool,
     /// In an entry they begin empty, so that all replicas guess alike.
     pub(crate) hints: Hints,
 }
@@ -141,15 +143,15 @@ impl Remote {
         self.guessed > 0
     }
 
-    /// The slots that hold other requests than the call has made, each with those that it has made.
-    pub(crate) fn needs(&self) -> Vec<(Slot, &[u8])> {
+    /// The slots that hold other requests than the call has made, or with `wants_all` all that it has asked, each with its requests.
+    pub(crate) fn needs(&self, wants_all: bool) -> Vec<(Slot, &[u8])> {
         self.asked()
-            .filter(|(_, it)| it.differs())
+            .filter(|(_, it)| wants_all || it.differs())
             .map(|(slot, it)| (slot, &it.requests[..]))
             .collect()
     }
 
-    /// The same, or with `wants_all` all slots that were asked, in the order of their first use.
+    /// The same in the order of their first use.
     pub(crate) fn needs_by_first_use(&self, wants_all: bool) -> Vec<(Slot, Vec<u8>)> {
         let mut needs: Vec<_> = self.asked().filter(|(_, it)| wants_all || it.differs()).collect();
         needs.sort_by_key(|(_, it)| it.first_use);

@@ -83,7 +83,7 @@ pub(super) fn describe_all(mut requests: &[u8]) -> String {
 
 /// Nothing of the check of a watched key, which changes no key.
 fn describe_command(all: &[&[u8]]) -> Option<String> {
-    let command = Command::of_call(all[0]).filter(|it| it.accepts(all.len()))?;
+    let command = Command::executed_for(all).filter(|it| it.accepts(all.len()))?;
     let name = match command.id {
         Id::CALL_EXEC => return None,
         Id::CALL_KEYSPACE => return Some(list(all[1..].iter().map(|word| shown(word)), " ")),

@@ -28,7 +28,11 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     let bytes: usize = args.iter().map(|argument| argument.len()).sum();
     meter::charge_bytes(COMMAND_WORK + ARGUMENT_WORK * args.len() as u64, bytes);
     if !command.accepts(args.len()) {
-        return Err(wrong_arity(args[0]));
+        return Err(wrong_arity(if command.is_subcommand() {
+            command.name.as_bytes()
+        } else {
+            args[0]
+        }));
     }
     space.brings_data |= command.has(Flags::DENYOOM) && !command.has(Flags::NO_NEW_DATA);
     if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
@@ -41,6 +45,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
             _ => Err(failure),
         };
     }
+    space.use_keys(args)?;
     if command.has(Flags::ELEMENTS) {
         args.iter().try_for_each(|argument| space.check_length(argument.len()))?;
     }

@@ -22,11 +22,16 @@ pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     check(space, &args, 3)?;
     let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_AHEAD_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
-    if let Some(format @ (..2 | 4..)) = format_of(args[2])
-        && !space.tables().moment().rules.has_long_values()
-    {
-        // The words of the programs that know no later version: replies are part of the state.
-        let text = format!("it has format {format}; this version reads formats 2 and 3");
+    // The words of the programs that know no later version: replies are part of the state.
+    let unknown = match format_of(args[2]) {
+        Some(format @ (..2 | 4..)) if !space.has_long_values() => Some((format, "2 and 3")),
+        Some(format @ (..2 | 5..)) if !space.rules().has_consumer_groups() => {
+            Some((format, "2 to 4"))
+        }
+        _ => None,
+    };
+    if let Some((format, known)) = unknown {
+        let text = format!("it has format {format}; this version reads formats {known}");
         return Err(worded(format!("ERR bad piece: {text}")));
     }
     let piece = Piece::parse(args[2]).map_err(|error| worded(format!("ERR bad piece: {error}")))?;

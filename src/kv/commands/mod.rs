@@ -7,12 +7,12 @@
 //! ```
 //!
 //! Arguments are as clients gave them, the name in upper case. The reply, also the words of an error, is what
-//! Redis 7.2 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
+//! Redis 7.4 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
 //!
 //! A command is carried out on one slot, where its entry is applied, and does the same on every replica: times
 //! are the log's, numbers are rounded alike, and no order is taken from memory.
 //!
-//! Source: the Redis 7.2 documentation and, where it is silent, its replies.
+//! Source: the Redis 7.4 documentation and, where it is silent, its replies.
 
 #![expect(
     clippy::unnecessary_wraps,
@@ -20,7 +20,7 @@
 )]
 
 mod bitmaps;
-mod blocking;
+pub(crate) mod blocking;
 mod collections;
 pub(crate) mod cross;
 mod describing;

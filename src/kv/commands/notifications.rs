@@ -3,7 +3,7 @@
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::Event::{
     self, Always, Append, Both, ByOptions, Edit, Rename, Replace, Silent, Store, StoreEach,
-    Transfer,
+    StoreTimed, Transfer,
 };
 use sunstar_commands::Id;
 use sunstar_store::effects::{DEL, NEW, Recorder, Touch};
@@ -44,6 +44,7 @@ pub(super) fn observe(
     let length = |space: &Keyspace<'_>| space.entry(args[1])?.large_len();
     // A new stream begins with its header.
     let before = matches!(event, Append(..)).then(|| length(space).unwrap_or(1));
+    let expiry = matches!(event, StoreTimed(_)).then(|| space.expiry(args[1]));
     space.tables_mut().recorder_mut().replace_touches(Some(Vec::new()));
     let outcome = run(space);
     let mut touches =
@@ -51,6 +52,13 @@ pub(super) fn observe(
     outcome?;
     if let Append(added, trimmed) = event {
         event = if length(space) <= before { Both(added, trimmed) } else { Edit(added) };
+    }
+    if let StoreTimed(stored) = event {
+        event = match space.expiry(args[1]) {
+            same if Some(same) == expiry => Store(stored),
+            0 => Both(stored, (b'g', "persist")),
+            _ => Both(stored, (b'g', "expire")),
+        };
     }
     if matches!(event, Always(_)) && touches.is_empty() && space.has(args[1]) {
         let (database, key) = (space.scope.database, args[1].to_vec());
@@ -90,7 +98,9 @@ fn record(event: Event, touches: &[Touch], recorder: &mut Recorder) {
                 add(second, touch);
             }
             Transfer(first, second) => add(if position == 0 { first } else { second }, touch),
-            Silent | Append(..) | ByOptions(_) => unreachable!("`observe` has resolved {event:?}"),
+            Silent | Append(..) | StoreTimed(_) | ByOptions(_) => {
+                unreachable!("`observe` has resolved {event:?}")
+            }
         }
         if touch.is_gone {
             add(DEL, touch);

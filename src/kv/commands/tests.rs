@@ -1,13 +1,16 @@
-//! Each family against what Redis 7.2 says, and two machines that come to the same state by different ways.
+//! Each family against what Redis 7.4 says, and two machines that come to the same state by different ways.
 
 mod blocking;
 mod claims;
 mod collections;
 mod commits;
+mod consumer_groups;
 mod cross;
+mod locks;
 mod long_elements;
 mod long_strings;
 mod memory;
+mod newer;
 mod recorded;
 mod scopes;
 mod scripts;

@@ -17,10 +17,12 @@
 //! what is not remembered.
 
 use sunstar_base::Slot;
+use sunstar_store::indexes::LockMode;
 
-use super::batch::Batch;
+use super::batch::{Batch, LOCKED};
 use crate::api::command::{Answer, Command, Operation, Place, Status};
 use crate::commands::native::execute::{Outcome, execute};
+use crate::locks::conflicts::is_open;
 use crate::planted::{Mistake, makes};
 use crate::state::session::{Recall, Remembered};
 
@@ -53,13 +55,22 @@ impl Batch<'_> {
             vec![(Status::Aborted, 0); known.len()]
         };
         let rows = places.zip(&known).zip(outcomes);
-        rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect()
+        let mut answers: Vec<_> =
+            rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect();
+        if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED) {
+            last.reply = self.wanted_by(&known);
+        }
+        answers
     }
 
     fn execute_all(&mut self, commands: &[Command<'_>]) -> Vec<Outcome> {
         let slots = commands.iter().map(|command| command.operation.slot());
         let Some(slot) = one_of(slots) else { return Vec::new() };
-        if !self.state.tables.serves(slot) {
+        let tables = &self.state.tables;
+        let is_free = |it: &Command<'_>| {
+            is_open(tables, it.operation.locate(), it.operation.key(), LockMode::Exclusive)
+        };
+        if !tables.serves(slot) || tables.has_locks() && !commands.iter().all(is_free) {
             return vec![(Status::WrongSlot, self.state.tables.owns(slot).into()); commands.len()];
         }
         let (room, mut outcomes) = (self.room(), Vec::with_capacity(commands.len()));

@@ -1,11 +1,14 @@
 //! Applying one session's commands exactly once: execute and remember, or answer from the session.
 
+use std::collections::BTreeSet;
+
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, sources};
+use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, sources};
+use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{AHEAD, fetch};
 use sunstar_store::table::Located;
-use sunstar_txn::FOREIGN;
+use sunstar_txn::{FOREIGN, Step};
 
 use super::{Content, Machine, SUSPENDED};
 use crate::api::allowance::{Grant, Room, Shortage};
@@ -15,6 +18,7 @@ use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::Origin;
 use crate::commands::entry;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
+use crate::locks::queue::Wanted;
 use crate::planted::{Mistake, makes};
 use crate::state::State;
 use crate::state::applied::Applied;
@@ -27,6 +31,9 @@ const DUE_PER_COMMAND: usize = 2;
 /// The reply to a call that is skipped. Sessions remember it, so replicas of all releases must have the same bytes.
 const SKIPPED: &[u8] =
     b"-ERR not executed: an operator had this command skipped, because it crashed the server\r\n";
+
+/// The outcome of a command whose slot is here, and that has met a lock.
+pub(super) const LOCKED: Outcome = (Status::WrongSlot, 1);
 
 /// Commands of one session within one entry.
 pub struct Batch<'a> {
@@ -54,6 +61,10 @@ pub struct Batch<'a> {
     is_stopped: bool,
     /// Whether the command at a place follows the one before it.
     follows: &'a dyn Fn(Place) -> bool,
+    /// The slots in which a command of the current stream has met a lock. Its later commands there must not overtake that one.
+    locked_slots: BTreeSet<Slot>,
+    /// Whether the command at a place begins another stream.
+    is_apart: &'a dyn Fn(Place) -> bool,
     /// Whose its pieces are, if its client takes long replies.
     owner: Option<Owner>,
     /// Its calls extend no string beyond so many bytes.
@@ -93,6 +104,8 @@ impl Machine {
             is_full: false,
             is_stopped: false,
             follows: &|_| false,
+            locked_slots: BTreeSet::new(),
+            is_apart: &|_| false,
             owner: None,
             string_max: usize::MAX,
             buffer: Vec::new(),
@@ -106,6 +119,11 @@ impl<'a> Batch<'a> {
         if self.version.stops_chains() && !makes(Mistake::ChainGoesOn) {
             self.follows = follows;
         }
+    }
+
+    /// Commands on one slot keep their order, except that one which `is_apart` keeps none with those before it.
+    pub fn set_streams(&mut self, is_apart: &'a dyn Fn(Place) -> bool) {
+        self.is_apart = is_apart;
     }
 
     /// Its client takes long replies, if it names their `owner`.
@@ -219,7 +237,8 @@ impl<'a> Batch<'a> {
         let is_call = matches!(command.operation, Operation::Call { .. });
         self.is_full |= is_call && !self.has_room();
         let noted = self.state.tables.changes_mut().map_or(0, |changes| changes.position());
-        self.is_stopped = self.is_stopped && (self.follows)(place);
+        self.is_stopped = self.is_stopped && (self.follows)(place)
+            || !self.locked_slots.is_empty() && self.would_overtake(place, command);
         let (outcome, reply) = match command.operation {
             // Remembered: a copy that comes late, when there is room, must not be executed either.
             _ if self.is_full || self.is_stopped => ((Status::WindowExceeded, 0), None),
@@ -261,8 +280,38 @@ impl<'a> Batch<'a> {
             self.replied += reply.len();
             self.sums.remember_reply(self.session, command.sequence, reply.clone());
         }
-        // What was looked up is told once, and not remembered.
+        // What was looked up, or is to be waited for, is told once and not remembered.
+        let reply = if outcome == LOCKED { self.wanted_by(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
+    }
+
+    #[cold]
+    fn would_overtake(&mut self, place: Place, command: &Command<'_>) -> bool {
+        if (self.is_apart)(place) {
+            self.locked_slots.clear();
+        }
+        self.locked_slots.contains(&command.operation.slot())
+            && !matches!(command.operation, Operation::Call { call, .. } if Step::passes_holds(call))
+    }
+
+    /// One call, or native commands on one slot, have just met a lock. Returns what their client is to wait for.
+    #[cold]
+    pub(super) fn wanted_by(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
+        let (tables, first) =
+            (&self.state.tables, commands.first().filter(|_| self.version.locks_keys())?);
+        self.locked_slots.insert(first.operation.slot());
+        let wanted = match first.operation {
+            _ if !self.has_room() => return None,
+            Operation::Call { .. } => std::mem::take(&mut self.buffer),
+            _ => Wanted::of_keys(
+                tables,
+                commands.iter().map(|it| it.operation.key()),
+                LockMode::Exclusive,
+            )
+            .into_bytes(tables),
+        };
+        self.replied += wanted.len();
+        Some(ReplyBytes::from(&wanted[..]))
     }
 
     #[cold]

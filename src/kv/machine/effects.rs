@@ -2,9 +2,12 @@
 
 use sunstar_base::Change;
 use sunstar_store::effects::{Changes, Event};
+use sunstar_txn::locks::FREE;
 
 use super::Machine;
 use crate::api::lookups::Lookups;
+use crate::commands::blocking::lost;
+use crate::locks::queue;
 
 impl Machine {
     /// From now on records nothing, or messages and these classes of keyspace events: for each, the bit with the ASCII
@@ -24,9 +27,13 @@ impl Machine {
         events
     }
 
-    /// The token and the reply of each waiter that the current entry has served.
+    /// The token and the reply of each waiter that the current entry has served, or whose turn at a lock has come.
     pub fn take_served(&mut self) -> Vec<(u64, Vec<u8>)> {
-        std::mem::take(&mut self.state_mut().served)
+        lost::wake(self.state_mut());
+        let mut served = std::mem::take(&mut self.state_mut().served);
+        let woken = queue::take_woken(self.tables_mut());
+        served.extend(woken.into_iter().map(|token| (token, FREE.to_vec())));
+        served
     }
 
     /// What calls looked up since this was last asked.

@@ -13,6 +13,7 @@ use sunstar_base::{
     Bytes, ClusterVersion, GroupId, Index, SessionId, Slot, SlotSet, Term, WallTime,
 };
 use sunstar_store::encoding::content_hash;
+use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{AHEAD, HasTables, Moment, Ownership, SlotState, SlotTables, fetch};
 use sunstar_store::table::records::WAITER;
 use sunstar_store::table::{Entry, Located, Name};
@@ -25,6 +26,8 @@ use crate::api::limits::Limits;
 use crate::calls::keyspace::Origin;
 use crate::commands::cross::traces::traces_in;
 use crate::commands::entry;
+use crate::locks::conflicts::is_open;
+use crate::locks::queue::Wanted;
 use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
@@ -301,6 +304,7 @@ impl Machine {
     fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
         let read = self.tables().serves(at.slot)
+            && is_open(self.tables(), at, key, LockMode::Shared)
             || makes(Mistake::FrozenRead) && frozen()
             || makes(Mistake::HeldSlotRead) && self.tables().owns(at.slot);
         let value = || self.tables().live_at(at, Name::of_key(key));
@@ -356,13 +360,29 @@ impl Machine {
         slot: Slot,
         call: &[u8],
     ) -> Result<(Status, Vec<u8>), WrongSlot> {
+        let answer = self.answer_call(owner, slot, call);
+        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
+    }
+
+    /// The same with `WrongSlot` as a status. If the cause is a lock, the bytes say what to wait for.
+    #[doc(hidden)]
+    pub fn answer_call(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {
-            return Err(WrongSlot);
+            return (Status::WrongSlot, Vec::new());
         }
         let place = Place { index: self.applied.index, position: 0 };
         let bounds = (Origin { group: self.group, place }, &self.limits);
-        let answer = entry::read(self.state(), (slot, owner), call, bounds);
-        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
+        entry::read(self.state(), (slot, owner), call, bounds)
+    }
+
+    /// Those bytes for a key that [`Self::get_all`] has refused.
+    #[doc(hidden)]
+    pub fn wanted_to_get(&self, key: &[u8]) -> Vec<u8> {
+        let tables = self.tables();
+        if !tables.owns(Slot::of_key(key)) {
+            return Vec::new();
+        }
+        Wanted::of_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
     }
 
     /// The holds and decisions of transactions across groups; none while it is suspended.

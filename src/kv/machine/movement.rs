@@ -11,6 +11,7 @@ use sunstar_store::slots::{Arrival, SlotCounts, SlotState, SlotTables};
 use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
 
 use super::Machine;
+use crate::locks::{leases, queue};
 use crate::planted::{Mistake, makes};
 
 /// Slots that come and go.
@@ -163,25 +164,30 @@ impl Machine {
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         let is_in_run = self.tables().held_range(slot..=slot).is_some();
         match self.slot_state(slot) {
-            // A claim and the hold of a run are records of another slot, and would stay behind.
+            // The lock of pipelines and the hold of a range are records of another slot, and would stay behind.
             state @ SlotState::Served
                 if is_in_run && !makes(Mistake::HeldRunFrozen)
-                    || self.tables().is_bound_by_lock(slot) =>
+                    || self.tables().is_bound_by_claim(slot)
+                    || leases::binds(self.tables(), slot) =>
             {
+                queue::announce_leaving(self.tables_mut(), slot);
                 Err(SlotError::WrongState { slot, state })
             }
-            SlotState::Served => {
-                let since = self.applied().0;
-                // What happens to it from now on happens elsewhere.
-                if let Some(changes) = self.tables_mut().changes_mut() {
-                    changes.add_any();
-                }
-                self.set_slot(slot, SlotState::Frozen { since });
-                Ok(since)
-            }
+            SlotState::Served => Ok(self.freeze(slot)),
             SlotState::Frozen { since } => Ok(since),
             state => Err(SlotError::WrongState { slot, state }),
         }
+    }
+
+    fn freeze(&mut self, slot: Slot) -> Index {
+        let since = self.applied().0;
+        queue::end_leaving(self.tables_mut(), slot);
+        // What happens to it from now on happens elsewhere.
+        if let Some(changes) = self.tables_mut().changes_mut() {
+            changes.add_any();
+        }
+        self.set_slot(slot, SlotState::Frozen { since });
+        since
     }
 
     /// Serves a frozen slot again. The caller must know that its taker has refused this freeze for good.
@@ -241,9 +247,8 @@ impl Machine {
         let name = match self.slot_state(slot) {
             SlotState::Absent => return,
             SlotState::Arriving(arrival) => arrival.since,
-            SlotState::Served | SlotState::Frozen { .. } => {
-                self.freeze_slot(slot).expect("it is here")
-            }
+            SlotState::Frozen { since } => since,
+            SlotState::Served => self.freeze(slot),
         };
         self.drop_slot(slot, name).expect("it has that name");
     }

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot, SlotSet};
 use sunstar_store::collection::Collection;
+use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::Moment;
-use sunstar_store::table::Name;
-use sunstar_store::table::records::{DECISION, HOLD, decision_name};
+use sunstar_store::table::records::{DECISION, HOLD, LOCK, decision_name};
+use sunstar_store::table::{Entry, Name};
 use sunstar_store::transfer::{Change, Piece, SlotContent};
 use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
@@ -47,15 +48,21 @@ impl Decisions {
         }
     }
 
-    /// Runs the requests of the slot's hold, if its transaction has committed.
+    /// Runs the requests of the slot's holds whose transactions have committed.
     pub fn complete(&self, content: &mut SlotContent) {
         let slot = content.slot();
-        let holder = content.table().named(Name::of_record(&[HOLD])).and_then(transaction_of);
+        let is_hold = |it: &&Entry| {
+            it.is_record()
+                && (it.key() == [HOLD] || it.key().starts_with(&[LOCK, LockKind::Prepared as u8]))
+        };
+        let holders = content.table().entries().filter(is_hold).filter_map(transaction_of);
         let is_decided = |it: &Transaction| {
             self.slots.get(&decision_name(it.nonce)[..]).is_some_and(|slots| slots.contains(&slot))
         };
-        let holder = holder.filter(|_| !makes(Mistake::BackupIgnoresDecisions));
-        let Some(transaction) = holder.filter(is_decided) else { return };
+        let decided: Vec<_> = holders.filter(is_decided).collect();
+        if decided.is_empty() || makes(Mistake::BackupIgnoresDecisions) {
+            return;
+        }
         let mut state = State::new(&SlotSet::full());
         state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
         for entry in content.table().entries() {
@@ -68,8 +75,11 @@ impl Decisions {
         }
         let origin = Origin { group: GroupId(0), place: Place { index: Index::ZERO, position: 0 } };
         let bounds = (origin, &Limits::STANDARD, Room::UNLIMITED);
-        run_held(&mut Keyspace::write(&mut state, run_command, slot, bounds), &transaction)
-            .expect("these writes were tried on the same keys, and now have no limit");
+        // No two of them write the same key, so any order will do.
+        for transaction in decided {
+            run_held(&mut Keyspace::write(&mut state, run_command, slot, bounds), &transaction)
+                .expect("these writes were tried on the same keys, and now have no limit");
+        }
         *content = SlotContent::of(&state.tables, slot);
     }
 }

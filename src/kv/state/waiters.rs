@@ -5,6 +5,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::encoding::{CutShort, Reader};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
+use sunstar_txn::locks::{OVERDUE, WAITING};
 
 /// A client that waits, or has been served and has not said so. Times are the slot's, in milliseconds.
 #[derive(Default)]
@@ -52,7 +53,8 @@ impl Notice {
     /// The notice that a call's reply is, if it is one.
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
-        let fields = str::from_utf8(reply.strip_prefix(b"+WAITING ")?).ok()?;
+        let fields = reply.strip_prefix(WAITING)?;
+        let fields = str::from_utf8(reply.strip_prefix(OVERDUE).unwrap_or(fields)).ok()?;
         let (token, pause_ms) = fields.trim_end().split_once(' ')?;
         Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
     }

@@ -7,6 +7,7 @@ mod bit;
 mod json;
 mod math;
 mod message_pack;
+mod os;
 mod redis;
 mod registry;
 mod string;
@@ -33,9 +34,10 @@ pub(crate) enum Group {
     Loading,
     String,
     Struct,
+    Os,
 }
 
-const GROUPS: [Natives; 9] = [
+const GROUPS: [Natives; 10] = [
     bit::NATIVES,
     json::NATIVES,
     math::NATIVES,
@@ -45,6 +47,7 @@ const GROUPS: [Natives; 9] = [
     &[("log", redis::log), ("register_function", registry::register)],
     string::NATIVES,
     structs::NATIVES,
+    os::NATIVES,
 ];
 
 /// All that natives can change. It lasts for one run.
@@ -57,6 +60,8 @@ pub(crate) struct Run<'a> {
     host: Option<&'a mut dyn Host>,
     /// Reused for the host's replies.
     reply: Vec<u8>,
+    /// The limit of work, with all credits so far.
+    pub(crate) work_granted: u64,
     /// Set by `redis.setresp`.
     pub(crate) is_resp3: bool,
     pub(crate) registry: registry::Registry,
@@ -80,6 +85,7 @@ impl<'a> Run<'a> {
             collection,
             host,
             reply: Vec::new(),
+            work_granted: 0,
             is_resp3: false,
             registry: registry::Registry::default(),
             random: math::Random::new(seed),

@@ -50,6 +50,7 @@ fn call(run: &mut Run, args: Arguments, raises: bool) -> Result {
         && let Some(credit) = host.take_credit()
     {
         collection.extend(credit);
+        run.work_granted += credit.work;
     }
     let value = reply::decode(args.meter, &run.reply, run.is_resp3)?;
     let has_failed = run.reply.starts_with(b"-");
@@ -142,6 +143,9 @@ pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
         0 | 1 => tracing::debug!(?text, "script log"),
         2 => tracing::info!(?text, "script log"),
         3 => tracing::warn!(?text, "script log"),
+        _ if run.host.as_ref().is_none_or(|host| host.follows_redis_7_4()) => {
+            return Err(refuse("Invalid log level."));
+        }
         _ => return Err(refuse("Invalid debug level.")),
     }
     Ok(Vec::new())

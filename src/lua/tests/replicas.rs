@@ -72,6 +72,14 @@ fn the_past_does_not_show_in_collections() {
         .assert_eq(&compare(&cases, Limits { memory: 256 << 10, ..COLLECTED }));
 }
 
+#[test]
+fn the_past_does_not_show_on_the_clock() {
+    let timed = |body| format!("pcall(function() {body} end) return tostring(os.clock())");
+    let cases: Vec<_> = CURIOUS.iter().map(|body| Case::script(&timed(body))).collect();
+    expect!["fb7bda6e596d2caf55be781cacc4f28dfd9e8cba"]
+        .assert_eq(&compare(&cases, Limits { has_clock: true, ..COLLECTED }));
+}
+
 /// Another script runs in each pause, and leaves the thread's counts and identities as it likes.
 #[test]
 fn a_suspension_does_not_show() {

@@ -11,8 +11,8 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 0,
         alert_after: Some("2m"),
-        condition: "A transaction across groups has held a slot for over 30 s, so commands on its keys fail",
-        remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the slot is freed.",
+        condition: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
+        remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed.",
         check: Check::Core(|_, core| {
             let millis = core.meters.cross.oldest_hold_ms;
             (millis > 30_000)

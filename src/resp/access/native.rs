@@ -11,6 +11,7 @@ use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Envelope, Owner, Stage, operations_of};
 use sunstar_base::{AlignedBuf, Freshness, GroupId, Index, NodeId, SessionId, Time};
 use sunstar_commands::rights::{KeyAccess, command_of_operation};
+use sunstar_txn::locks::{LOCKS, Verb};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
@@ -232,6 +233,12 @@ fn check_operation(
     if let Some(stage) = Stage::read(&args) {
         let is_own = stage.token().is_none_or(|token| token.starts_with(&owner));
         return if is_own { Ok(()) } else { Err(Refusal::command(args[0])) };
+    }
+    // Any command may have to wait for a lock.
+    if let [LOCKS, verb, ..] = args[..]
+        && matches!(Verb::named(verb), Some(Verb::Queue | Verb::Leave))
+    {
+        return Ok(());
     }
     match operations_of(&args) {
         Some(all) => all.iter().try_for_each(|it| check_native(user, it.kind, it.key)),

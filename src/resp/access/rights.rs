@@ -16,10 +16,7 @@ const OF_REDIS: &str = "\
     bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
     cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate \
     cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug failover migrate module|load \
-    module|loadex module|unload psync replconf replicaof restore-asking save shutdown slaveof sync waitaof \
-    xack xautoclaim xclaim xgroup xgroup|create xgroup|createconsumer xgroup|delconsumer \
-    xgroup|destroy xgroup|help xgroup|setid xinfo xinfo|consumers xinfo|groups xinfo|help xinfo|stream \
-    xpending xreadgroup";
+    module|loadex module|unload psync replconf replicaof restore-asking save shutdown slaveof sync waitaof";
 
 const UNDECIDED: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
                          names, or begin the patterns with fixed text";
@@ -81,7 +78,7 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
     {
         return check_call(user, &args[3..]);
     }
-    let called = match Command::of_call(args[0]) {
+    let called = match Command::executed_for(args) {
         Some(call) if call.id == Id::CALL_EXEC => return check_transaction(user, args),
         Some(call) if call.id == Id::CALL_UNWATCH => return check_watched(user, &args[1..]),
         Some(&Command { stands_for: Some(id), .. }) => return check(user, id.command(), args),

@@ -3,7 +3,7 @@
 //! ```text
 //! START ─▶ +WAITING ─▶ RENEW ─▶ +WAITING ─▶ … ─▶ the reply
 //!               ├── CLIENT UNBLOCK, the node stops ─▶ CANCEL ─▶ +CANCELLED, or the reply
-//!               ├── its keys move to different groups ─▶ the gateway polls them
+//!               ├── its keys move to different groups ─▶ `routing/waiting`
 //!               └── the client's input ends, CLIENT KILL ─▶ `returns`
 //! ```
 //!
@@ -19,19 +19,13 @@ use sunstar_commands::Command;
 use super::handover::release_record;
 use super::state::Blocking;
 use crate::connection::{
-    Blocked, Connection, Ending, OUTAGE_MAX, Pending, Popped, Prefetch, Progress, ReplyMode,
-    SHORT_MAX, Shape, Wait,
+    Blocked, Connection, Ending, NOTHING, OUTAGE_MAX, Pending, Popped, Progress, ReplyMode,
+    SHORT_MAX, Shape, Wait, WaitAcross,
 };
 use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Rope, STOPPING, Verdict, refusal, write_encoded};
 use crate::tracking::Tracker;
-
-/// The reply of a pop that has timed out.
-pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
-
-const DENIED: &str = "NOPERM No permissions to access a key, or to run the command, any longer";
-const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 /// Puts a blocking command in flight, alone. `call` is that command, perhaps inside `ONCE`.
 pub(crate) fn block(
@@ -51,7 +45,7 @@ pub(crate) fn block(
     let ending = cx.is_stopping.then_some(Ending::Stopping);
     let wait = wait_of(cx, state, slot, call);
     let mut blocked =
-        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_poll: false };
+        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_cross: false };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
@@ -63,8 +57,17 @@ pub(crate) fn block(
 
 /// A wait with a new name.
 pub(crate) fn wait_of(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> Wait {
-    let id = format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..));
+    // What is reserved for its watchers is open to it.
+    let name = state.waiting.across.as_ref().and_then(|it| it.name.as_ref());
+    let id = match name {
+        Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
+        None => new_name(cx, state),
+    };
     Wait { slot, id, command: call.with_flat(<[u8]>::to_vec) }
+}
+
+pub(crate) fn new_name(cx: &mut Context, state: &Connection) -> String {
+    format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..))
 }
 
 /// `has_ended`: the client's input has, so that it may have an element that is there, but not wait for one.
@@ -108,7 +111,7 @@ impl Blocking {
             return cx.connections.put_back(state);
         }
         if let Progress::Replied { reply, is_kept } = &progress
-            && let Some(request) = blocked.request_to_poll(reply)
+            && let Some(request) = blocked.request_across(reply)
         {
             begin_anew(&mut state, &pending, &request, blocked.has_waited);
             release_record(
@@ -175,12 +178,11 @@ impl Blocking {
             (Progress::Waiting | Progress::Unknown | Progress::Forgotten, _) => {
                 return self.break_off_wait(cx, state, pending, popped);
             }
-            (_, Some(Ending::Timeout)) => None,
-            (_, Some(Ending::Error)) => Some(UNBLOCKED.to_owned()),
-            (_, Some(Ending::Denied)) => Some(DENIED.to_owned()),
+
             (_, Some(Ending::Stopping) | None) => {
                 cx.moved(state, popped.wait.slot, Way::Write).or_else(|| Some(STOPPING.to_owned()))
             }
+            (_, Some(ending)) => ending.error().map(str::to_owned),
         };
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = true;
@@ -297,12 +299,13 @@ impl Blocking {
     }
 }
 
-/// Has a command executed again whose keys have parted. With a [`Prefetch`] it is polled, and keeps its timeout.
+/// Has a command executed again whose keys have parted. It keeps its timeout.
 fn begin_anew(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
     state.settle(pending.place, true, |_| {});
     state.input.put_back(request);
-    state.prefetch =
-        Some(Box::new(Prefetch { began: Some(pending.began), has_waited, ..Prefetch::default() }));
+    state.prefetch = Some(Box::default());
+    state.waiting.across =
+        Some(Box::new(WaitAcross { began: pending.began, has_waited, ..WaitAcross::default() }));
     if pending.silent && state.replies.mode == ReplyMode::On {
         state.replies.mode = ReplyMode::Skip;
     }
@@ -321,8 +324,14 @@ fn go_on(cx: &mut Context, tracker: &mut Tracker, state: Box<Connection>) {
 
 /// Cancels a connection's wait; returns whether it had one. What was popped for it before is still delivered.
 pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Ending) -> bool {
-    let blocked = cx.connections.get_mut(connection).and_then(|it| it.waiting.blocked.as_mut());
-    let Some(blocked) = blocked.filter(|it| it.ending.is_none()) else { return false };
+    let Some(state) = cx.connections.get_mut(connection) else { return false };
+    let mut is_unblocked = false;
+    if let Some(wait) = state.waiting.across.as_mut().filter(|it| it.ending.is_none()) {
+        (wait.ending, is_unblocked) = (Some(ending), true);
+        cx.outbox.ready.push_back(connection);
+    }
+    let blocked = state.waiting.blocked.as_mut();
+    let Some(blocked) = blocked.filter(|it| it.ending.is_none()) else { return is_unblocked };
     blocked.ending = Some(ending);
     cx.calls.core.hurry(blocked.ticket as u64, true);
     true

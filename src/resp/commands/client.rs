@@ -52,6 +52,12 @@ pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
     state.ok()
 }
 
+/// As in Valkey, unknown capabilities are ignored.
+pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    state.client.takes_redirects |= (2..args.len()).any(|at| args.is(at, "redirect"));
+    state.ok()
+}
+
 fn switch(args: Args<'_>) -> Option<bool> {
     if args.is(2, "on") { Some(true) } else { args.is(2, "off").then_some(false) }
 }

@@ -1,6 +1,7 @@
 //! `CLIENT LIST`, `CLIENT INFO` and `CLIENT KILL`: the clients of all cores of the node.
 
 use sunstar_base::collections::ColdSort;
+use sunstar_commands::Id;
 
 use crate::connection::{Connection, Filter};
 use crate::context::{Part, Question};
@@ -13,7 +14,9 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 }
 
 pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let filter = match Filter::of_list(args) {
+    let filter =
+        Filter::read(Id::CLIENT_LIST, args, state.client.id, gateway.access.guard().users());
+    let filter = match filter {
         Ok(filter) => filter,
         Err(error) => return state.fail(&error),
     };
@@ -32,10 +35,9 @@ pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let is_old_form = args.len() == 3;
     let filter = if is_old_form {
-        let address = args.text(2).parse().ok();
-        Ok(Filter { address, nobody: address.is_none(), ..Filter::default() })
+        Ok(Filter::of_address(&args.text(2)))
     } else {
-        Filter::of_kill(args, state.client.id, gateway.access.guard().users())
+        Filter::read(Id::CLIENT_KILL, args, state.client.id, gateway.access.guard().users())
     };
     let filter = match filter {
         Ok(filter) => filter,

@@ -118,7 +118,9 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
         Search::Keyword(word) => {
             step("begin_search", "keyword", Some(word), &[("startfrom", keys.first)]);
         }
-        Search::Streams => step("begin_search", "keyword", Some("STREAMS"), &[("startfrom", 1)]),
+        Search::Streams => {
+            step("begin_search", "keyword", Some("STREAMS"), &[("startfrom", keys.first)]);
+        }
         Search::SortPatterns | Search::SortStore => step("begin_search", "unknown", None, &[]),
     }
     let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
@@ -127,7 +129,7 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
             ("range", &[("lastkey", last), ("keystep", keys.step), ("limit", 0)])
         }
         Search::Streams => ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
-        Search::Counted => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+        Search::Counted => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", keys.step)]),
         Search::SortPatterns | Search::SortStore => ("unknown", &[]),
     };
     step("find_keys", kind, None, numbers);

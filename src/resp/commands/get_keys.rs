@@ -1,7 +1,7 @@
 //! `COMMAND GETKEYS` and `GETKEYSANDFLAGS`.
 //!
 //! For a well-formed command they name the keys that it is routed by. A malformed one is rejected whatever its keys
-//! are, so routing need not care; here it gets the answer of Redis 7.2.
+//! are, so routing need not care; here it gets the answer of Redis 7.4.
 
 use std::ops::Range;
 
@@ -70,10 +70,13 @@ fn search(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<Found> {
         let first = row.first.unsigned_abs() as usize;
         let routed = row.find(args.len(), |at| args.at(at));
         let positions: Vec<_> = match row.search {
-            Search::Counted if routed.len() == 0 => return loosely_counted(args, first, &found),
+            Search::Counted if routed.len() == 0 && row.step == 1 => {
+                return loosely_counted(args, first, &found);
+            }
             Search::Range | Search::Counted | Search::SortPatterns => routed.collect(),
             Search::Keyword(word) => routed.chain(after(args, first, word)).take(1).collect(),
             Search::SortStore => Vec::from_iter(sort_destination(args)),
+            Search::Streams if !command.reads() => row.find(all.len(), |at| all[at]).collect(),
             Search::Streams => streams(args).collect(),
         };
         let access = command.access_to(row, all);

@@ -31,17 +31,6 @@ pub(crate) enum Run {
 pub(crate) const fn run_of(id: Id) -> Run {
     use Run::{Alone, Here, Keyed};
     match id {
-        Id::Bitmap(_)
-        | Id::Generic(_)
-        | Id::Geo(_)
-        | Id::Hash(_)
-        | Id::HyperLogLog(_)
-        | Id::List(_)
-        | Id::Set(_)
-        | Id::SortedSet(_)
-        | Id::Stream(_)
-        | Id::String(_)
-        | Id::Call(_) => Keyed,
         Id::ACL_CAT => Alone(acl::categories),
         Id::ACL_DELUSER => Alone(acl::delete_users),
         Id::ACL_DRYRUN => Alone(acl::dry_run),
@@ -57,6 +46,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::ASKING => Here(cluster::asking),
         Id::AUTH => Alone(connection::auth),
         Id::CLIENT_CACHING => Alone(tracking::caching),
+        Id::CLIENT_CAPA => Alone(client::capa),
         Id::CLIENT_GETNAME => Alone(client::get_name),
         Id::CLIENT_GETREDIR => Alone(tracking::get_redirection),
         Id::CLIENT_ID => Alone(client::id),
@@ -148,6 +138,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::SCRIPT_EXISTS => Alone(script::exists),
         Id::SCRIPT_FLUSH => Alone(script::flush),
         Id::SCRIPT_LOAD => Alone(script::load),
+        Id::SCRIPT_SHOW => Alone(script::show),
         Id::SELECT => Here(databases::select),
         Id::SESSION_OPEN => Alone(once::open),
         Id::SLOWLOG_GET => Alone(slow_log::get),
@@ -184,7 +175,9 @@ pub(crate) const fn run_of(id: Id) -> Run {
         | Id::PUBSUB_HELP
         | Id::SCRIPT_HELP
         | Id::SESSION_HELP
-        | Id::SLOWLOG_HELP => Alone(help::help),
+        | Id::SLOWLOG_HELP
+        | Id::XGROUP_HELP
+        | Id::XINFO_HELP => Alone(help::help),
         Id::MEMORY_USAGE
         | Id::OBJECT_ENCODING
         | Id::OBJECT_FREQ
@@ -192,6 +185,17 @@ pub(crate) const fn run_of(id: Id) -> Run {
         | Id::OBJECT_REFCOUNT
         | Id::SESSION_CLOSE
         | Id::SESSION_INFO => Alone(keyed_subcommand),
+        Id::Bitmap(_)
+        | Id::Generic(_)
+        | Id::Geo(_)
+        | Id::Hash(_)
+        | Id::HyperLogLog(_)
+        | Id::List(_)
+        | Id::Set(_)
+        | Id::SortedSet(_)
+        | Id::Stream(_)
+        | Id::String(_)
+        | Id::Call(_) => Keyed,
     }
 }
 

@@ -41,6 +41,8 @@ WHOAMI
         "\
 CACHING (YES|NO)
     Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.
+CAPA <capability> [<capability> ...]
+    Declare what the client can handle. REDIRECT is recorded, others are ignored.
 GETREDIR
     Return the client ID we are redirecting to when tracking is enabled.
 GETNAME
@@ -63,10 +65,17 @@ KILL <option> <value> [<option> <value> [...]]
       Kill connections authenticated by <username>.
     * SKIPME (YES|NO)
       Skip killing current connection (default: yes).
-LIST [options ...]
-    Return information about client connections. Options:
-    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)
-      Return clients of specified type.
+    * ID <client-id> [<client-id> ...]
+      Kill connections with one of these IDs.
+    * (MAXAGE|IDLE) <seconds>
+      Kill connections that have been open, or silent, for at least so long.
+    * (NAME|LIB-NAME|LIB-VER|DB|IP) <value>
+      Kill connections that have this value.
+    * (FLAGS|CAPA) <letters>
+      Kill connections that have all of these flags or capabilities.
+    NOT- before an option inverts it, except for SKIPME, MAXAGE and IDLE.
+LIST [<option> <value> ...]
+    Describe connections. The options are those of KILL; SKIPME defaults to no.
 UNPAUSE
     Stop the current client pause, resuming traffic.
 PAUSE <timeout> [WRITE|ALL]
@@ -247,7 +256,9 @@ FLUSH [ASYNC|SYNC]
 KILL
     Fails: a script that runs too long ends by itself.
 LOAD <script>
-    Store a script for the whole cluster.",
+    Store a script for the whole cluster.
+SHOW <sha1>
+    Return the source of a script.",
     ),
     (Id::SESSION,
         "\
@@ -269,6 +280,28 @@ LEN
     Return the length of the slowlog.
 RESET
     Reset the slowlog.",
+    ),
+    (Id::XGROUP,
+        "\
+CREATE <key> <groupname> <id|$> [MKSTREAM] [ENTRIESREAD <count>]
+    Add a consumer group that reads after the ID. MKSTREAM also creates the stream.
+CREATECONSUMER <key> <groupname> <consumer>
+    Add a consumer to the group.
+DELCONSUMER <key> <groupname> <consumer>
+    Remove a consumer. Its entries are no longer pending.
+DESTROY <key> <groupname>
+    Remove the group, with its consumers and its list of pending entries.
+SETID <key> <groupname> <id|$> [ENTRIESREAD <count>]
+    Have the group read after the ID.",
+    ),
+    (Id::XINFO,
+        "\
+CONSUMERS <key> <groupname>
+    List the consumers of a group.
+GROUPS <key>
+    List the consumer groups of a stream.
+STREAM <key> [FULL [COUNT <count>]]
+    Describe a stream. FULL adds its entries, groups and pending entries.",
     ),
 ];
 

@@ -82,7 +82,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if !state.takes(Way::Read) {
         return Verdict::Wait;
     }
-    let Some(cursor) = cursor_of(args.at(1)) else {
+    let Some(cursor) = sunstar_commands::cursor::read(args.at(1)) else {
         return state.fail("ERR invalid cursor");
     };
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
@@ -97,17 +97,6 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     gateway.router.begin_survey(&mut gateway.cx, state, job, |steps| {
         steps.scan_from((slot, place), &words);
     })
-}
-
-/// A cursor, as the C library reads numbers: a sign and zeros may stand before it.
-fn cursor_of(text: &[u8]) -> Option<u64> {
-    if text.is_empty() {
-        return Some(0);
-    }
-    let text = std::str::from_utf8(text).ok()?;
-    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());
-    if is_number { digits.parse().ok() } else { None }
 }
 
 #[derive(Debug)]

@@ -17,7 +17,7 @@ use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
 use crate::plan::{Way, Work};
 use crate::protocol::{Args, INNER, NOT_AN_INTEGER, Unfit, Verdict, keys, unknown, wrong_arity};
-use crate::routing::{Polled, has_patterns};
+use crate::routing::{BlockingCommand, has_patterns};
 
 pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let reach = Way::Write.at(Slot::of_key(args.at(1)));
@@ -28,6 +28,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let Some(inner) = Command::named(args.at(INNER)) else {
         return gateway.cx.reject(state, command, &unknown(args.within(INNER)));
     };
+    let inner = inner.narrowed(args.get(INNER + 1));
     if !inner.accepts(args.len() - INNER) {
         return gateway.cx.reject(state, command, &wrong_arity(inner.name));
     }
@@ -55,10 +56,10 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if let Some(moved) = gateway.cx.moved(state, slot, Way::Write) {
         return gateway.cx.reject(state, command, &moved);
     }
-    if may_cross && let Some(polled) = Polled::once(state, inner, args) {
-        return gateway.router.poll(&mut gateway.cx, state, polled);
+    if may_cross && let Some(blocking) = BlockingCommand::once(state, inner, args) {
+        return gateway.router.advance_wait(&mut gateway.cx, state, &blocking);
     }
-    // Groups would take it for the mark of a try that is polled.
+    // Groups would take it for the mark of a try before the timeout.
     if may_cross && args.at(3).ends_with(b"?") {
         return gateway.cx.reject(state, command, NOT_AN_INTEGER);
     }

@@ -60,6 +60,16 @@ pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
 }
 
+pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    match script_by_sha(gateway, state, args.at(2)) {
+        Ok(program) => state.reply(|writer| writer.bulk(&program.source)),
+        Err(Unresolved::Error(error)) if error == NO_SCRIPT => {
+            state.fail("NOSCRIPT No matching script.")
+        }
+        Err(unresolved) => state.give_up(unresolved),
+    }
+}
+
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 || args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
         return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");

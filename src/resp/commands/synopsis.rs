@@ -37,6 +37,7 @@ const INTEGERS: &[&str] = &[
     "decrement",
     "destination-db",
     "end",
+    "entries-read",
     "frequency",
     "increment",
     "index",
@@ -44,6 +45,7 @@ const INTEGERS: &[&str] = &[
     "index2",
     "milliseconds",
     "min-match-len",
+    "ms",
     "len",
     "limit",
     "rank",
@@ -227,7 +229,7 @@ impl Argument {
 
 /// Whether a word stands for itself.
 fn is_token(word: &str) -> bool {
-    word.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'-')
+    word.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'-'))
 }
 
 /// The next word or bracket.

@@ -44,8 +44,12 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         None => Way::Write.into(),
     };
     let is_one_call = reach.home.is_some() && !may_cross && transaction.plain.is_empty();
+
+    let is_merged = transaction.plain.is_empty()
+        && state.multi.watched.is_empty()
+        && router.pipelines(cx, state, work);
     let is_deferred = is_one_call && cx.defers(state, reach, || size);
-    if !is_deferred && !state.takes(reach) {
+    if !is_merged && !is_deferred && !state.takes(reach) {
         return Verdict::Wait;
     }
     let command = state.called().container();

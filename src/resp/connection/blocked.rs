@@ -7,7 +7,7 @@ use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::{Protocol, Writer};
 
-use crate::protocol::{INNER, Shared};
+use crate::protocol::{INNER, STOPPING, Shared};
 
 /// How long past its own timeout a command waits for a majority.
 pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
@@ -36,7 +36,7 @@ pub(crate) struct Blocked {
     pub(crate) refusals: u32,
     pub(crate) ending: Option<Ending>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
-    pub(crate) may_poll: bool,
+    pub(crate) may_cross: bool,
 }
 
 /// Why a wait is cancelled.
@@ -46,6 +46,20 @@ pub(crate) enum Ending {
     Error,
     Denied,
     Stopping,
+}
+
+impl Ending {
+    /// What its client is told; `None`: the same as at a timeout.
+    pub(crate) const fn error(self) -> Option<&'static str> {
+        match self {
+            Self::Timeout => None,
+            Self::Error => Some("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+            Self::Denied => {
+                Some("NOPERM No permissions to access a key, or to run the command, any longer")
+            }
+            Self::Stopping => Some(STOPPING),
+        }
+    }
 }
 
 /// The outcome of a step.
@@ -93,7 +107,7 @@ impl Wait {
         let args = if id_of(args)? == Id::CALL_ONCE { args.get(INNER..)? } else { args };
         let (text, unit) = match id_of(args)? {
             Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
-            Id::XREAD => {
+            Id::XREAD | Id::XREADGROUP => {
                 (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)
             }
             _ => (args.last()?, 1e6),
@@ -106,8 +120,8 @@ impl Wait {
 
 impl Blocked {
     /// If the wait is to be taken over after this reply: its command as a client would send it, with each `$` resolved.
-    pub(crate) fn request_to_poll(&self, reply: &[u8]) -> Option<Vec<u8>> {
-        let error = reply.strip_prefix(b"-").filter(|_| self.may_poll && self.ending.is_none())?;
+    pub(crate) fn request_across(&self, reply: &[u8]) -> Option<Vec<u8>> {
+        let error = reply.strip_prefix(b"-").filter(|_| self.may_cross && self.ending.is_none())?;
         let ids = error.strip_prefix(SLOT_ELSEWHERE.as_bytes())?.trim_ascii_end();
         let ids: Vec<_> = ids.split(|&byte| byte == b' ').skip(1).collect();
         let call = arguments_of(&self.wait.command)?;

@@ -26,6 +26,9 @@ pub(crate) const BURST_MAX: usize = 1_024;
 /// The same of reads: after small values there may be large ones, and all these are held at once.
 const READS_MAX: usize = 128;
 
+/// So many commands in a row ride in a transaction across groups without need. More are cheaper in a burst of their own.
+const RIDERS_MAX: usize = 32;
+
 /// Bytes of replies to a burst, as far as those to the last one tell.
 const BURST_REPLIES: usize = 1 << 20;
 
@@ -54,6 +57,8 @@ pub(crate) struct Burst {
     pub(crate) deferred: Option<Box<Deferred>>,
     /// Its commands go that way.
     pub(super) is_deferred: bool,
+    /// If its commands are merged into transactions across groups: how many of the last ones had no need of that.
+    merged: Option<usize>,
     /// The last commands that came together could not go together by themselves, so the next burst is deferred.
     scatters: bool,
     /// How many of its commands go to another slot than the first.
@@ -82,6 +87,7 @@ impl Default for Burst {
             messages: Vec::new(),
             deferred: None,
             is_deferred: false,
+            merged: None,
             scatters: false,
             first: Way::Node.into(),
             elsewhere: 0,
@@ -119,7 +125,29 @@ impl Burst {
     pub(super) fn takes(&self, reach: Reach) -> bool {
         let keeps_order = self.order == Order::None || !self.is_deferred && self.goes_with(reach);
         self.in_flight == 0
-            || self.has_room(reach.way) && keeps_order && self.reached.takes(self.as_ordered(reach))
+            || self.merged.is_none()
+                && self.has_room(reach.way)
+                && keeps_order
+                && self.reached.takes(self.as_ordered(reach))
+    }
+
+    /// Whether its commands are merged into transactions across groups. No other kind joins them.
+    #[inline]
+    pub(crate) const fn is_merged(&self) -> bool {
+        self.in_flight > 0 && self.merged.is_some()
+    }
+
+    /// Whether work that can be merged is. `crosses`: its keys are in several groups.
+    pub(crate) fn merges(&self, way: Way, crosses: bool) -> bool {
+        if self.in_flight == 0 {
+            return crosses && way == Way::Write;
+        }
+        self.has_room(way) && self.merged.is_some_and(|riders| crosses || riders < RIDERS_MAX)
+    }
+
+    /// Such work has just begun.
+    pub(crate) fn note_merged(&mut self, crosses: bool) {
+        self.merged = Some(if crosses { 0 } else { self.merged.unwrap_or(0) + 1 });
     }
 
     /// Whether a command that is taken now continues a chain.
@@ -193,7 +221,7 @@ impl Burst {
     pub(super) fn add(&mut self, reach: Reach) {
         if self.in_flight == 0 {
             (self.first, self.elsewhere, self.replied) = (reach, 0, 0);
-            (self.is_deferred, self.scatters) = (false, false);
+            (self.is_deferred, self.scatters, self.merged) = (false, false, None);
             self.notes.clear();
             self.reached.clear();
         } else {

@@ -21,6 +21,8 @@ pub(crate) struct Client {
     pub(crate) name: Vec<u8>,
     pub(crate) library: Vec<u8>,
     pub(crate) library_version: Vec<u8>,
+    /// Whether it has sent `CLIENT CAPA redirect`. Only filters ask: a plain listener never redirects.
+    pub(crate) takes_redirects: bool,
 }
 
 impl Client {
@@ -41,6 +43,7 @@ impl Client {
             name,
             library,
             library_version,
+            takes_redirects: false,
         }
     }
 }

@@ -63,6 +63,8 @@ pub(crate) enum Shape {
     Queued,
     /// Part of the multi-step command of this number.
     Step { number: u64, step: Step },
+    /// Nothing: it is for a watcher of a blocked client.
+    Watcher,
     /// The sequencer knows: it concerns one of its calls.
     Sequenced(Sequenced),
 }
@@ -74,8 +76,10 @@ pub(crate) enum Sequenced {
     Command(usize),
     /// The same with a reply that tells the age of its keys.
     Aged(usize),
-    /// The claim or the release of one group's part of the claim with this nonce.
-    Claim(u64, u32),
+    /// The lock with this nonce waits in a group's queue.
+    Queue(u64),
+    /// It asks for one group's part.
+    Lock(u64, u32),
 }
 
 impl Pending {
@@ -98,7 +102,14 @@ impl Pending {
 
     fn success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
         match (self.shape, applied.effect) {
-            (Shape::Ok | Shape::Queued | Shape::Step { .. } | Shape::Sequenced(_), _) => {
+            (
+                Shape::Ok
+                | Shape::Queued
+                | Shape::Step { .. }
+                | Shape::Watcher
+                | Shape::Sequenced(_),
+                _,
+            ) => {
                 writer.ok();
             }
             (Shape::Number, _) => writer.integer(applied.number),

@@ -10,6 +10,7 @@ use sunstar_wire::resp::{Reader, Token};
 
 use super::blocked::{Blocked, Wait};
 use super::pending::Pending;
+use super::wait_across::WaitAcross;
 use crate::protocol::{Rope, Shared};
 
 /// Bytes of elements in one push, about.
@@ -20,6 +21,8 @@ const PUSH_BYTES: usize = 512 << 10;
 pub(crate) struct Waiting {
     /// Its command that may wait for an element.
     pub(crate) blocked: Option<Box<Blocked>>,
+    /// The same if its keys are in several groups. Then `blocked` is only one of its tries.
+    pub(crate) across: Option<Box<WaitAcross>>,
     /// Replies with popped elements that its socket has not taken, oldest first.
     pub(crate) undelivered: VecDeque<(Popped, Pending)>,
     /// Its input has ended, and it was tested for whether it still listens (`blocking/handover.rs`).

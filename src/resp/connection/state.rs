@@ -1,8 +1,8 @@
 //! One connection, and what a command may do with it.
 
 use sunstar_acl::{DEFAULT_USER, Login};
-use sunstar_base::locked_key::LockedKey as Stake;
-use sunstar_base::{ConnectionId, Time};
+
+use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_commands::Command;
 use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::{Protocol, Writer};
@@ -163,6 +163,7 @@ impl Connection {
     /// Whether its commands wait for anything.
     pub(crate) const fn is_waiting(&self) -> bool {
         self.burst.in_flight > 0
+            || self.waiting.across.is_some()
             || self.is_postponed
             || self.replies.is_full
             || self.is_at_barrier()
@@ -170,7 +171,9 @@ impl Connection {
 
     /// Whether it waits for an element or for the end of a pause.
     pub(crate) const fn is_blocked(&self) -> bool {
-        self.is_postponed || self.waiting.blocked.is_some()
+        self.is_postponed
+            || self.waiting.blocked.is_some()
+            || matches!(&self.waiting.across, Some(it) if it.has_waited)
     }
 
     /// Whether a command is in flight that is to be alone.
@@ -257,11 +260,11 @@ impl Connection {
     pub(crate) fn defer(
         &mut self,
         pending: Pending,
-        stake: Stake,
+        place: (Slot, Option<&[u8]>),
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
         self.burst.is_deferred = true;
-        self.burst.deferred.get_or_insert_default().push(pending, stake, write);
+        self.burst.deferred.get_or_insert_default().push(pending, place, write);
         Verdict::Begun
     }
 
@@ -334,7 +337,7 @@ impl Connection {
     /// Whether its command has found no element, and waits for one.
     pub(crate) fn awaits_element(&self) -> bool {
         self.waiting.blocked.as_ref().is_some_and(|it| it.has_waited)
-            || self.prefetch.as_ref().is_some_and(|it| it.has_waited)
+            || self.waiting.across.as_ref().is_some_and(|it| it.has_waited)
     }
 
     /// The call of a transaction has its outcome.

@@ -35,6 +35,7 @@ impl Submitter {
         };
         let mut core = Core::new(std::slice::from_ref(&settings.client_address), options);
         core.outwait_long_calls();
+        core.share_stream(false);
         core.limit_long_replies(budget.limit);
         let (pending, free_tickets, long, fetched, buffer) = Default::default();
         Self { core, pending, free_tickets, long, fetched, buffer }

@@ -7,7 +7,7 @@ use super::state::Context;
 use crate::connection::Connection;
 use crate::protocol::Verdict;
 
-/// How often commands that wait for the users, the throttle or a polled key are tried again.
+/// How often commands that wait for the users, the throttle or a group are tried again.
 const RETRY_AFTER: Micros = Micros::from_millis(50);
 
 impl Context {

@@ -113,6 +113,7 @@ impl Context {
             }
         }
         let (mut reached, end) = (Reached::default(), state.burst.first_parked());
+        self.calls.core.share_stream(true);
         while let Some(&(mut pending, rejection)) = fallback.failed.front() {
             if pending.reach.way == Way::LoggedRead {
                 pending.reach.way = Way::Read;
@@ -136,6 +137,7 @@ impl Context {
             fallback.failed.pop_front();
         }
         self.calls.core.chain(false);
+        self.calls.core.share_stream(false);
         self.connections.put_back(state);
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::{KEY_MAX, LONG_CALL_MAX};
-use sunstar_base::locked_key::LockedKey as Stake;
+
 use sunstar_base::scope::Scope;
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::core::Tail;
@@ -152,7 +152,7 @@ impl Context {
     ) -> Verdict {
         let size = self.calls.buffer.len() + args.size();
         if way == Way::Write && self.defers(state, way.at(slot), || size) {
-            return self.defer(state, command, (way.at(slot), Stake::whole(slot)), args);
+            return self.defer(state, command, way.at(slot), (slot, None), args);
         }
         let is_staged = self.is_staged(size);
         if !state.takes(if is_staged { Way::Node.into() } else { way.at(slot) }) {
@@ -184,11 +184,12 @@ impl Context {
         &self,
         state: &mut Connection,
         command: &'static Command,
-        (reach, claimed): (Reach, Stake),
+        reach: Reach,
+        place: (Slot, Option<&[u8]>),
         args: Args<'_>,
     ) -> Verdict {
         let pending = state.begin_call(command, (reach, Shape::Reply), self.now);
-        state.defer(pending, claimed, |calls| {
+        state.defer(pending, place, |calls| {
             calls.extend_from_slice(&self.calls.buffer);
             args.from(0).for_each(|it| push_argument(calls, it));
         })
@@ -295,6 +296,8 @@ pub(crate) fn rope_of(head: Vec<u8>, args: Args<'_>) -> Rope {
 pub(crate) fn write_head(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
     scope.write(call);
+    // The name of a subcommand follows with the arguments.
+    let command = if command.is_subcommand() { command.id.command().container() } else { command };
     push_argument(call, command.name.as_bytes());
     let name = call.len() - command.name.len();
     call[name..].make_ascii_uppercase();

@@ -132,14 +132,14 @@ impl Gateway {
     /// A line for each client of this core that is meant.
     fn lines_of(&self, filter: &Filter) -> Vec<(u64, String)> {
         let clients = self.cx.connections.iter();
-        let meant = clients.filter(|client| filter.takes(client, client.age(self.cx.now)));
+        let meant = clients.filter(|client| filter.takes(client, self.cx.now));
         meant.map(|client| (client.client.id, client.describe(self.cx.now))).collect()
     }
 
     /// Closes the clients of this core that are meant, each once it has the answers to what it sent.
     fn kill(&mut self, filter: &Filter) -> usize {
         let clients = self.cx.connections.iter();
-        let meant = clients.filter(|client| filter.takes(client, client.age(self.cx.now)));
+        let meant = clients.filter(|client| filter.takes(client, self.cx.now));
         let doomed: Vec<_> = meant.map(|client| client.id).collect();
         for &client in &doomed {
             self.blocking.close_other(&mut self.cx, client);

@@ -11,7 +11,7 @@ use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Way};
 use crate::protocol::{NO_ROOM, Shared, elements_in, reply_of};
-use crate::routing::outage_of;
+use crate::routing::{note_watcher, outage_of};
 use crate::tracking::{note_carried_out, note_write};
 
 /// Bytes that a socket is given at once, at most. More are given in parts.
@@ -44,6 +44,12 @@ impl Gateway {
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long.end(ticket);
+            if pending.shape == Shape::Watcher {
+                let outcome = reply_of(&completion.outcome).map(<[u8]>::to_vec);
+                current = None;
+                note_watcher(&mut self.cx, (pending.connection, ticket), outcome);
+                continue;
+            }
             if let Shape::Sequenced(call) = pending.shape {
                 let sequencer = &mut self.router.sequencer;
                 match sequencer.take((call, pending), &completion.outcome, self.cx.now) {

@@ -14,6 +14,7 @@ use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, Mode, NodeFigures, Parameter, Stamp, View};
 use crate::planted::{Mistake, makes};
+use crate::routing::end_wait_across;
 use crate::stats::{CrossTotals, Totals};
 
 impl Gateway {
@@ -149,6 +150,8 @@ impl Gateway {
         if let Some(state) = self.cx.connections.get_mut(connection) {
             self.pubsub.remove_all(state);
             self.tracker.forget_target(state.client.id);
+            let wait = state.waiting.across.take();
+            end_wait_across(&mut self.cx, wait);
         }
         match self.cx.connections.get_mut(connection) {
             Some(state) if state.burst.in_flight > 0 => {

@@ -9,6 +9,7 @@ use crate::connection::{BURST_MAX, Connection, ReplyMode};
 use crate::gateway::Gateway;
 use crate::plan::Watchlist;
 use crate::protocol::{Args, STOPPING, TOLD_MAX, Verdict, keys, told, unknown, wrong_arity};
+use crate::routing::end_wait_across;
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
 /// could be commands.
@@ -103,7 +104,7 @@ impl Gateway {
                 self.queue(state, called, args)
             }
             (Run::Here(run) | Run::Alone(run), _) => self.run_here(state, (called, run), args),
-            (Run::Keyed, _) => self.router.keyed(&mut self.cx, state, command, args),
+            (Run::Keyed, _) => self.router.keyed(&mut self.cx, state, called, args),
         };
         self.answered(state, Some(called), args, verdict)
     }
@@ -151,6 +152,7 @@ impl Gateway {
         if state.prefetch.take().is_some() {
             // The command was rejected before it could look at what the registry said.
             state.libraries = None;
+            end_wait_across(&mut self.cx, state.waiting.across.take());
         }
         if state.tracking.is_some() {
             self.tracker.note_reads(state, called, args, verdict);

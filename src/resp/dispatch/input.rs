@@ -161,6 +161,7 @@ impl Gateway {
         state.replies.is_full = false;
         let map = (!self.cx.has_one_owner).then_some(&self.cx.view.map);
         state.burst.open(self.router.order(&self.cx, state.mode()), map);
+        self.cx.calls.core.share_stream(true);
         while !state.is_closing {
             self.cx.calls.core.chain(state.burst.is_chained());
             if state.input.long.is_some() {
@@ -227,6 +228,7 @@ impl Gateway {
             }
         }
         self.cx.calls.core.chain(false);
+        self.cx.calls.core.share_stream(false);
         state.input.executed += taken;
         self.cx.stats.pipelined += state.burst.ordered_across_slots() as u64;
         if taken == bytes.len() {

@@ -54,7 +54,8 @@ fn check(
     }
     let is_short = || args.size() <= CONTROL_MAX && args.from(0).all(|it| it.len() <= VALUE_MAX);
     match called.id {
-        Id::ONCE => match Command::named(args.at(INNER)) {
+        Id::ONCE => match Command::named(args.at(INNER)).map(|it| it.narrowed(args.get(INNER + 1)))
+        {
             Some(inner) if inner.id != Id::ONCE && inner.accepts(args.len() - INNER) => {
                 check(cx, state, inner, args.within(INNER))
             }

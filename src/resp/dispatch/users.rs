@@ -58,6 +58,10 @@ impl Gateway {
 
     /// Ends a wait for an element if the user has lost the right to it.
     fn review_wait(&mut self, id: ConnectionId) {
+        // A wait across groups has its rights checked whenever it is looked at.
+        self.cx.outbox.ready.extend(
+            self.cx.connections.get(id).and_then(|it| it.waiting.across.as_ref()).map(|_| id),
+        );
         if let Some(state) = self.cx.connections.get(id)
             && let (Some(login), Some(blocked)) = (&state.auth.login, &state.waiting.blocked)
             && check_again(login.user(), arguments_of(&blocked.wait.command)).is_err()

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use sunstar_base::{Micros, Time};
 
-/// The version of Redis that clients take this for. Commands and texts are those of 7.2. What 7.4 has beside them, for
-/// strings and connections, is served as well, and clients keep copies of values (`CLIENT TRACKING`) from it on only.
+/// The version of Redis that clients take this for. Libraries choose commands by it, so `tools/likeness` checks that its
+/// commands and options are served.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 /// What a gateway is told of its node once.

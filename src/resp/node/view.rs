@@ -91,6 +91,16 @@ pub struct View {
 }
 
 impl View {
+    /// Whether the group of a slot may be unable to answer.
+    pub(crate) fn seems_down(&self, slot: Slot) -> bool {
+        let group = self.group_of(slot);
+        let members = self.map.group(group).map_or(&[][..], |info| &info.members);
+        let down =
+            members.iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count();
+        // In a large cluster, a healthy group's leader may be unknown too.
+        down > 0 && (self.leader(group).is_none() || 2 * down >= members.len())
+    }
+
     /// The group whose slot it is.
     pub(crate) fn group_of(&self, slot: Slot) -> GroupId {
         self.map.group_of(slot)

@@ -4,12 +4,13 @@
 //! share a slot. Its part goes first, and the others follow only if it succeeded.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::mem;
 use std::ops::Range;
+use std::{iter, mem};
 
+use sunstar_base::call::push_argument;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_base::sources::Name;
-use sunstar_base::{Slot, decimal};
+use sunstar_base::{Slot, WallTime, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
 
@@ -26,6 +27,9 @@ const PART_OVERHEAD: usize = 1 << 10;
 
 /// Arguments of a call that may come before its command's first, at most: a scope and a name.
 const HEAD_MAX: usize = 4;
+
+/// Bytes of options that are repeated for each slot, at most. Any one lifetime fits.
+const OPTION_BYTES_MAX: usize = 128;
 
 /// The reply to a transaction whose watched keys have changed.
 pub(crate) const ABORTED: &[u8] = b"_\r\n";
@@ -49,7 +53,11 @@ pub(crate) struct Work {
     /// It has a command on the whole keyspace.
     pub(crate) is_wide: bool,
     /// It is one try of a blocking command, which goes on waiting if this finds nothing.
-    pub(crate) is_polled: bool,
+    pub(crate) is_try: bool,
+    /// Since when that command has waited, if keys may be reserved for it.
+    pub(crate) woken: Option<WallTime>,
+    /// What it asks of one slot may follow from the replies of another.
+    pub(crate) has_dependencies: bool,
     /// The name of the script, if that is all it is.
     pub(crate) script: Option<Name>,
     /// The slot in which it has to run, as `ONCE` has where it keeps its record.
@@ -103,6 +111,16 @@ enum Sum {
 impl Work {
     pub(crate) fn command(call: Rope, slots: Vec<Slot>, reads: bool) -> Self {
         Self { calls: call, key_counts: vec![slots.len()], slots, reads, ..Self::default() }
+    }
+
+    /// Takes note of its last command, whose keys it has by now.
+    pub(crate) fn note_command(&mut self, command: &Command) {
+        let slots = &self.slots[self.slots.len() - self.key_counts.last().unwrap_or(&0)..];
+        self.has_dependencies |= only_one(slots).is_none()
+            && !matches!(
+                command.id,
+                Id::DEL | Id::EXISTS | Id::MGET | Id::MSET | Id::TOUCH | Id::UNLINK
+            );
     }
 
     /// Bytes of it as one call, or a few more.
@@ -173,6 +191,7 @@ impl Split {
         let (width, sum) = match Command::of_call(first[name])?.id {
             // A value is missing. Without any arguments it gets the same error.
             Id::MSET if rest.len() % 2 == 1 => return self.add((calls, head), &[], anywhere),
+            Id::MSETEX => return self.add_msetex((calls, head), rest, slots),
             Id::MSET => (2, Sum::One(None)),
             Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, Sum::Number(0)),
             Id::MGET => (1, Sum::Values(vec![None; slots.len()])),
@@ -181,13 +200,43 @@ impl Split {
         let words_of = |at: &usize| {
             rest[at * width].start - size_of::<u32>()..rest[at * width + width - 1].end
         };
-        let mut positions: Vec<usize> = (0..slots.len()).collect();
-        positions.sort_by_key(|&at| slots[at]);
-        for own in positions.chunk_by(|&one, &other| slots[one] == slots[other]) {
+        for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let ranges = [head.clone()].into_iter().chain(own.iter().map(words_of));
             self.share(slots[own[0]], calls, ranges, own.to_vec());
         }
         Some(sum)
+    }
+
+    /// Each slot gets its own count and pairs, and the lifetime. `NX` and `XX` concern all keys, so they cannot be split.
+    fn add_msetex(
+        &mut self,
+        (calls, head): (&Rope, Range<usize>),
+        arguments: &[Range<usize>],
+        slots: &[Slot],
+    ) -> Option<Sum> {
+        let (pairs, options) = arguments[1..].split_at(2 * slots.len());
+        let tail = pairs.last()?.end..arguments.last()?.end;
+        let is_condition =
+            |word: &[u8]| [b"NX", b"XX"].iter().any(|it| word.eq_ignore_ascii_case(*it));
+        if tail.len() > OPTION_BYTES_MAX
+            || options.iter().any(|it| is_condition(calls.get(it.clone())))
+        {
+            return None;
+        }
+        for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
+            let mut call = Rope::default();
+            call.append_range(calls, head.clone());
+            push_argument(call.end(), own.len().to_string().as_bytes());
+            for at in own {
+                call.append_range(
+                    calls,
+                    pairs[2 * at].start - size_of::<u32>()..pairs[2 * at + 1].end,
+                );
+            }
+            call.append_range(calls, tail.clone());
+            self.share(slots[own[0]], &call, iter::once(0..call.len()), own.to_vec());
+        }
+        Some(Sum::One(None))
     }
 
     /// Adds to a slot's part the call that consists of these `ranges` of `calls`.
@@ -312,6 +361,13 @@ impl Sum {
             }
         }
     }
+}
+
+/// The positions of these slots, with those of equal ones together and in their order.
+fn ordered_by_slot(slots: &[Slot]) -> Vec<usize> {
+    let mut positions: Vec<usize> = (0..slots.len()).collect();
+    positions.sort_by_key(|&at| slots[at]);
+    positions
 }
 
 fn only_one(slots: &[Slot]) -> Option<Slot> {

@@ -17,7 +17,7 @@ pub(crate) struct Spread {
     pub(crate) reach: Reach,
     /// One group seems to have all that it needs, and is asked first.
     pub(crate) is_local: bool,
-    /// It is a script that keeps to one slot, so a claim can cover it.
+    /// It is a script that keeps to one slot, so a pipeline's lock can cover it.
     pub(crate) may_defer: bool,
     /// The commands behind it wait if it turns out to need other groups.
     pub(crate) stops_chain: bool,
@@ -25,6 +25,8 @@ pub(crate) struct Spread {
     pub(crate) is_atomic: bool,
     /// It may share a transaction across groups with other clients' work.
     pub(crate) may_merge: bool,
+    /// It does so with the other commands of its burst, and keeps its order with them.
+    pub(crate) is_pipelined: bool,
     /// Whether it is split if the group turns out not to have all keys.
     pub(crate) falls_back: bool,
     /// The router's: set when a call across slots is answered.

@@ -65,6 +65,7 @@ pub(crate) struct Merged {
     /// It is a script that drafts are good for, so it may join a transaction that has begun.
     pub(crate) may_join: bool,
     pub(crate) home: Option<Slot>,
+    pub(crate) is_pipelined: bool,
 }
 
 impl<'a> Steps<'a> {
@@ -134,7 +135,7 @@ impl<'a> Steps<'a> {
         self.requests.push(Request { step, call, reads: false, pause, merged: None });
     }
 
-    /// A whole transaction across groups, which may share its rounds with others on the same slots.
+    /// A whole transaction across groups, which may share its rounds with others on the same keys.
     pub(crate) fn merge(&mut self, call: Rope, merged: Merged) {
         let (step, merged) = (Step { slot: merged.slots[0], part: 0 }, Some(Box::new(merged)));
         self.requests.push(Request { step, call, reads: false, pause: Micros(0), merged });

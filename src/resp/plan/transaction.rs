@@ -111,6 +111,7 @@ impl Transaction {
         let before = self.work.slots.len();
         self.work.slots.extend(slots);
         self.work.key_counts.push(self.work.slots.len() - before);
+        self.work.note_command(command);
         self.work.calls.push_length(head.len() + args.size());
         self.work.calls.end().extend_from_slice(head);
         args.append_to(&mut self.work.calls);

@@ -59,3 +59,8 @@ pub(crate) fn told(bytes: &[u8], length: usize) -> String {
     let bytes = bytes.split(|&byte| byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(bytes).into_owned()
 }
+
+/// Whether an error says that nothing was executed for want of a group or a key, for now.
+pub(crate) fn is_outage(error: &str) -> bool {
+    error.starts_with("CLUSTERDOWN") || error.starts_with("TRYAGAIN")
+}

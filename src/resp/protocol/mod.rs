@@ -13,7 +13,7 @@ pub(crate) use args::{Args, ENVELOPE_MAX, INNER, LIMITS};
 pub(crate) use budget::{Budget, Charge};
 pub(crate) use errors::{
     DISABLED, NO_MAJORITY, NO_ROOM, NOT_AN_INTEGER, STOPPING, SYNTAX, TOLD_MAX, VALUE_TOO_LARGE,
-    told, too_many, unknown, wrong_arity,
+    is_outage, told, too_many, unknown, wrong_arity,
 };
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
 pub(crate) use replies::{

@@ -1,7 +1,7 @@
 //! Work on any keys that happens at one moment, by the cheapest way that is open to it.
 //!
 //! ```text
-//! one group seems to have all keys ──▶ one call there ── a key is elsewhere, or held ──┐
+//! one group seems to have all keys ──▶ one call there ── a key is elsewhere ───────────┐
 //! MGET, EXISTS or TOUCH ──▶ two rounds of reads ── the keys change every time ─────────┤
 //! anything else ───────────────────────────────────────────────────────────────────────┴─▶ `merging` ─▶ `crossing`
 //! ```
@@ -11,17 +11,19 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, SlotSet};
+use sunstar_client::Rejection;
+use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::{Answer, STRAYED, Step as Kind};
 
 use super::coordination::{Coordination, Habit, Stay};
 use super::crossing::{Crossing, Told};
 use super::merger::APART;
-use super::poller::ends_wait;
+
 use super::state::EncodedMultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Merged, Split, Spread, Step, Steps, Way, Work};
 use crate::planted::{Mistake, makes};
-use crate::protocol::{Rope, Shared, UNREADABLE, is_unknown_call};
+use crate::protocol::{Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
 
 /// Reads are repeated so often before their slots are held.
 const PEEKS_MAX: u32 = 3;
@@ -65,6 +67,8 @@ struct Peek {
     collected: usize,
     is_second_round: bool,
     has_changed: bool,
+    /// Of the second round.
+    validity: Validity,
     /// A group lacks one of its slots.
     is_foreign: bool,
     error: Option<String>,
@@ -78,7 +82,9 @@ impl Atomic {
         let mut atomic = Self { shared, spread, habit, phase: Phase::Local, has_reply: false };
         let work = &atomic.spread.work;
         let leaves = is_alone && atomic.habit.as_ref().is_some_and(Habit::expects_to_leave);
-        if atomic.spread.is_local && !leaves {
+        if atomic.spread.is_pipelined {
+            atomic.cross(steps);
+        } else if atomic.spread.is_local && !leaves {
             let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
             let is_across = work.is_wide || work.slots.iter().any(|&slot| slot != work.slots[0]);
             Scope { is_across, ..Scope::default() }.write(call.end());
@@ -100,7 +106,18 @@ impl Atomic {
             let work @ &Work { may_divert, script, home, .. } = &self.spread.work;
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
             let may_join = home.is_none() && self.habit.as_ref().is_some_and(Habit::is_drafted);
-            steps.merge(work.bare(), Merged { slots, sources, may_divert, script, may_join, home });
+            steps.merge(
+                work.bare(),
+                Merged {
+                    slots,
+                    sources,
+                    may_divert,
+                    script,
+                    may_join,
+                    home,
+                    is_pipelined: self.spread.is_pipelined,
+                },
+            );
             (self.spread.split, self.phase) = (None, Phase::Merged);
             return;
         }
@@ -110,8 +127,14 @@ impl Atomic {
         // The whole keyspace needs runs, which only the home asks for.
         let home = work.home.or(work.is_wide.then(|| self.shared.most_contested(&work.slots)));
         let scripts = work.may_divert.then_some(work.script).into_iter();
-        let crossing =
-            Crossing::begin(self.shared.clone(), call, (&work.slots, home), scripts, steps);
+        let crossing = Crossing::begin(
+            self.shared.clone(),
+            call,
+            (&work.slots, home),
+            scripts,
+            work.woken,
+            steps,
+        );
         (self.spread.split, self.phase) = (None, Phase::Crossing(Box::new(crossing)));
     }
 
@@ -174,7 +197,7 @@ impl Atomic {
         }
         if let Some(error) = peek.error.take() {
             (self.spread.outcome, self.has_reply) = (Some(Err(error)), true);
-        } else if peek.is_foreign || peek.has_changed {
+        } else if peek.is_foreign || peek.has_changed || peek.is_between_clocks() {
             let tries = if peek.is_foreign { PEEKS_MAX } else { peek.tries + 1 };
             if !self.peek(tries, steps) {
                 self.cross(steps);
@@ -190,6 +213,12 @@ impl Atomic {
 }
 
 impl Peek {
+    /// Whether a key was found that had expired by the clock of another group, where a key was missing. Clocks that are far
+    /// apart are not waited for.
+    const fn is_between_clocks(&self) -> bool {
+        self.validity.has_lapsed() && self.validity.locked_at - self.validity.expiry <= SKEW_MAX_MS
+    }
+
     fn begin_round(&mut self, steps: &mut Steps<'_>) {
         self.unsent = self.parts.keys().rev().copied().collect();
         self.send(steps);
@@ -218,7 +247,8 @@ impl Peek {
         let bytes = outcome.map_err(fail).ok()?;
         let (_, known) = self.parts.get_mut(&slot).expect("it was sent");
         match Answer::read(&bytes) {
-            Some(Answer::Stamped(stamp, _)) if self.is_second_round => {
+            Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
+                self.validity = self.validity.and(Validity::take(&mut rest).unwrap_or_default());
                 self.has_changed |= stamp != *known && !makes(Mistake::ReadsNotCompared);
             }
             Some(Answer::Stamped(stamp, reply)) => {
@@ -260,6 +290,16 @@ impl EncodedMultiStep for Atomic {
             Phase::Merged => Some(outcome),
             Phase::Crossing(crossing) => crossing.take(step.slot, outcome, steps),
         };
+        // A read is never uncertain.
+        let told = told.map(|told| {
+            told.map_err(|it| {
+                if self.spread.work.reads && it == UNCERTAIN {
+                    refusal(Rejection::TimedOut)
+                } else {
+                    it
+                }
+            })
+        });
         if told.is_some() {
             (self.spread.outcome, self.has_reply) = (told, true);
         }
@@ -270,9 +310,7 @@ impl EncodedMultiStep for Atomic {
     }
 
     fn finish(&mut self, state: &mut Connection) {
-        if self.spread.work.is_polled
-            && !ends_wait(state.prefetch.get_or_insert_default(), self.spread.outcome.as_ref())
-        {
+        if self.spread.work.is_try && !state.ends_wait(self.spread.outcome.as_ref()) {
             return;
         }
         self.spread.finish(state);

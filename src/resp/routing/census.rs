@@ -13,7 +13,7 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_client::Rejection;
+
 use sunstar_commands::Id;
 use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::{Reader, Token, Writer};
@@ -21,14 +21,14 @@ use sunstar_wire::resp::{Reader, Token, Writer};
 use super::atomic::Atomic;
 use super::coordination::Coordination;
 use super::crossing::Told;
-use super::pops::is_outage;
+
 use super::spread::work_everywhere;
 use super::state::{EncodedMultiStep, Router};
 use super::survey::Survey;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::plan::{ExecReply, Spread, Step, Steps, Way, Work};
-use crate::protocol::{Args, UNCERTAIN, UNREADABLE, Verdict, is_unknown_call, refusal};
+use crate::protocol::{Args, UNREADABLE, Verdict, is_outage, is_unknown_call};
 
 /// Bytes of a reply that is made again, at most. It would pass through the logs while all other clients wait.
 const REPEATED_MAX: usize = 16 << 20;
@@ -159,10 +159,7 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
         };
         match outcome {
             Some(Ok(reply)) => Some(ExecReply::Reply(reply.into())),
-            // A read is never uncertain.
-            Some(Err(error)) if error == UNCERTAIN => {
-                Some(ExecReply::Error(refusal(Rejection::TimedOut)))
-            }
+
             Some(Err(error)) if is_outage(&error) => Some(ExecReply::Error(error)),
             _ => self.survey.take_reply(),
         }

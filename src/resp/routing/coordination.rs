@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use sunstar_base::sources::Name;
-use sunstar_base::{Micros, Slot, WallTime};
+use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_kv::Drafter;
 use sunstar_txn::coordinator::Drafting;
 
 use crate::node::{Settings, View};
 use crate::stats::CrossTotals;
 
-/// A script that has stayed within its slot so often, and has never left its group, may run under a claim.
+/// A script that has stayed within its slot so often, and has never left its group, may run under a pipeline's lock.
 const LOCAL_RUNS: u8 = 16;
 
 /// One that has left its group is not tried within it for so many runs.
@@ -35,6 +35,10 @@ pub(crate) struct Coordination {
     pub(super) drafter: RefCell<Drafter>,
     /// The last fence that each slot has told, unless that was 0.
     pub(super) fences: RefCell<BTreeMap<Slot, u64>>,
+    /// What is added to this core's time for the date that the groups go by, in microseconds.
+    date_offset: Cell<Option<u64>>,
+    /// The age of its youngest transaction.
+    last_since: Cell<u64>,
     totals: Cell<CrossTotals>,
 }
 
@@ -61,12 +65,48 @@ pub(super) enum Stay {
 impl Coordination {
     pub(crate) fn new(settings: &Settings, view: &View) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (conflicts, habits, drafter, fences, totals) = Default::default();
-        Self { patience: settings.patience, random, conflicts, habits, drafter, fences, totals }
+        let (conflicts, habits, drafter, fences, date_offset, last_since, totals) =
+            Default::default();
+        Self {
+            patience: settings.patience,
+            random,
+            conflicts,
+            habits,
+            drafter,
+            fences,
+            date_offset,
+            last_since,
+            totals,
+        }
     }
 
     pub(super) fn nonce(&self, now: WallTime) -> u64 {
         self.random.borrow_mut().u64(..) ^ now.0
+    }
+
+    /// The date by the groups' clocks, once one has told it. This node's own may be wrong.
+    pub(super) fn date(&self, now: Time) -> Option<WallTime> {
+        Some(WallTime(now.0 + self.date_offset.get()?))
+    }
+
+    /// A group's clock showed so many milliseconds at some moment between these two.
+    pub(super) fn note_date(&self, millis: u64, sent: Time, answered: Time) {
+        let micros = millis.saturating_mul(1_000);
+        let (least, most) =
+            (micros.saturating_sub(answered.0), micros.saturating_add(999).saturating_sub(sent.0));
+        self.date_offset.set(Some(self.date_offset.get().unwrap_or(most).max(least).min(most)));
+    }
+
+    /// The age of a new transaction or wait. By the groups' clocks, no node's are always the older ones.
+    pub(super) fn next_since(&self, now: Time, wall: WallTime) -> WallTime {
+        let (date, last) = (self.date(now).unwrap_or(wall).0, self.last_since.get());
+        // Those of one turn differ, unless the clock was set back.
+        self.last_since.set(if (date..date + self.patience.0).contains(&last) {
+            last + 1
+        } else {
+            date
+        });
+        WallTime(self.last_since.get())
     }
 
     /// Of those that were found held about as often as any, the lowest: transactions with different homes would hold each

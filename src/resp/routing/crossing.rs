@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use sunstar_base::sources::Name;
-use sunstar_base::{Micros, NodeId, Slot, Time};
+use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
-use sunstar_txn::coordinator::{Buffer, Coordinator, Drafting, Event, Failure, Host, Miss};
+use sunstar_txn::coordinator::{Buffer, Coordinator, Drafting, Event, Failure, Host, Miss, Start};
 use sunstar_txn::{Answer, Unfinished};
 
 use super::coordination::{Coordination, Habit};
@@ -47,17 +47,23 @@ struct Leader<'a, 'b> {
 impl Crossing {
     /// `call`: with what precedes the step that brings it. `slots`: those that it is known to need, and the home that it is
     /// bound to. `scripts`: for each part that may use keys which it does not name, its script if that is all it is.
+    /// `woken`: as in `Work`.
     pub(super) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
         scripts: impl Iterator<Item = Option<Name>>,
+        woken: Option<WallTime>,
         steps: &mut Steps<'_>,
     ) -> Self {
         let habit_of = |name: Option<Name>| name.map(|it| shared.habit_of(&it)).unwrap_or_default();
         let habits: Vec<_> = scripts.map(habit_of).collect();
         let drafting = habits.iter().map(Habit::next_drafting).max().unwrap_or(Drafting::Once);
-        let how = (steps.wall, drafting);
+        // No draft knows the record that `ONCE` keeps at the primary.
+        let drafting =
+            if slots.1.is_some() && !habits.is_empty() { Drafting::Never } else { drafting };
+        let since = woken.unwrap_or_else(|| shared.next_since(steps.now, steps.wall));
+        let how = Start { since, drafting, is_woken: woken.is_some() };
         let machine = Coordinator::begin(call, slots, how, &mut Leader { shared: &shared, steps });
         Self { shared, machine, habits, drafting, probes: None, collected: 0 }
     }
@@ -107,6 +113,11 @@ impl Crossing {
     /// Whether further scripts may join it just now.
     pub(super) fn is_open(&self) -> bool {
         self.machine.is_open()
+    }
+
+    /// Whether any work may, because it has no locks and is to begin again.
+    pub(super) const fn is_yielding(&self) -> bool {
+        self.machine.is_yielding()
     }
 
     /// They have: this is the call of all.
@@ -194,13 +205,11 @@ impl Host<Rope> for Leader<'_, '_> {
     }
 
     fn seems_down(&self, slot: Slot) -> bool {
-        let view = self.steps.view;
-        let group = view.group_of(slot);
-        let members = view.map.group(group).map_or(&[][..], |info| &info.members);
-        let is_down = |it: &&NodeId| view.nodes.get(it).is_some_and(|node| !node.is_up);
-        let down = members.iter().filter(is_down).count();
-        // In a large cluster, a healthy group's leader may be unknown too.
-        down > 0 && (view.leader(group).is_none() || 2 * down >= members.len())
+        self.steps.view.seems_down(slot)
+    }
+
+    fn date(&self) -> u64 {
+        self.shared.date(self.steps.now).map_or(0, |date| date.0 / 1_000)
     }
 
     fn fence_of(&self, slot: Slot) -> u64 {
@@ -211,6 +220,7 @@ impl Host<Rope> for Leader<'_, '_> {
         match event {
             Event::Committed => self.shared.count(|it| it.committed += 1),
             Event::Aborted => self.shared.count(|it| it.conflicts += 1),
+            Event::Dated(millis, sent) => self.shared.note_date(millis, sent, self.steps.now),
             Event::Met(slot) => self.shared.note_conflict(slot),
             Event::Fenced(slot, 0) => _ = self.shared.fences.borrow_mut().remove(&slot),
             Event::Fenced(slot, fence) => _ = self.shared.fences.borrow_mut().insert(slot, fence),

@@ -1,7 +1,7 @@
 //! Commands on keys: to the group that owns them, in the burst that they may join.
 
 use sunstar_base::Slot;
-use sunstar_base::locked_key::LockedKey as Stake;
+
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Flags, Id};
 
@@ -42,6 +42,9 @@ impl Router {
         }
         if command.has(Flags::BLOCKING) && may_wait(command, args) {
             return block(cx, state, command, slot, &call_for(state, command, args));
+        }
+        if state.burst.is_merged() && (way == Way::Write || may_log(cx, state, command)) {
+            return self.spread_command(cx, state, command, args);
         }
         if cx.defers(state, way.on(slot), || args.size()) {
             return defer_keyed(cx, state, command, way, (key, slot), args);
@@ -107,9 +110,10 @@ fn defer_keyed(
     // `SORT` may also use keys that it does not name.
     let has_one_key =
         keys::of(command, args).nth(1).is_none() && !matches!(command.id, Id::SORT | Id::SORT_RO);
-    let claimed = if has_one_key { Stake::of_key(slot, key) } else { Stake::whole(slot) };
+
     let stays_out = way == Way::Read && !may_log(cx, state, command);
-    let verdict = cx.defer(state, command, (way.on(slot), claimed), args.within(1));
+    let verdict =
+        cx.defer(state, command, way.on(slot), (slot, has_one_key.then_some(key)), args.within(1));
     state.burst.deferred.iter_mut().filter(|_| stays_out).for_each(|it| it.keep_out_of_log());
     verdict
 }
@@ -131,9 +135,9 @@ pub(crate) fn call_subcommand(cx: &mut Context, state: &mut Connection, args: Ar
     }
 }
 
-/// Whether a blocking command may wait. `XREAD` without `BLOCK` is a plain read, and needs no log entry.
+/// Whether a blocking command may wait. Without `BLOCK`, `XREAD` is a plain read and `XREADGROUP` a plain write.
 pub(super) fn may_wait(command: &Command, args: Args<'_>) -> bool {
-    !command.reads() || (1..args.len()).any(|at| args.is(at, "BLOCK"))
+    !matches!(command.id, Id::Stream(_)) || (1..args.len()).any(|at| args.is(at, "BLOCK"))
 }
 
 /// Chooses how a command on `slot` joins the burst; `None` if it has to wait for the next one.

@@ -1,22 +1,24 @@
-//! Transactions across groups that need the same slots share one.
+//! Transactions across groups that need the same keys, or are pipelined by one client, share one.
 //!
-//! Left to themselves they would hold each other's slots, give way and pause. So one core has at most one transaction in
-//! flight for a slot. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
+//! Left to themselves they would wait for each other's locks. So one core has at most one transaction in
+//! flight for a key. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
 //! The more clients compete, the more each round carries. Scripts mostly take several rounds, so a script may also join
 //! others that wait for their first holds. Otherwise two clients would take turns, and each would wait for all rounds of both.
 //!
 //! ```text
-//! waiting ── its slots are free ──▶ `crossing` of all that share slots ─┬─ committed ─▶ each gets its reply
+//! waiting ── its keys are free ───▶ `crossing` of all that share keys ──┬─ committed ─▶ each gets its reply
 //!                                                                       └─ refused ───▶ each tries again by itself
 //! ```
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::{Cell, RefCell};
+
 use std::rc::Rc;
 
 use sunstar_base::call::call_of;
+use sunstar_base::collections::{Map, Set};
 use sunstar_base::sources::Name;
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{ConnectionId, Slot, Time};
+use sunstar_kv::{KeyLock, LockMode, named_keys};
 use sunstar_txn::EACH;
 use sunstar_wire::resp::elements_of;
 
@@ -24,7 +26,7 @@ use super::crossing::Told;
 use crate::connection::Pending;
 use crate::plan::{Merged, Request, Sources, Step, Work};
 use crate::planted::{Mistake, makes};
-use crate::protocol::{Rope, UNCERTAIN};
+use crate::protocol::{Rope, UNCERTAIN, is_outage};
 
 /// Bytes of a call that is merged, at most, and of all that go together.
 const CALL_MAX: usize = 64 << 10;
@@ -34,6 +36,8 @@ const CALLS_MAX: usize = 512 << 10;
 const WEIGHT_MAX: usize = 1_024;
 const SCRIPT_WEIGHT: usize = 32;
 
+const LATE: &str = "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed";
+
 /// The outcome of work that has not been executed, perhaps through the fault of another's. No client is told this.
 pub(super) const APART: &str = "APART";
 
@@ -41,15 +45,28 @@ pub(super) const APART: &str = "APART";
 pub(crate) struct Merger {
     /// Oldest first.
     waiting: Vec<Member>,
-    /// The slots of those in flight.
-    taken: BTreeMap<Slot, SharedBatch>,
+    /// What those in flight need.
+    taken: Map<Need, SharedBatch>,
     /// Some of those that wait may be able to go.
     has_changed: bool,
-    pub(super) decided: Decided,
+    pub(super) news: Rc<News>,
 }
 
-/// Where batches in flight leave their outcomes.
-pub(super) type Decided = Rc<RefCell<Vec<(Batch, Told)>>>;
+/// What one transaction of a core has at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Need {
+    Key(KeyLock),
+    /// The next place in a client's pipeline.
+    Pipeline(ConnectionId),
+}
+
+/// What batches in flight leave for the merger.
+#[derive(Debug, Default)]
+pub(super) struct News {
+    pub(super) decided: RefCell<Vec<(Batch, Told)>>,
+    /// One of them takes members again.
+    pub(super) has_opened: Cell<bool>,
+}
 
 /// One client's work: the step of a multi-step command.
 #[derive(Debug)]
@@ -60,6 +77,9 @@ pub(super) struct Member {
     pub(super) pending: Pending,
     call: Rope,
     work: Box<Merged>,
+    needs: Vec<Need>,
+    /// A transaction that it shared was refused, and later commands of its pipeline wait for it.
+    is_alone: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +102,8 @@ pub(super) type SharedBatch = Rc<RefCell<Batch>>;
 pub(super) enum Entry {
     /// It has not begun.
     Anybody,
+    /// It has chosen its primary.
+    Unbound,
     Scripts,
     #[default]
     Nobody,
@@ -89,61 +111,105 @@ pub(super) enum Entry {
 
 /// Whether work may share a transaction.
 pub(super) fn may_merge(work: &Work) -> bool {
-    !work.is_wide && work.size() <= CALL_MAX
+    // A woken client would wait behind those who wait for its key.
+    !work.is_wide && work.woken.is_none() && work.size() <= CALL_MAX
 }
 
 impl Merger {
     pub(super) fn add(&mut self, since: Time, number: u64, request: Request, pending: Pending) {
         let Request { step, call, merged, .. } = request;
         let work = merged.expect("the caller has looked");
-        self.waiting.push(Member { since, number, step, pending, call, work });
+        let mut keys = Vec::with_capacity(work.slots.len());
+        // Scripts that name other keys of one slot mostly use the same ones too.
+        if !call.with_flat(|call| named_keys(call, &mut keys)) {
+            keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
+        }
+        let keys = keys.into_iter().map(|key| Need::Key(key.exclusive()));
+        let needs =
+            keys.chain(work.is_pipelined.then_some(Need::Pipeline(pending.connection))).collect();
+        self.waiting.push(Member {
+            since,
+            number,
+            step,
+            pending,
+            call,
+            work,
+            needs,
+            is_alone: false,
+        });
         self.has_changed = true;
     }
 
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
-        self.has_changed || !self.taken.is_empty() && !self.decided.borrow().is_empty()
+        self.has_changed
+            || !self.taken.is_empty()
+                && (self.news.has_opened.get() || !self.news.decided.borrow().is_empty())
     }
 
-    /// Frees the slots of a batch that is decided, and returns its members with their outcomes. Its `RUN`s have been sent,
+    /// Frees the keys of a batch that is decided, and returns its members with their outcomes. Its `RUN`s have been sent,
     /// and the next holds follow them on the same channels.
-    pub(super) fn end(&mut self, batch: Batch, told: Told) -> Vec<(Member, Told)> {
-        for slot in batch.slots() {
-            self.taken.remove(&slot);
+    ///
+    /// If it has waited in vain, so would those behind it. They fail too, unless they came after `late`.
+    pub(super) fn end(&mut self, batch: Batch, told: Told, late: Time) -> Vec<(Member, Told)> {
+        let needs = || batch.members.iter().flat_map(|member| &member.needs);
+        for need in needs() {
+            self.taken.remove(need);
+        }
+        let mut doomed = Vec::new();
+        if told.as_ref().is_err_and(|it| is_outage(it) || it == UNCERTAIN) {
+            let stuck: Set<_> = needs().collect();
+            let is_doomed = |it: &mut Member| {
+                it.since <= late && it.needs.iter().any(|need| stuck.contains(need))
+            };
+            doomed.extend(
+                self.waiting.extract_if(.., is_doomed).map(|it| (it, Err(LATE.to_owned()))),
+            );
         }
         let mut outcomes = batch.outcomes(told);
         outcomes.rotate_left(usize::from(makes(Mistake::MergedRepliesSwapped)));
-        batch.members.into_iter().zip(outcomes).collect()
+        let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
+        if members[0].1.as_ref().is_err_and(|it| it == APART) {
+            self.take_back_pipelines(&mut members);
+        }
+        members.extend(doomed);
+        members
     }
 
-    /// Takes out those that have waited so long.
-    pub(super) fn take_late(&mut self, now: Time, patience: Micros) -> Vec<Member> {
-        self.waiting.extract_if(.., |member| now.since(member.since) >= patience).collect()
+    /// Those that are to try again by themselves stay here if they have an order to keep.
+    fn take_back_pipelines(&mut self, members: &mut Vec<(Member, Told)>) {
+        let mut counts = Map::<_, usize>::default();
+        for member in members.iter().map(|it| &it.0).chain(&self.waiting) {
+            *counts.entry(member.pending.connection).or_default() += 1;
+        }
+        let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
+        self.waiting.splice(..0, ordered.map(|(member, _)| Member { is_alone: true, ..member }));
     }
 
-    /// Takes out all that can go, and returns the new batches. One that stays keeps later ones off its slots, so it cannot
+    /// Takes out all that can go, and returns the new batches. One that stays keeps later ones off its keys, so it cannot
     /// starve.
     pub(super) fn take_batches(&mut self) -> Vec<SharedBatch> {
         self.has_changed = false;
-        let (mut batches, mut wanted) = (Vec::new(), BTreeSet::new());
+        self.news.has_opened.set(false);
+        let (mut batches, mut wanted) = (Vec::new(), Set::default());
         for member in std::mem::take(&mut self.waiting) {
-            let slots = &member.work.slots;
-            let mut shared = slots.iter().filter_map(|slot| self.taken.get(slot));
+            let needs = &member.needs;
+            let mut shared = needs.iter().filter_map(|need| self.taken.get(need));
             let found = shared.next().cloned();
             let fits = |batch: &SharedBatch| {
                 batch.borrow().has_room(&member) && shared.all(|other| Rc::ptr_eq(other, batch))
             };
-            if found.as_ref().is_none_or(fits) && !slots.iter().any(|slot| wanted.contains(slot)) {
+            if found.as_ref().is_none_or(fits) && !needs.iter().any(|need| wanted.contains(need)) {
                 let batch = found.unwrap_or_else(|| {
                     let new =
                         Rc::new(RefCell::new(Batch { entry: Entry::Anybody, ..Batch::default() }));
                     batches.push(new.clone());
                     new
                 });
-                self.taken.extend(slots.iter().map(|&slot| (slot, batch.clone())));
+                self.taken.extend(needs.iter().map(|&need| (need, batch.clone())));
                 batch.borrow_mut().add(member);
             } else {
-                wanted.extend(slots.iter().copied());
+                wanted.extend(needs.iter().copied());
                 self.waiting.push(member);
             }
         }
@@ -159,7 +225,14 @@ impl Member {
 
 impl Batch {
     fn has_room(&self, member: &Member) -> bool {
-        matches!((self.entry, member.work.may_join), (Entry::Anybody, _) | (Entry::Scripts, true))
+        let is_open = match self.entry {
+            Entry::Anybody => true,
+            Entry::Unbound => member.work.home.is_none() || self.home.is_some(),
+            Entry::Scripts => member.work.may_join,
+            Entry::Nobody => false,
+        };
+        is_open
+            && !(member.is_alone || self.members[0].is_alone)
             && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
             && self.home.zip(member.work.home).is_none_or(|(own, other)| own == other)

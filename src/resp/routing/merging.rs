@@ -1,29 +1,35 @@
 //! Leads the batches of the `merger` through their transactions, and answers their members.
 
+use std::rc::Rc;
+
+use sunstar_base::Time;
+
 use super::crossing::{Crossing, Told};
-use super::merger::{Decided, Entry, SharedBatch};
+use super::merger::{Entry, News, SharedBatch};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Step, Steps};
 
-const LATE: &str = "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed";
-
 /// A batch in flight. It goes on after its decision, to release its slots.
 #[derive(Debug)]
 struct Flight {
     crossing: Crossing,
     batch: SharedBatch,
-    decided: Decided,
+    news: Rc<News>,
 }
 
 impl Router {
     /// Answers those that are decided, and sends those that can go.
     pub(crate) fn send_merged(&mut self, cx: &mut Context) {
-        for (batch, told) in self.merger.decided.take() {
+        for (batch, told) in self.merger.news.decided.take() {
             let is_committed = told.is_ok();
-            let members = self.merger.end(batch, told);
+            let members = self.merger.end(
+                batch,
+                told,
+                Time(cx.now.0.saturating_sub(cx.settings.patience.0 / 2)),
+            );
             // The transaction has counted itself.
             let others = if is_committed { members.len() as u64 - 1 } else { 0 };
             self.coordination.count(|it| it.committed += others);
@@ -31,9 +37,7 @@ impl Router {
                 self.advance(cx, (member.number, member.step), outcome, member.pending);
             }
         }
-        for member in self.merger.take_late(cx.now, cx.settings.patience) {
-            self.advance(cx, (member.number, member.step), Err(LATE.to_owned()), member.pending);
-        }
+
         for shared in self.merger.take_batches() {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) = (cx.steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
@@ -42,12 +46,13 @@ impl Router {
                 batch.take_call().expect("it is new"),
                 (&slots, batch.home),
                 batch.scripts(),
+                None,
                 &mut steps,
             );
             batch.entry = entry_of(&crossing);
             drop(batch);
-            let (requests, decided) = (steps.into_requests(), self.merger.decided.clone());
-            self.send_unawaited(cx, Flight { crossing, batch: shared, decided }, requests);
+            let (requests, news) = (steps.into_requests(), self.merger.news.clone());
+            self.send_unawaited(cx, Flight { crossing, batch: shared, news }, requests);
         }
     }
 }
@@ -58,15 +63,22 @@ impl EncodedMultiStep for Flight {
         if let Some(call) = batch.take_call() {
             self.crossing.extend(call);
         }
-        match self.crossing.take(step.slot, outcome, steps) {
-            Some(told) => self.decided.borrow_mut().push((std::mem::take(&mut batch), told)),
-            None => batch.entry = entry_of(&self.crossing),
+        if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
+            return self.news.decided.borrow_mut().push((std::mem::take(&mut batch), told));
         }
+        batch.entry = entry_of(&self.crossing);
+        self.news.has_opened.update(|it| it || self.crossing.is_yielding());
     }
 
     fn finish(&mut self, _: &mut Connection) {}
 }
 
 fn entry_of(crossing: &Crossing) -> Entry {
-    if crossing.is_open() { Entry::Scripts } else { Entry::Nobody }
+    if crossing.is_open() {
+        Entry::Scripts
+    } else if crossing.is_yielding() {
+        Entry::Unbound
+    } else {
+        Entry::Nobody
+    }
 }

@@ -2,7 +2,6 @@
 
 mod atomic;
 mod census;
-mod claim;
 mod coordination;
 mod crossing;
 mod flushing;
@@ -12,20 +11,19 @@ mod merger;
 mod merging;
 mod multi_step;
 mod pipeline;
-mod poller;
-mod pops;
+mod pipeline_lock;
 mod registry;
 mod resolver;
 mod sequencer;
 mod spread;
 mod state;
-mod streams;
 mod survey;
 mod transaction;
+mod waiting;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};
-pub(crate) use poller::Polled;
 pub(crate) use registry::{READ, TOO_OLD, WRITE};
 pub(crate) use sequencer::outage_of;
 pub(crate) use spread::keyspace_head;
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};
+pub(crate) use waiting::{BlockingCommand, end_wait_across, note_watcher};

@@ -6,7 +6,6 @@
 //!
 //! A multi-step command goes on although its client has left: what was begun is executed.
 
-use sunstar_base::locked_key::LockedKey as Stake;
 use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
@@ -87,7 +86,7 @@ impl Router {
             in_burst,
         };
         self.multi_steps.insert(number, in_flight);
-        state.defer(pending, Stake::whole(step.slot), |calls| call.write_to(calls))
+        state.defer(pending, (step.slot, None), |calls| call.write_to(calls))
     }
 
     /// Begins steps that no client has asked for.

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use sunstar_base::{GroupId, Index, Slot, Time, sources};
+use sunstar_base::{ClusterVersion, GroupId, Index, Slot, Time, sources};
 use sunstar_client::{self as client, Applied, Rejection};
+use sunstar_kv::KeyLock;
 use sunstar_txn::{Answer, Step as Kind};
 
 use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced, Shape};
@@ -13,10 +14,10 @@ use crate::plan::Way;
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Shared, is_unknown_call, refusal};
 
-/// So many stretches of one slot go one after another in no more rounds than a claim takes with its release.
+/// So many stretches of one slot go one after another, which takes hardly more rounds than a lock.
 const SERIAL_MAX: usize = 3;
 
-/// Commands that are claimed or read together, at least, after some have not got through.
+/// Commands that are locked or read together, at least, after some have not got through.
 const WINDOW_MIN: usize = 8;
 
 /// Bytes of calls that go together, about.
@@ -32,8 +33,8 @@ pub(super) enum Course {
     Plain(usize),
     /// They only read, and their replies count as far as the keys are old enough.
     Aged(usize),
-    /// Their slots are claimed first.
-    Claimed(usize),
+    /// Their keys are locked first.
+    Locked(usize),
 }
 
 #[derive(Debug)]
@@ -46,15 +47,17 @@ pub(super) struct Pipeline {
     pub(super) sent_at: Time,
     /// Commands that are tried together, at most.
     window: usize,
-    /// So many stretches are to go plain, because a claim has not paid.
+    /// Its last lock was refused early, so the next one waits for its turn.
+    is_starved: bool,
+    /// So many stretches are to go plain, because a lock has not paid.
     plain: usize,
     /// A group does not know ages. It takes up a cluster version a moment after a gateway hears of it.
     is_early: bool,
     /// The aged reads of this round, and what is known of those from `next` on that may still count.
     aged: Option<Range<usize>>,
     ages: VecDeque<Age>,
-    /// The claim of those in flight, with the part that each is in. The last of them is the one before `next`.
-    pub(super) claimed: Option<(u64, Vec<usize>)>,
+    /// The lock of those in flight, with the part that each is in. The last of them is the one before `next`.
+    pub(super) locked: Option<(u64, Vec<usize>)>,
     /// A command on this slot has waited in vain. Those behind it that need the same would each wait as long.
     pub(super) outage: Option<(Slot, Rejection)>,
 }
@@ -77,11 +80,12 @@ impl Pipeline {
             in_flight: 0,
             sent_at: Time(0),
             window: BURST_MAX,
+            is_starved: false,
             plain: 0,
             is_early: false,
             aged: None,
             ages: VecDeque::new(),
-            claimed: None,
+            locked: None,
             outage: None,
         }
     }
@@ -95,30 +99,39 @@ impl Pipeline {
         &self.deferred.commands[self.next..]
     }
 
+    pub(super) fn keys_of(&self, command: &DeferredCommand) -> &[KeyLock] {
+        &self.deferred.keys[command.keys.clone()]
+    }
+
+    pub(super) const fn is_starved(&self) -> bool {
+        self.is_starved
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.in_flight == 0 && self.rest().is_empty()
     }
 
-    /// The claim and the part of it that a command in flight has used.
-    pub(super) fn claim_of(&self, at: usize) -> Option<(u64, usize)> {
-        self.claimed.as_ref().map(|(nonce, parts)| (*nonce, parts[at + parts.len() - self.next]))
+    /// The lock and the part of it that a command in flight has used.
+    pub(super) fn lock_of(&self, at: usize) -> Option<(u64, usize)> {
+        self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at + parts.len() - self.next]))
     }
 
     /// There is a command left, and none in flight.
-    pub(super) fn choose(&mut self) -> Course {
+    pub(super) fn choose(&mut self, version: ClusterVersion) -> Course {
         let (rest, end) = (self.rest(), self.rest()[0].call.start + WINDOW_BYTES);
         let window = &rest[..rest.partition_point(|it| it.call.start < end).min(self.window)];
-        let mut stretches = window.chunk_by(|a, b| a.slot() == b.slot() && a.reads() == b.reads());
+        let mut stretches = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
         let first = stretches.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.reads()).count();
-        // Reads that need no claim are worth a round of their own if they are all there is, or many.
+        // Reads that need no lock are worth a round of their own if they are all there is, or many.
         if self.is_early {
             Course::Plain(first)
         } else if reads > first && (reads == window.len() || reads >= WINDOW_MIN || self.plain > 0)
         {
             Course::Aged(reads)
-        } else if self.plain == 0 && stretches.nth(SERIAL_MAX - 1).is_some() {
-            Course::Claimed(window.len())
+        } else if self.plain == 0 && version.locks_keys() && stretches.nth(SERIAL_MAX - 1).is_some()
+        {
+            Course::Locked(window.len())
         } else {
             self.plain = self.plain.saturating_sub(1);
             Course::Plain(first)
@@ -126,10 +139,12 @@ impl Pipeline {
     }
 
     pub(super) fn send_plain(&mut self, cx: &mut Context, count: usize) {
-        self.claimed = None;
+        self.locked = None;
+        cx.calls.core.share_stream(true);
         for at in self.pass(count) {
             self.send(cx, Sequenced::Command(at), &[], self.command(at).reads());
         }
+        cx.calls.core.share_stream(false);
     }
 
     /// `known`: the last entry that the gateway has seen of a group.
@@ -140,17 +155,17 @@ impl Pipeline {
         known: impl Fn(GroupId) -> Index,
     ) {
         let head = Kind::Age.head();
-        (self.claimed, self.aged) = (None, Some(self.next..self.next + count));
+        (self.locked, self.aged) = (None, Some(self.next..self.next + count));
         for at in self.next..self.next + count {
-            let group = cx.view.group_of(self.command(at).slot());
+            let group = cx.view.group_of(self.command(at).slot);
             self.ages.push_back(Age { known: (group, known(group)), lookups: 0, reply: None });
             self.send(cx, Sequenced::Aged(at), &head, true);
         }
     }
 
-    /// Sends the first of `asked` commands: one for each of `parts`. A read of a slot that `is_written` under the same claim
+    /// Sends the first of `asked` commands: one for each of `parts`. A read of a slot that `is_written` under the same lock
     /// goes through the log, where it keeps its place among those writes.
-    pub(super) fn send_claimed(
+    pub(super) fn send_locked(
         &mut self,
         cx: &mut Context,
         (nonce, parts): (u64, Vec<usize>),
@@ -159,15 +174,17 @@ impl Pipeline {
     ) {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
         self.adapt(count, asked);
-        self.plain = if count < asked && count <= SERIAL_MAX { SERIAL_MAX + 1 } else { 0 };
-        self.claimed = Some((nonce, parts));
+        let is_refused = count < asked && count <= SERIAL_MAX;
+        self.plain = if is_refused && self.is_starved { SERIAL_MAX + 1 } else { 0 };
+        self.is_starved = is_refused && !self.is_starved;
+        self.locked = Some((nonce, parts));
         for at in self.pass(count) {
             let command = self.command(at);
             self.send(
                 cx,
                 Sequenced::Command(at),
                 &head,
-                command.reads() && !is_written(command.slot()),
+                command.reads() && !is_written(command.slot),
             );
         }
     }
@@ -187,8 +204,8 @@ impl Pipeline {
         let (Sequenced::Command(at) | Sequenced::Aged(at)) = what else {
             unreachable!("it is a command")
         };
-        let DeferredCommand { pending, stake, ref call, .. } = self.deferred.commands[at];
-        let slot = stake.slot();
+        let DeferredCommand { pending, slot, ref call, .. } = self.deferred.commands[at];
+
         let call = &self.deferred.calls[call.clone()];
         // Sources stay in front, where the client core leaves out those that the group has.
         let (sources, call) =
@@ -265,8 +282,8 @@ impl Pipeline {
         }
         if let Some((slot, rejection)) = self.outage.take() {
             let is_hit = |it: &mut DeferredCommand| match rejection {
-                Rejection::SlotMoving => it.slot() == slot,
-                _ => cx.view.group_of(it.slot()) == cx.view.group_of(slot),
+                Rejection::SlotMoving => it.slot == slot,
+                _ => cx.view.group_of(it.slot) == cx.view.group_of(slot),
             };
             let hit = self.deferred.commands.extract_if(self.next.., is_hit);
             replies.extend(hit.map(|it| (it.pending, Err(refusal(rejection)))));

@@ -3,7 +3,7 @@
 //!
 //! Time only chooses when to ask. Whoever asks, and however often, the transaction's home gives the same answer.
 
-use sunstar_base::Micros;
+use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
 use super::crossing::{Crossing, Told};
@@ -48,8 +48,10 @@ impl Router {
             }
         }
         self.sightings.retain(|_, sighting| cx.now.since(sighting.last) < REMEMBERED);
-        let held = seen.iter().filter(|(left, leads)| *leads && left.held.is_some()).count() as u64;
-        self.coordination.count(|it| (it.held_slots, it.oldest_hold_ms) = (held, oldest.0 / 1_000));
+        let held: SlotSet =
+            seen.iter().filter_map(|(left, leads)| left.held.filter(|_| *leads)).collect();
+        self.coordination
+            .count(|it| (it.held_slots, it.oldest_hold_ms) = (held.len().into(), oldest.0 / 1_000));
     }
 }
 

@@ -3,21 +3,21 @@
 //! ```text
 //! deferred ─┬─ a few slots ──▶ one slot after another
 //!           ├─ only reads ───▶ all at once; the replies count as far as the keys have not changed lately
-//!           └─ otherwise ────▶ claim the slots ─▶ all at once, as far as these were granted ─▶ release
+//!           └─ otherwise ────▶ lock the keys ─▶ all at once, as far as these were granted
 //! ```
 //!
-//! What has not got through goes the same way again. The pipelines of one core share a claim, and take no slot again before
-//! its release is answered. That gap is when other clients get at a slot that every pipeline wants.
+//! What has not got through goes the same way again. The pipelines of one core share a lock.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, GroupId, Index, Micros, SlotSet, Time};
 use sunstar_client::{Doubt, Outcome, Rejection};
+use sunstar_txn::locks::ticket_of;
 
-use super::claim::Claim;
 use super::coordination::Coordination;
 use super::pipeline::{Course, Pipeline, Replies};
-use crate::connection::{Deferred, DeferredCommand, Pending, Sequenced};
+use super::pipeline_lock::PipelineLock;
+use crate::connection::{Deferred, Pending, Sequenced};
 use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Shared, refusal};
@@ -30,10 +30,10 @@ pub(crate) struct Sequencer {
     pipelines: BTreeMap<ConnectionId, Pipeline>,
     /// Those that have nothing in flight, and are yet to be looked at.
     ready: Vec<ConnectionId>,
-    /// Those that want a claim, oldest first, each with the number of its commands.
+    /// Those that want a lock, oldest first, each with the number of its commands.
     waiting: Vec<(ConnectionId, usize)>,
     /// By nonce.
-    claims: BTreeMap<u64, Claim>,
+    locks: BTreeMap<u64, PipelineLock>,
     /// The last entry that a reply has come from, by group.
     seen: BTreeMap<GroupId, Index>,
     /// Not given out yet.
@@ -79,18 +79,14 @@ impl Sequencer {
         }
         let at = match call {
             Sequenced::Command(at) | Sequenced::Aged(at) => at,
-            Sequenced::Claim(nonce, part) => {
-                self.claims.get_mut(&nonce).expect("it is in flight").take(
-                    part as usize,
-                    outcome,
-                    now,
-                );
+            Sequenced::Queue(nonce) | Sequenced::Lock(nonce, _) => {
+                self.locks.get_mut(&nonce)?.take(call, outcome, now);
                 self.is_due = true;
                 return None;
             }
         };
         let pipeline = self.pipelines.get_mut(&sent.connection).expect("it is in flight");
-        let (own, slot) = (pipeline.command(at).pending, pipeline.command(at).slot());
+        let (own, slot) = (pipeline.command(at).pending, pipeline.command(at).slot);
         let failure = match outcome {
             Outcome::Applied(_) => None,
             Outcome::Rejected(rejection) => Some(*rejection),
@@ -107,8 +103,10 @@ impl Sequencer {
             }
             return Some(sent);
         }
-        if let Some((nonce, part)) = pipeline.claim_of(at) {
-            self.is_due |= self.claims.get_mut(&nonce).expect("it is in use").end_command(part);
+        if let Some((nonce, part)) = pipeline.lock_of(at)
+            && let Some(lock) = self.locks.get_mut(&nonce)
+        {
+            self.is_due |= lock.end_command(part);
         }
         self.end_command(sent.connection);
         // What has befallen the writes that a read went with is not its client's concern.
@@ -152,22 +150,23 @@ impl Sequencer {
 
     /// Sends all that can go. Returns the replies that are due.
     pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Replies {
-        let mut claims = std::mem::take(&mut self.claims);
-        for (&nonce, claim) in &mut claims {
-            if claim.is_decided(cx.now) {
-                self.send_claimed(cx, shared, (nonce, claim));
+        let mut locks = std::mem::take(&mut self.locks);
+        locks.retain(|&nonce, lock| {
+            if lock.advance(cx) {
+                self.send_locked(cx, shared, (nonce, lock));
             }
-            claim.release(cx);
-        }
-        claims.retain(|_, claim| !claim.is_over());
-        self.claims = claims;
+            !lock.release(cx)
+        });
+        self.locks = locks;
         for connection in std::mem::take(&mut self.ready) {
             self.go_on(cx, connection);
         }
-        while !self.waiting.is_empty() && self.claim(cx, shared) {}
-        let frees = self.claims.values().map(|claim| claim.taken().1);
+        for is_queued in [true, false] {
+            self.maybe_lock(cx, shared, is_queued);
+        }
+        let frees = self.locks.values().filter_map(PipelineLock::goes_first_until);
         let frees = frees.filter(|&at| at > cx.now && !self.waiting.is_empty());
-        self.deadline = self.claims.values().filter_map(|claim| claim.deadline).chain(frees).min();
+        self.deadline = self.locks.values().filter_map(PipelineLock::deadline).chain(frees).min();
         self.is_due = false;
         std::mem::take(&mut self.replies)
     }
@@ -179,72 +178,57 @@ impl Sequencer {
             self.pipelines.remove(&connection);
             return;
         }
-        match pipeline.choose() {
+        match pipeline.choose(cx.version) {
             Course::Plain(count) => pipeline.send_plain(cx, count),
             Course::Aged(count) => {
                 pipeline.send_aged(cx, count, |group| {
                     self.seen.get(&group).copied().unwrap_or_default()
                 });
             }
-            Course::Claimed(count) => self.waiting.push((connection, count)),
+            Course::Locked(count) => self.waiting.push((connection, count)),
         }
     }
 
-    /// Makes a claim for those that can have one, and returns whether there were any. One that goes on waiting keeps later
-    /// ones off its slots, so it cannot starve.
-    fn claim(&mut self, cx: &mut Context, shared: &Coordination) -> bool {
-        let mut taken = SlotSet::new();
-        for (slots, _) in
-            self.claims.values().map(Claim::taken).filter(|(_, until)| cx.now < *until)
-        {
-            taken.insert_all(slots);
+    /// Asks for a lock for those that wait for one of this kind, unless an earlier one goes first.
+    fn maybe_lock(&mut self, cx: &mut Context, shared: &Coordination, is_queued: bool) {
+        let goes_first = |it: &PipelineLock| {
+            it.ticket.is_some() == is_queued && it.goes_first_until().is_some_and(|at| cx.now < at)
+        };
+        let is_meant =
+            |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
+        if self.locks.values().any(goes_first) || !self.waiting.iter().any(|it| is_meant(it.0)) {
+            return;
         }
         let nonce = shared.nonce(cx.wall_time());
-        let mut claim = Claim::new(nonce, cx.now);
-        self.waiting.retain(|&(connection, count)| {
-            let commands = &self.pipelines[&connection].rest()[..count];
-            let waits =
-                !claim.has_room(commands) || commands.iter().any(|it| taken.contains(it.slot()));
-            if waits {
-                for command in commands {
-                    taken.insert(command.slot());
-                }
-            } else {
-                claim.add(cx, connection, commands);
-            }
-            waits
+        let ticket =
+            is_queued.then(|| ticket_of(shared.next_since(cx.now, cx.wall_time()).0, nonce));
+        let mut lock = PipelineLock::new(nonce, ticket);
+        self.waiting.retain(|&(it, count)| {
+            !(is_meant(it) && lock.maybe_add(cx, (it, &self.pipelines[&it]), count))
         });
-        if claim.members.is_empty() {
-            return false;
-        }
-        claim.ask(cx);
-        self.claims.insert(nonce, claim);
-        true
+        lock.ask(cx);
+        self.locks.insert(nonce, lock);
     }
 
     /// All groups get the commands of the members in the same order, one member after another.
-    fn send_claimed(
+    fn send_locked(
         &mut self,
         cx: &mut Context,
         shared: &Coordination,
-        (nonce, claim): (u64, &mut Claim),
+        (nonce, lock): (u64, &mut PipelineLock),
     ) {
-        let (members, mut written) = (std::mem::take(&mut claim.members), SlotSet::new());
-        claim.deadline = None;
+        let (members, mut written) = (std::mem::take(&mut lock.members), SlotSet::new());
         for (connection, parts) in &members {
             let commands = &self.pipelines[connection].rest()[..parts.len()];
-            commands.iter().filter(|it| !it.reads()).for_each(|it| written.insert(it.slot()));
+            commands.iter().filter(|it| !it.reads()).for_each(|it| written.insert(it.slot));
         }
         for (connection, mut parts) in members {
             let (pipeline, count) =
                 (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
-            // A read that may not go through the log ends them, if it would have to.
-            let can_go = |it: &&DeferredCommand| it.may_log || !written.contains(it.slot());
-            parts.truncate(pipeline.rest().iter().take(count).take_while(can_go).count());
-            claim.admit(pipeline.rest(), &mut parts);
+            lock.admit(cx, pipeline, &mut parts, |slot| written.contains(slot));
             shared.count(|it| it.conflicts += u64::from(parts.len() < count));
             self.ready.extend(parts.is_empty().then_some(connection));
-            pipeline.send_claimed(cx, (nonce, parts), count, |slot| written.contains(slot));
+            pipeline.send_locked(cx, (nonce, parts), count, |slot| written.contains(slot));
         }
     }
 }

@@ -38,16 +38,17 @@ impl Router {
         let slots = keys::of(command, args).map(Slot::of_key).collect();
         let mut work = Work::command(call_for(state, command, args), slots, command.reads());
         work.may_divert = has_patterns(command, args);
+        work.note_command(command);
         if !(command.has(Flags::BLOCKING) && may_wait(command, args)) {
             self.spread(cx, state, command, work)
         } else if state.prefetch.is_none() && cx.view.is_one_group(&work.slots) {
-            // One that is polled stays so when its slots move: to begin again would move its timeout and its `$`.
-            let may_poll = self.is_atomic(state.mode()) && cx.version.hands_back_waits();
+            // A wait across groups stays one when its slots move: to begin again would move its timeout and its `$`.
+            let may_cross = self.is_atomic(state.mode()) && cx.version.hands_back_waits();
             let verdict = block(cx, state, command, work.slots[0], &work.whole());
-            state.waiting.blocked.iter_mut().for_each(|blocked| blocked.may_poll = may_poll);
+            state.waiting.blocked.iter_mut().for_each(|blocked| blocked.may_cross = may_cross);
             verdict
         } else {
-            self.poll_keys(cx, state, command, args)
+            self.wait_across(cx, state, (command, args), work)
         }
     }
 
@@ -70,7 +71,11 @@ impl Router {
         work: Work,
     ) -> Verdict {
         match self.plan(cx, state.mode(), work) {
-            Some(spread) if !is_deferred(cx, state, &spread) && !state.takes(spread.reach) => {
+            Some(spread)
+                if !self.pipelines(cx, state, &spread.work)
+                    && !is_deferred(cx, state, &spread)
+                    && !state.takes(spread.reach) =>
+            {
                 Verdict::Wait
             }
             Some(spread) => self.send_spread(cx, state, command, spread),
@@ -90,7 +95,7 @@ impl Router {
         // What takes a second round outside a chain is alone, or the commands behind it would overtake it.
         let (split, is_alone) = if is_atomic {
             let is_simple = is_chained || work.reads || may_defer;
-            (None, work.is_wide || !is_simple && self.follows_keys(cx, mode))
+            (None, work.is_wide || work.is_try || !is_simple && self.follows_keys(cx, mode))
         } else if cx.view.is_one_group(&work.slots) {
             (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
         } else {
@@ -113,7 +118,8 @@ impl Router {
         };
         Some(Spread {
             may_merge: may_merge(&work),
-            is_local: is_local(cx, &work),
+            is_pipelined: false,
+            is_local: work.woken.is_none() && is_local(cx, &work),
             work,
             reach,
             may_defer,
@@ -133,10 +139,25 @@ impl Router {
     pub(crate) fn may_chain(&self, cx: &Context, mode: Mode, work: &Work) -> bool {
         let has_left = |name| self.coordination.habit_of(&name).has_left();
         self.order(cx, mode) == Order::Group
-            && !work.is_polled
+            && !work.is_try
             && !work.slots.is_empty()
             && is_local(cx, work)
             && (cx.has_one_owner || !work.script.is_some_and(has_left))
+    }
+
+    /// Whether work shares its transaction across groups with the other commands of its burst. That takes two rounds for all.
+    #[inline]
+    pub(crate) fn pipelines(&self, cx: &Context, state: &Connection, work: &Work) -> bool {
+        let way = if work.reads { Way::Read } else { Way::Write };
+        !cx.has_one_owner
+            && self.is_atomic(state.mode())
+            && !(work.may_divert || work.has_dependencies || work.is_try || work.slots.is_empty())
+            && work.home.is_none()
+            && work.watched.is_empty()
+            && state.tracking.is_none()
+            && may_merge(work)
+            && state.burst.merges(way, !is_local(cx, work))
+            && !work.slots.iter().any(|&slot| cx.view.seems_down(slot))
     }
 
     pub(super) fn send_spread(
@@ -147,6 +168,18 @@ impl Router {
         mut spread: Spread,
     ) -> Verdict {
         let mut steps = cx.steps(state.mode(), 0);
+        if !spread.is_queued && self.pipelines(cx, state, &spread.work) {
+            let (way, crosses) =
+                (if spread.work.reads { Way::Read } else { Way::Write }, !spread.is_local);
+            let job = Atomic::begin(
+                self.coordination.clone(),
+                Spread { is_pipelined: true, ..spread },
+                &mut steps,
+            );
+            let verdict = self.send_requests(cx, state, (command, way), job, steps.into_requests());
+            state.burst.note_merged(crosses);
+            return verdict;
+        }
         if spread.is_atomic {
             let (reach, is_deferred) = (spread.reach, is_deferred(cx, state, &spread));
             spread.stops_chain &= !is_deferred;

@@ -1,7 +1,7 @@
 //! Sends the commands of a transaction that have keys.
 
 use sunstar_base::Slot;
-use sunstar_base::locked_key::LockedKey as Stake;
+
 use sunstar_commands::Command;
 
 use super::state::Router;
@@ -24,7 +24,10 @@ impl Router {
             None if work.calls.is_empty() => return Ok(None),
             None => cx.any_slot(state.mode()),
         };
-        if work.is_wide || work.may_divert && self.follows_keys(cx, state.mode()) {
+        if work.is_wide
+            || state.burst.is_merged()
+            || work.may_divert && self.follows_keys(cx, state.mode())
+        {
             work.slots.extend(work.slots.is_empty().then_some(slot));
         } else if work.slots.iter().all(|&other| other == slot) {
             let moved = work.slots.first().and_then(|&slot| cx.moved(state, slot, Way::Write));
@@ -64,7 +67,7 @@ impl Router {
                     && !cx.is_staged(call.len()) =>
             {
                 let pending = state.begin_call(command, (Way::Write.at(slot), shape), cx.now);
-                state.defer(pending, Stake::whole(slot), |calls| call.write_to(calls))
+                state.defer(pending, (slot, None), |calls| call.write_to(calls))
             }
             Route::Slot(slot, call) => {
                 let is_staged = cx.is_staged(call.len());

@@ -89,7 +89,7 @@ pub struct CrossTotals {
     pub pipelined: u64,
     /// Reads that needed no hold.
     pub reads: u64,
-    /// Times that one found a slot held, or was taken for abandoned.
+    /// Times that one met a lock, or was taken for abandoned.
     pub conflicts: u64,
     /// Transactions that it has ended by asking their homes.
     pub resolved: u64,
@@ -202,7 +202,7 @@ impl Statistics {
                 self.add_lookups(applied.number);
             }
             // The sequencer says which of its reads count.
-            Shape::Ok | Shape::Number | Shape::Sequenced(_) => {}
+            Shape::Ok | Shape::Number | Shape::Watcher | Shape::Sequenced(_) => {}
         }
     }
 

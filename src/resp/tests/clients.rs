@@ -20,6 +20,10 @@ fn errors_of_client_are_those_of_redis() {
         ("KILL TYPE normal SKIPME foo", "-ERR syntax error"),
         ("LIST TYPE foo", "-ERR Unknown client type 'foo'"),
         ("LIST ID x", "-ERR Invalid client ID"),
+        ("KILL MAXAGE -1", "-ERR maxage should be greater than 0"),
+        ("KILL NOT-IDLE 1", "-ERR syntax error"),
+        ("LIST NOT-DB 16", "-ERR NOT-DB number should be between 0 and 15"),
+        ("LIST FLAGS Q", "-ERR Unknown flags found in the provided filter: Q"),
         ("LIST foo", "-ERR syntax error"),
         ("PAUSE x", "-ERR timeout is not an integer or out of range"),
         ("PAUSE -1", "-ERR timeout is negative"),
@@ -57,6 +61,34 @@ fn errors_of_client_are_those_of_redis() {
     let expected =
         "*6\r\n$5\r\nflags\r\n*1\r\n$3\r\noff\r\n$8\r\nredirect\r\n:-1\r\n$8\r\nprefixes\r\n*0\r\n";
     assert_eq!(heard, expected);
+}
+
+#[test]
+fn filters_choose_the_clients_that_meet_all_of_them() {
+    let mut door = Door::new(Faults::default());
+    let [a, b, c] = [1, 2, 3].map(|number| door.connect(number));
+    door.say(a, "CLIENT SETNAME a\r\n");
+    door.say(b, "CLIENT SETNAME b\r\nCLIENT SETINFO LIB-NAME py\r\nCLIENT CAPA redirect\r\n");
+    door.say(c, "CLIENT SETNAME c\r\nCLIENT NO-EVICT ON\r\nCLIENT NO-TOUCH ON\r\n");
+    let ids = [a, c].map(|it| door.say(it, "CLIENT ID\r\n")[1..].trim().to_owned()).join(" ");
+    for (filter, expected) in [
+        ("USER default DB 0", "abc"),
+        ("SKIPME yes", "bc"),
+        (&format!("ID {ids} NOT-NAME a"), "c"),
+        (&format!("NOT-ID {ids}"), "b"),
+        ("NAME a NAME b", "b"),
+        ("LIB-NAME py CAPA r", "b"),
+        ("NOT-CAPA r NOT-TYPE replica NOT-IP 192.0.2.1", "ac"),
+        ("FLAGS Te", "c"),
+        ("NOT-FLAGS eP", "abc"),
+        ("FLAGS N", "ab"),
+        ("IDLE 1000", ""),
+    ] {
+        let list = door.say(a, &format!("CLIENT LIST {filter}\r\n"));
+        let names: String = list.split(' ').filter_map(|it| it.strip_prefix("name=")).collect();
+        assert_eq!((&list[..1], &names[..]), ("$", expected), "{filter}");
+    }
+    assert_eq!(door.say(a, "CLIENT KILL NOT-LIB-NAME py\r\n"), ":1\r\n");
 }
 
 #[test]

@@ -23,7 +23,7 @@ use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::Readers;
-use crate::connection::{Asked, CarriedOut, Connection, Pending, Shape, Tracking};
+use crate::connection::{CarriedOut, Connection, Pending, Shape, Tracking, WaitPhase};
 use crate::context::{Content, Context, Output};
 use crate::plan::Way;
 use crate::planted::{Mistake, makes};
@@ -190,8 +190,8 @@ impl Tracker {
     /// The same of a command that is polled, if a try of it has just begun. The command itself counts as waiting until
     /// it is answered, and then it would be too late.
     pub(crate) fn note_try(&mut self, state: &mut Connection, called: &Command, args: Args<'_>) {
-        let poller = state.prefetch.as_ref().and_then(|it| it.poller.as_ref());
-        let is_try = poller.is_some_and(|it| matches!(it.asked, Asked::Try { is_once: false }));
+        let phase = state.waiting.across.as_ref().filter(|_| called.reads()).map(|it| it.phase);
+        let is_try = matches!(phase, Some(WaitPhase::Trying { .. } | WaitPhase::Concluding));
         let Some(tracking) = state.tracking.as_mut().filter(|_| is_try) else { return };
         for key in keys::of(called, args) {
             if tracking.wants(key) {

@@ -37,7 +37,7 @@ pub(crate) fn export_command() -> Command {
     let for_redis_8_8 = Arg::new("for-redis-8.8")
         .long("for-redis-8.8")
         .action(ArgAction::SetTrue)
-        .help("Encode streams as Redis 8.8 does, which differs for values of three lengths");
+        .help("Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK");
     governing("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup, without_functions, for_redis_8_8])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
@@ -92,7 +92,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         }
         Ok(())
     })?;
-    writer.unwrap_or_else(|| Writer::new(file.as_file())).finish().map_err(unwritable)?;
+    writer.unwrap_or_else(|| Writer::new(file.as_file())).finish_file().map_err(unwritable)?;
     publish(file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
     Ok(Summary { text, json: totals.json(&cut) })

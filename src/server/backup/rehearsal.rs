@@ -71,8 +71,10 @@ impl Rehearsal {
     }
 
     fn refusal(&self, slot: Slot, cause: &str) -> Failure {
-        let remedy = if self.machine.version().has_long_values() {
+        let remedy = if self.machine.version().has_consumer_groups() {
             "try an earlier cut"
+        } else if self.machine.version().has_long_values() {
+            "format 5 needs cluster version 5: upgrade all nodes, and raise --cluster-version-max"
         } else {
             "long values, and long or empty keys, need cluster version 4: upgrade all nodes, and raise --cluster-version-max"
         };

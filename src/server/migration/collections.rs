@@ -2,8 +2,9 @@
 
 use std::iter;
 
-use sunstar_rdb::{Collection, StreamId, Type, payload};
+use sunstar_rdb::{Collection, Type, payload};
 
+use super::streams;
 use crate::base::call::{call_of, push_argument};
 
 /// A call ends after so many bytes, so that no log entry holds the target's core up.
@@ -60,22 +61,22 @@ fn additions<'a>(key: &'a [u8], collection: &'a Collection) -> Calls<'a> {
     }))
 }
 
-/// `XADD` takes one entry, so many of them go into a transaction.
-fn stream_additions(key: &[u8], stream: &Collection) -> impl Iterator<Item = Vec<u8>> {
-    let command = move |name: &str, id| {
-        call_of([name.as_bytes(), key, StreamId::from_bytes(id).to_string().as_bytes()])
-    };
-    let mut entries = stream.elements().peekable();
-    let set_last = entries.next().map(|[_, last]| command("XSETID", last));
-    let transactions = iter::from_fn(move || {
-        entries.peek()?;
+fn transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {
+    let mut commands = commands.peekable();
+    iter::from_fn(move || {
+        commands.peek()?;
         let mut call = call_of(["EXEC", "0"]);
         while call.len() < CALL_BYTES
-            && let Some([id, fields]) = entries.next()
+            && let Some(command) = commands.next()
         {
-            push_argument(&mut call, &[&command("XADD", id), fields].concat());
+            push_argument(&mut call, &command);
         }
         Some(call)
-    });
-    transactions.chain(set_last)
+    })
+}
+
+/// `XADD` takes one entry, so many of them go into a transaction.
+fn stream_additions<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+    iter::once(streams::outline(key, stream.stream_state()))
+        .chain(transactions(streams::commands(key, stream)))
 }

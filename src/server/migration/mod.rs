@@ -18,6 +18,7 @@ mod options;
 mod report;
 mod selection;
 mod skipped;
+mod streams;
 mod target;
 
 pub use files::{log_commands, manifest_parts};

@@ -1,6 +1,6 @@
 //! Decides what is imported and what is skipped.
 
-use sunstar_rdb::{Collection, Item, Record, Value};
+use sunstar_rdb::{Collection, Item, Kind, Record, Value};
 
 use super::options::Databases;
 use super::skipped::{Reason, Skip};
@@ -67,6 +67,14 @@ impl Selection {
                     && (database != 0 || matches!(value, Value::Collection(_))) =>
             {
                 Reason::OldTarget
+            }
+            (None, Value::Collection(stream))
+                if !stream.stream_state().groups.is_empty()
+                    && !self.sizes.version.has_consumer_groups() =>
+            {
+                Reason::Type(Kind(
+                    "stream with consumer groups (needs cluster version 5)".to_owned(),
+                ))
             }
             (None, Value::String(value)) if value.len() <= value_max => {
                 return write(key, Content::String(value));

@@ -39,6 +39,8 @@ pub(super) struct Sizes {
     /// Whether there are collections, and databases other than 0.
     pub(super) has_types: bool,
     pub(super) has_empty_key: bool,
+    /// Says which types there are.
+    pub(super) version: ClusterVersion,
     pub(super) key_max: usize,
     pub(super) value_max: usize,
 }
@@ -47,12 +49,18 @@ impl Sizes {
     pub(super) const LONG: Self = Self {
         has_types: true,
         has_empty_key: true,
+        version: ClusterVersion::NEWEST,
         key_max: LONG_KEY_MAX,
         value_max: LONG_VALUE_MAX,
     };
     /// Before cluster version 4.
-    const SHORT: Self =
-        Self { has_types: true, has_empty_key: false, key_max: KEY_MAX, value_max: VALUE_MAX };
+    const SHORT: Self = Self {
+        has_types: true,
+        has_empty_key: false,
+        version: ClusterVersion::THIRD,
+        key_max: KEY_MAX,
+        value_max: VALUE_MAX,
+    };
 }
 
 /// The writes of a batch have no order, so call [`Target::flush`] before writing a key again.
@@ -91,7 +99,7 @@ impl Target {
     pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
         let Some(client) = &mut self.client else { return Ok(Sizes::LONG) };
         Ok(match version::of_data(client)? {
-            version if version.has_long_values() => Sizes::LONG,
+            version if version.has_long_values() => Sizes { version, ..Sizes::LONG },
             version => Sizes { has_types: version >= ClusterVersion::THIRD, ..Sizes::SHORT },
         })
     }

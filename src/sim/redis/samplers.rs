@@ -36,10 +36,13 @@ const FILL: &str = "local at = 1
 
 const CALL: &str = "return redis.pcall(unpack(ARGV))";
 
-/// Returns a digest, because `ONCE` keeps replies and some seeds have little memory.
+/// Returns a digest, because `ONCE` keeps replies and some seeds have little memory. A stream's payload has dates.
 const COLLECT: &str = "local all = ''
     for database = 0, 1 do redis.call('select', database) for _, key in ipairs(KEYS) do
-    all = all .. tostring(redis.call('dump', key)) .. tostring(redis.call('pttl', key) == -1)
+    local value = redis.call('dump', key)
+    if redis.call('type', key).ok == 'stream' then value = cjson.encode{redis.call('xrange', key, '-', '+'),
+    redis.call('xinfo', 'groups', key), redis.pcall('xpending', key, 'g')[4]} end
+    all = all .. tostring(value) .. tostring(redis.call('pttl', key) == -1)
     redis.call('del', key) end end return redis.sha1hex(all)";
 
 #[derive(Default)]
@@ -222,9 +225,10 @@ impl Round {
             return Ok(());
         }
         let has_tip = |tip| self.sample.command.tips.contains(&Tip(tip));
+        let tells_times = self.sample.words.iter().any(|word| word == "FULL" || word == "CLAIM");
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
-            (Step::Command, ..) if has_tip("nondeterministic_output") => true,
+            (Step::Command, ..) if has_tip("nondeterministic_output") || tells_times => true,
             (Step::Command, Reply::Array(found), Reply::Array(all))
                 if has_tip("nondeterministic_output_order") =>
             {

@@ -22,7 +22,7 @@ pub use self::element::{Element, Kind};
 pub(crate) use self::large::{Held, Large, Trail};
 pub use self::parts::{Form, Progress};
 pub(crate) use self::parts::{PART_MAX, hash_of_string, hash_under, part_of_string};
-pub use self::stream::Header;
+pub use self::stream::{Consumer, ConsumerId, Counters, Delivery, Group, Header, Update};
 pub use self::value::Collection;
 pub(crate) use self::value::Storage;
 

@@ -103,6 +103,13 @@ impl Form {
         }
     }
 
+    /// Whether the value has a stream's groups or its count of removed entries, which need cluster version 5.
+    pub(crate) fn has_groups(self, value: &[u8]) -> bool {
+        matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
+            && changes(Kind::Stream, value)
+                .any(|it| matches!(it, Change::Put(item) if stream::is_of_groups(item.into())))
+    }
+
     /// The form of a value from outside, if the value is well-formed.
     pub fn checked(flags: u8, mut value: &[u8]) -> Option<Self> {
         let kind = match flags & Self::FLAGS {

@@ -10,6 +10,15 @@ use super::value::Collection;
 impl Collection<'_> {
     /// A copy in the form that Redis' serialization takes.
     pub fn to_rdb(&self) -> rdb::Collection {
+        let mut out = self.elements_to_rdb();
+        if self.kind == Kind::Stream {
+            out.set_stream_state(self.stream_state());
+        }
+        out
+    }
+
+    /// The same without a stream's counters and groups.
+    pub fn elements_to_rdb(&self) -> rdb::Collection {
         let mut out = rdb::Collection::new(match self.kind {
             Kind::List => Type::List,
             Kind::Set => Type::Set,
@@ -52,12 +61,18 @@ impl Collection<'_> {
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
                 Kind::Stream if own.is_empty() => {
                     let last = StreamId::from_bytes(value);
-                    own.set_header(Header { last, deleted: StreamId::ZERO });
+                    own.set_header(Header { last, ..Header::default() });
                 }
                 Kind::Set | Kind::Hash | Kind::Stream => _ = own.put(name, value),
             }
             check(&own)?;
         }
-        Ok((!own.is_empty() && own.len() == source.elements().len()).then_some(own))
+        if own.is_empty() || own.len() != source.elements().len() {
+            return Ok(None);
+        }
+        if *source.stream_state() != rdb::StreamState::default() {
+            own.add_state(source.stream_state(), check)?;
+        }
+        Ok(Some(own))
     }
 }

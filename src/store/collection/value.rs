@@ -17,7 +17,7 @@ const STEP_WORK: u64 = 4;
 #[derive(Clone)]
 pub struct Collection<'a> {
     pub(super) kind: Kind,
-    storage: Storage<'a>,
+    pub(super) storage: Storage<'a>,
     /// Whether it was written to. A command that changes nothing must not fail a transaction that watches the key.
     is_changed: bool,
 }

@@ -2,6 +2,8 @@
 //!
 //! No part of the state: it is the same whether or not they are recorded.
 
+use std::collections::BTreeSet;
+
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 
 /// Bytes of events that may wait to be taken. Long messages may have [`LONG_VALUE_MAX`] more.
@@ -64,6 +66,8 @@ pub struct Recorder {
     classes: u128,
     /// While a command is observed: what it has changed.
     pub(crate) touches: Option<Vec<Touch>>,
+    /// The databases and keys of streams that are gone while clients may wait on them. These are always recorded.
+    pub(crate) lost_streams: BTreeSet<(u8, Vec<u8>)>,
     events: Vec<Event>,
     /// Their cost, including those that were lost.
     bytes: usize,
@@ -92,6 +96,12 @@ impl Recorder {
     pub fn take_events(&mut self) -> Vec<Event> {
         (self.bytes, self.long_bytes) = (0, 0);
         std::mem::take(&mut self.events)
+    }
+
+    /// The streams that were removed or replaced since the last time, in slots where clients may wait.
+    #[inline]
+    pub fn take_lost_streams(&mut self) -> BTreeSet<(u8, Vec<u8>)> {
+        std::mem::take(&mut self.lost_streams)
     }
 
     /// From now on adds each change of a key to `touches`, or to nothing. Returns the list that was in use.

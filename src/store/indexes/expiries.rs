@@ -104,6 +104,11 @@ impl Expiries {
         self.slots.get(&slot).map_or(0, BTreeMap::len) as u64
     }
 
+    /// The expiries of a slot, each with the hash of its key, earliest first.
+    pub(crate) fn of_slot(&self, slot: Slot) -> impl Iterator<Item = (u64, u64)> {
+        self.slots.get(&slot).into_iter().flat_map(BTreeMap::keys).copied()
+    }
+
     /// The first expiry of a slot and the hash of its key.
     pub(crate) fn first(&self, slot: Slot) -> Option<(u64, u64)> {
         self.slots.get(&slot)?.first_key_value().map(|(&first, _)| first)

@@ -1,56 +1,146 @@
-//! Finds the locks of pipelines, which `schema/across.md` calls claims.
+//! Finds the locks on a slot. `kv/locks` decides who gets them.
 //!
-//! A lock is one record for many slots. Its name lists them, so whatever adds or removes the record says all there is to know.
-//! It counts until its expiry in log time, whether or not the record has been removed by then.
+//! A lock is a record whose name lists its keys, so whatever adds or removes the record says all there is to know.
 
-use std::cell::Cell;
+use std::collections::BTreeMap;
 
-use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_base::{Slot, SlotSet};
 
+use super::key_lock::KeyLock;
+use crate::encoding::Reader;
 use crate::table::records::LOCK;
 use crate::table::{Name, Table};
 
-/// Follows from the content of the tables, so it is in no snapshot.
-#[derive(Default)]
-pub(crate) struct LockIndex {
-    /// A few for each gateway.
-    pub(crate) all: Vec<Lock>,
-    /// The slot of the call that is running, if that call belongs to the slot's lock.
-    pub(crate) entered: Cell<Option<Slot>>,
+/// Whose a lock is. Records store these numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockKind {
+    /// A prepared transaction's. It alone has no lease.
+    Prepared,
+    /// That of some pipelines, until their commands have run.
+    Pipeline,
+    /// A blocked client's, whose element has come.
+    Reserved,
+    /// The place in the queue of commands that wait for its keys.
+    QueuedCommand,
+    /// The same of somebody who waits to lock them.
+    QueuedLock,
 }
 
-pub(crate) struct Lock {
-    /// Whose record it is.
-    pub(crate) keeper: Slot,
-    pub(crate) nonce: u64,
-    pub(crate) name: Vec<u8>,
-    pub(crate) stakes: Vec<LockedKey>,
-    /// Those of the stakes.
-    pub(crate) slots: SlotSet,
-    /// In the keeper's time.
+const KINDS: [LockKind; 5] = [
+    LockKind::Prepared,
+    LockKind::Pipeline,
+    LockKind::Reserved,
+    LockKind::QueuedCommand,
+    LockKind::QueuedLock,
+];
+
+/// A lock, or a place in the queue for one.
+#[derive(Debug)]
+pub struct Lock {
+    /// The slot that has its record.
+    pub keeper: Slot,
+    /// The name of that record.
+    pub name: Vec<u8>,
+    /// What it is for.
+    pub kind: LockKind,
+    /// Names its holder.
+    pub owner: u64,
+    /// Orders the locks of its kind: the lower is the older.
+    pub rank: u64,
+    /// Sorted.
+    pub keys: Vec<KeyLock>,
+    /// The end of its lease in the keeper's time, or 0.
     pub(crate) expiry: u64,
+}
+
+/// Follows from the content of the tables, so it is in no snapshot. Its order is the same on every replica.
+#[derive(Default)]
+pub(crate) struct LockIndex {
+    /// Those whose keys are all in their keeper.
+    narrow: BTreeMap<Slot, Vec<Lock>>,
+    /// The others, with their slots: a few for each gateway.
+    wide: Vec<(Lock, SlotSet)>,
+    counts: [usize; KINDS.len()],
+    /// Something may have gone that a queue waits for. No part of the state.
+    pub(crate) has_changed: bool,
+}
+
+impl LockKind {
+    /// Whether it has its keys, and does not only wait for them.
+    #[inline]
+    pub const fn is_granted(self) -> bool {
+        !matches!(self, Self::QueuedCommand | Self::QueuedLock)
+    }
+
+    /// The name of the record of such a lock. `keys` are normalized.
+    pub fn name(self, owner: u64, rank: u64, keys: &[KeyLock]) -> Vec<u8> {
+        let mut name = Vec::with_capacity(18 + 8 * keys.len());
+        name.extend([LOCK, self as u8]);
+        name.extend(owner.to_le_bytes());
+        name.extend(rank.to_le_bytes());
+        KeyLock::write_list(keys, &mut name);
+        name
+    }
+}
+
+impl Lock {
+    fn read(keeper: Slot, name: &[u8], expiry: u64) -> Option<Self> {
+        let mut reader = Reader(name);
+        let [_, kind] = reader.array().ok()?;
+        let (kind, owner, rank) =
+            (*KINDS.get(usize::from(kind))?, reader.word().ok()?, reader.word().ok()?);
+        let keys = KeyLock::read_list(reader.0)?;
+        Some(Self { keeper, name: name.to_vec(), kind, owner, rank, keys, expiry })
+    }
+
+    fn place(&self) -> (Slot, &[u8]) {
+        (self.keeper, &self.name)
+    }
 }
 
 impl LockIndex {
     /// A record now has this expiry; `None`: it has gone.
     pub(crate) fn note(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
-        let Some(rest) = name.key.strip_prefix(&[LOCK]).filter(|_| name.is_record) else {
+        self.has_changed |= expiry.is_none();
+        if !name.is_record || name.key.first() != Some(&LOCK) {
             return;
-        };
-        self.all.retain(|lock| lock.keeper != keeper || lock.name != name.key);
-        if let Some(expiry) = expiry
-            && let Some((nonce, rest)) = rest.split_first_chunk()
-            && let Some(stakes) = locked_keys_of(rest)
-        {
-            let (name, slots) = (name.key.to_vec(), stakes.iter().map(|it| it.slot()).collect());
-            let nonce = u64::from_le_bytes(*nonce);
-            self.all.push(Lock { keeper, nonce, name, stakes, slots, expiry });
+        }
+        if let Some(old) = self.remove((keeper, name.key)) {
+            self.counts[old.kind as usize] -= 1;
+        }
+        if let Some(lock) = expiry.and_then(|expiry| Lock::read(keeper, name.key, expiry)) {
+            self.counts[lock.kind as usize] += 1;
+            self.insert(lock);
         }
     }
 
+    fn insert(&mut self, lock: Lock) {
+        if lock.keys.iter().all(|key| key.slot() == Some(lock.keeper)) {
+            let own = self.narrow.entry(lock.keeper).or_default();
+            return own.insert(own.partition_point(|it| it.place() < lock.place()), lock);
+        }
+        let slots = lock.keys.iter().map(|key| key.slot()).collect::<Option<_>>();
+        let at = self.wide.partition_point(|it| it.0.place() < lock.place());
+        self.wide.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
+    }
+
+    fn remove(&mut self, place @ (keeper, _): (Slot, &[u8])) -> Option<Lock> {
+        if let Ok(at) = self.wide.binary_search_by(|it| it.0.place().cmp(&place)) {
+            return Some(self.wide.remove(at).0);
+        }
+        let own = self.narrow.get_mut(&keeper)?;
+        let lock = own.remove(own.binary_search_by(|it| it.place().cmp(&place)).ok()?);
+        if own.is_empty() {
+            self.narrow.remove(&keeper);
+        }
+        Some(lock)
+    }
+
     pub(crate) fn clear(&mut self, keeper: Slot) {
-        self.all.retain(|lock| lock.keeper != keeper);
+        let wide = self.wide.extract_if(.., |it| it.0.keeper == keeper).map(|it| it.0);
+        for lock in wide.chain(self.narrow.remove(&keeper).into_iter().flatten()) {
+            self.counts[lock.kind as usize] -= 1;
+        }
     }
 
     /// The reverse of [`Self::clear`].
@@ -60,8 +150,19 @@ impl LockIndex {
         }
     }
 
+    /// Those that have keys in the slot, or their record.
     #[inline]
-    pub(crate) const fn has_any(&self) -> bool {
-        !self.all.is_empty()
+    pub(crate) fn on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
+        let wide = self.wide.iter().filter(move |it| it.1.contains(slot) || it.0.keeper == slot);
+        self.narrow.get(&slot).map_or(&[][..], Vec::as_slice).iter().chain(wide.map(|it| &it.0))
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
+        self.narrow.values().flatten().chain(self.wide.iter().map(|it| &it.0))
+    }
+
+    #[inline]
+    pub(crate) const fn count(&self, kind: LockKind) -> usize {
+        self.counts[kind as usize]
     }
 }

@@ -1,15 +1,20 @@
 //! What is kept beside the tables so that nothing has to search them: expiries, sizes of databases, prepared
 //! transactions and locks. All but the time offsets of slots follows from the entries, and is in no snapshot.
 
+mod claims;
 mod databases;
 mod expiries;
+mod key_lock;
 mod locks;
 mod offsets;
 mod prepared;
 
+pub(crate) use self::claims::{Claim, ClaimIndex};
 pub(crate) use self::databases::{Databases, Sizes};
 pub use self::databases::{ORDER, Order, Size};
 pub(crate) use self::expiries::{Expiries, Soonest};
-pub(crate) use self::locks::{Lock, LockIndex};
+pub use self::key_lock::{KeyLock, LockMode};
+pub(crate) use self::locks::LockIndex;
+pub use self::locks::{Lock, LockKind};
 pub use self::offsets::{Offsets, hash_of_offset};
 pub(crate) use self::prepared::PreparedIndex;

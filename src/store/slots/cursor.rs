@@ -212,7 +212,14 @@ impl KeyCursor<'_> {
             self.insert(&[], Meta::default());
         }
         self.record(|entry| Step::Replaced(entry.clone()));
-        self.change_whole(rewrite);
+        let mut was_stream = false;
+        self.change_whole(|entry| {
+            was_stream = is_stream(entry);
+            rewrite(entry);
+        });
+        if was_stream {
+            self.note_lost_stream();
+        }
     }
 
     #[inline]
@@ -356,6 +363,9 @@ impl KeyCursor<'_> {
         let entry = self.entry().expect("the key was found there");
         meter::charge_bytes(CHANGE_WORK, entry.len());
         let (Cost { bytes: cost, nominal }, hash, expiry) = whole(entry, self.hash);
+        if is_stream(entry) {
+            self.note_lost_stream();
+        }
         let position = self.position.take().expect("looked at above");
         let table = self.tables.table_mut(self.slot);
         let (before, removed) = (table.sums(), table.remove(position));
@@ -406,6 +416,15 @@ impl KeyCursor<'_> {
         let (database, key) = (self.database(), self.name.key.to_vec());
         let touch = Touch { database, key, is_new, is_gone: self.position.is_none() };
         self.tables.recorder.touches.get_or_insert_default().push(touch);
+    }
+
+    /// Waiters count as marks of their slot.
+    #[cold]
+    fn note_lost_stream(&mut self) {
+        if self.tables.slot_sums(self.slot).0.marks > 0 {
+            let lost = (self.database(), self.name.key.to_vec());
+            self.tables.recorder.lost_streams.insert(lost);
+        }
     }
 
     /// Records a keyspace event of this key.
@@ -494,4 +513,9 @@ impl Cost {
 #[inline]
 fn whole(entry: &Entry, hash: u64) -> Part {
     (Cost::of(entry), entry.content_hash_under(hash), entry.expiry())
+}
+
+#[inline]
+fn is_stream(entry: &Entry) -> bool {
+    entry.large().is_some_and(|large| large.kind() == Kind::Stream)
 }

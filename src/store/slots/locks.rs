@@ -1,92 +1,64 @@
-//! Which slots and keys pipelines have locked, and which call may pass a lock.
+//! The locks that are in force, and what `kv/locks` needs to know of their keys.
 
 use sunstar_base::Slot;
-use sunstar_base::locked_key::LockedKey;
 
 use super::tables::SlotTables;
-use crate::indexes::Lock;
-use crate::table::Name;
+use crate::indexes::{Lock, LockKind};
+use crate::table::{Entry, Located, Name};
 
 impl SlotTables {
-    /// Whether a lock has the slot.
-    pub fn is_locked(&self, slot: Slot) -> bool {
-        self.locks.all.iter().any(|lock| lock.slots.contains(slot) && self.counts(lock))
-    }
-
-    /// Whether a lock may have a key of this stake.
-    pub fn is_key_locked(&self, stake: LockedKey) -> bool {
-        let has_it = |it: &Lock| it.slots.contains(stake.slot()) && stake.meets(&it.stakes);
-        self.locks.all.iter().any(|lock| has_it(lock) && self.counts(lock))
-    }
-
-    /// Closes the slot to the rest of the running call, if a second lock has other keys of it.
+    /// Whether any key may be locked.
     #[inline]
-    pub fn leave_shared_lock(&self) {
-        if let Some(slot) = self.entered_slot() {
-            let mut locks =
-                self.locks.all.iter().filter(|it| it.slots.contains(slot) && self.counts(it));
-            if locks.nth(1).is_some() {
-                self.leave_lock();
-            }
-        }
+    pub const fn has_locks(&self) -> bool {
+        self.locks.count(LockKind::Prepared)
+            | self.locks.count(LockKind::Pipeline)
+            | self.locks.count(LockKind::Reserved)
+            != 0
     }
 
-    /// Whether the slot is locked, or has the record of a lock.
-    pub fn is_bound_by_lock(&self, slot: Slot) -> bool {
-        self.is_locked(slot) || self.locks.all.iter().any(|it| it.keeper == slot && self.counts(it))
-    }
-
-    /// Opens the slot to the running call, if this lock has it.
-    pub fn enter_lock(&self, nonce: u64, slot: Slot) -> bool {
-        let is_own = |it: &Lock| it.nonce == nonce && it.slots.contains(slot) && self.counts(it);
-        let has_it = self.locks.all.iter().any(is_own);
-        self.locks.entered.set(has_it.then_some(slot));
-        has_it
-    }
-
-    /// The call has ended.
+    /// Whether anybody may wait for a lock.
     #[inline]
-    pub fn leave_lock(&self) {
-        self.locks.entered.set(None);
+    pub const fn has_queue(&self) -> bool {
+        self.locks.count(LockKind::QueuedCommand) | self.locks.count(LockKind::QueuedLock) != 0
     }
 
-    /// The slot that the running call has entered.
+    /// The locks that have keys in the slot, or their record.
     #[inline]
-    pub const fn entered_slot(&self) -> Option<Slot> {
-        self.locks.entered.get()
+    pub fn locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
+        self.locks.on(slot).filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
     }
 
-    /// The name of this lock's record in the slot.
-    pub fn name_of_lock(&self, nonce: u64, keeper: Slot) -> Option<Vec<u8>> {
-        let lock = self.locks.all.iter().find(|it| it.nonce == nonce && it.keeper == keeper)?;
-        Some(lock.name.clone())
+    /// All locks of the slots that are served.
+    pub fn locks(&self) -> impl Iterator<Item = &Lock> {
+        self.locks.all().filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
     }
 
-    /// The nonces of the locks that count.
-    pub fn lock_nonces(&self) -> impl Iterator<Item = u64> {
-        self.locks.all.iter().filter(|it| self.counts(it)).map(|it| it.nonce)
+    /// The places in the queue, also of slots that are leaving.
+    pub fn queue(&self) -> impl Iterator<Item = &Lock> {
+        self.locks.all().filter(|lock| !lock.kind.is_granted())
     }
 
-    /// Gives the lock that has this slot a lease of so many milliseconds, if less than half of that is left.
-    pub fn renew_lock(&mut self, (nonce, slot): (u64, Slot), lease_ms: u64) {
-        let is_short = |it: &&Lock| it.expiry < self.now_ms(it.keeper) + lease_ms / 2;
-        let own = self.locks.all.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
-        if let Some(lock) = own.filter(is_short) {
-            let (keeper, name) = (lock.keeper, lock.name.clone());
-            let expiry = self.now_ms(keeper) + lease_ms;
-            self.live_cursor(keeper, Name::of_record(&name)).put_until(&[], expiry);
-        }
+    /// Whether a lock or a slot may have gone since this was last asked.
+    pub fn take_lock_changes(&mut self) -> bool {
+        std::mem::take(&mut self.locks.has_changed)
     }
 
-    /// A copy of the record in a slot that is on its way here speaks of another group.
-    fn counts(&self, lock: &Lock) -> bool {
-        let due = self.offsets().log_time(lock.keeper, lock.expiry);
-        let counts = self.moment.now_ms < due && self.owns(lock.keeper);
-        // A read's own clock must not end it, because the log may still let its commands in. So the read waits for the log's
-        // time, which on a full disk passes only for those who wait.
-        if counts && due <= self.reading.now_ms.get() {
-            self.reading.met.set(self.reading.met.get().max(due));
-        }
-        counts
+    /// The record of a lock.
+    pub fn record_of(&self, lock: &Lock) -> Option<&Entry> {
+        self.live(lock.keeper, Name::of_record(&lock.name))
+    }
+
+    /// The milliseconds that are left of a lock's lease.
+    #[inline]
+    pub fn lease_left(&self, lock: &Lock) -> u64 {
+        lock.expiry.saturating_sub(self.now_ms(lock.keeper))
+    }
+
+    /// When a key or a part of it expires, in its slot's time, even if that has passed.
+    pub fn first_deadline(&self, slot: Slot, name: Name<'_>) -> Option<u64> {
+        self.expiries.first(slot)?;
+        let (at, name) = self.locate(Located { slot, hash: name.hash() }, name);
+        let table = self.table(slot)?;
+        Some(table.entry(table.find(at.hash, name)?)?.expiry()).filter(|&it| it != 0)
     }
 }

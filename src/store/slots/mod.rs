@@ -1,6 +1,7 @@
 //! The tables of all slots of a group. [`SlotTables`] is defined in `tables`, and the files that import it each add one
 //! group of operations.
 
+mod claims;
 mod cursor;
 mod databases;
 mod discarded;

@@ -1,30 +1,31 @@
-//! Which slots are held by prepared transactions or by locks, and so are not served.
+//! Which slots are held as a whole, and so are not served: by a transaction on the whole keyspace, or under cluster version 4.
 
 use std::ops::RangeInclusive;
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::tables::SlotTables;
+use crate::indexes::LockKind;
 use crate::table::records::HOLD;
 use crate::table::{Entry, Name};
 
 impl SlotTables {
-    /// Whether a transaction holds the slot, or a pipeline has locked it.
+    /// Whether a transaction holds the slot, or a pipeline has claimed it.
     #[inline]
     pub fn is_held(&self, slot: Slot) -> bool {
         self.has_holds() && self.keeps_away(slot)
     }
 
-    /// The commands of a lock also pass the hold of a range, which is then waiting for that lock to end.
+    /// The commands of a claim also pass the hold of a range, which is then waiting for that claim to end.
     #[inline(never)]
     fn keeps_away(&self, slot: Slot) -> bool {
-        self.entered_slot() != Some(slot) && (self.prepared.has(slot) || self.is_locked(slot))
+        self.entered_slot() != Some(slot) && (self.prepared.has(slot) || self.is_claimed(slot))
     }
 
-    /// Whether any slot may be held or locked.
+    /// Whether any slot may be held or claimed.
     #[inline]
     pub const fn has_holds(&self) -> bool {
-        self.prepared.has_any() || self.locks.has_any()
+        self.prepared.has_any() || self.claims.has_any()
     }
 
     /// Whether all slots are served here, though some may be held.
@@ -37,20 +38,24 @@ impl SlotTables {
         self.prepared.range_among(slots)
     }
 
-    /// Whether one of these slots is held by itself, or locked.
+    /// Whether one of these slots is held by itself, or claimed.
     pub fn has_held_slot(&self, slots: &RangeInclusive<Slot>) -> bool {
         self.prepared.has_single_among(slots)
-            || self.locks.has_any()
+            || self.claims.has_any()
                 && (slots.start().number()..=slots.end().number())
                     .filter_map(Slot::new)
-                    .any(|slot| self.is_bound_by_lock(slot))
+                    .any(|slot| self.is_bound_by_claim(slot))
     }
 
     /// The holds and decisions, also of moving slots: each with its slot or range, and whether it is a hold.
     pub fn unfinished_records(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
-        self.prepared.unfinished().filter_map(|(slots, name)| {
+        let of_slots = self.prepared.unfinished().filter_map(|(slots, name)| {
             let record = self.live(*slots.start(), Name::of_record(&name))?;
             Some((slots, name[0] == HOLD, record))
-        })
+        });
+        let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);
+        locks
+            .filter_map(|it| Some((it.keeper..=it.keeper, true, self.record_of(it)?)))
+            .chain(of_slots)
     }
 }

@@ -18,12 +18,17 @@ use super::moment::Moment;
 use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use crate::effects::{Changes, Recorder};
-use crate::indexes::{Databases, Expiries, LockIndex, Offsets, PreparedIndex};
+use crate::indexes::{
+    ClaimIndex, Databases, Expiries, KeyLock, LockIndex, LockKind, LockMode, Offsets, PreparedIndex,
+};
 use crate::planted::{Mistake, makes};
 use crate::table::{Entry, Located, Name, Sums, Table};
 
 /// Slots, and keys of each, that an average goes by, at most.
 const SAMPLES_MAX: usize = 16;
+
+/// An expiry in the time of its slot, and the hash of the name that has it.
+type ExpiryRow = (u64, u64);
 
 /// What time a read has it. The log may be behind: nobody may have written for a while.
 #[derive(Debug, Default)]
@@ -58,6 +63,7 @@ pub struct SlotTables {
     pub(super) databases: Databases,
     pub(super) prepared: PreparedIndex,
     pub(super) locks: LockIndex,
+    pub(super) claims: ClaimIndex,
     /// The version of the last entry at which keys may have gone without a trace in their page. No part of the state.
     upheaval: u64,
     /// When it is, in the log.
@@ -97,6 +103,7 @@ impl SlotTables {
             databases: Databases::default(),
             prepared: PreparedIndex::default(),
             locks: LockIndex::default(),
+            claims: ClaimIndex::default(),
             upheaval: 0,
             moment: Moment::default(),
             reading: Reading::default(),
@@ -154,6 +161,19 @@ impl SlotTables {
             self.reading.met.set(self.reading.met.get().max(due));
         }
         is_met
+    }
+
+    /// Whether a lock with this expiry counts. A copy of its record in a slot that is on its way here does not.
+    #[inline]
+    pub(super) fn is_in_force(&self, keeper: Slot, expiry: u64) -> bool {
+        let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(keeper, expiry) };
+        let counts = self.moment.now_ms < due && self.owns(keeper);
+        // A read's own clock must not end it, because the log may still let its commands in. So the read waits for the log's
+        // time, which on a full disk passes only for those who wait.
+        if counts && due <= self.reading.now_ms.get() {
+            self.reading.met.set(self.reading.met.get().max(due));
+        }
+        counts
     }
 
     /// The time of the current read, or else the log's, in milliseconds.
@@ -228,7 +248,7 @@ impl SlotTables {
 
     /// The first expiry of a slot that is served.
     pub fn next_expiry(&self) -> Option<u64> {
-        self.served_firsts().next().map(|(expiry, _)| expiry)
+        self.first_to_expire().map(|(due, ..)| due)
     }
 
     /// Removes what is due in the slots that are served, but not many more than `keys_max` keys.
@@ -243,18 +263,46 @@ impl SlotTables {
 
     fn remove_first_due(&mut self, keys_max: usize) {
         for _ in 0..keys_max {
-            let first = self.served_firsts().next();
-            let Some((_, slot)) = first.filter(|&(expiry, _)| expiry <= self.moment.now_ms) else {
-                return;
-            };
-            let (expiry, hash) = self.expiries.first(slot).expect("it has a first one");
+            let first = self.first_to_expire().filter(|&(due, ..)| due <= self.moment.now_ms);
+            let Some((_, slot, row)) = first else { return };
+            let (expiry, hash) =
+                row.or_else(|| self.expiries.first(slot)).expect("it has a first one");
             self.remove_expiring(slot, hash, expiry);
         }
     }
 
+    /// The log time and the slot of the next entry that is to go, and its row of expiries unless that is the slot's first.
+    /// A prepared transaction must find its keys as it has left them, so these stay.
+    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryRow>)> {
+        let mut first: Option<(u64, Slot, Option<ExpiryRow>)> = None;
+        for (due, slot) in self.served_firsts() {
+            if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.moment.now_ms)) {
+                break;
+            }
+            if due > self.moment.now_ms
+                || self.locks.count(LockKind::Prepared) == 0
+                || makes(Mistake::HeldKeysExpire)
+            {
+                return Some((due, slot, None));
+            }
+            let free = self.expiries.of_slot(slot).find(|&row| !self.is_prepared(slot, row));
+            let own = free.map(|row| (self.offsets().log_time(slot, row.0), slot, free));
+            first = first.into_iter().chain(own).min();
+        }
+        first
+    }
+
+    fn is_prepared(&self, slot: Slot, (expiry, hash): ExpiryRow) -> bool {
+        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, expiry));
+        entry.filter(|it| !it.is_record()).is_some_and(|entry| {
+            let key = KeyLock::of_key(Located::of_key(entry.key()), LockMode::Shared);
+            self.locks.on(slot).any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
+        })
+    }
+
     fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
         let is_open = |slot| {
-            self.serves_or_is_locked(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
+            self.serves_or_is_claimed(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
         };
         self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
     }
@@ -276,7 +324,7 @@ impl SlotTables {
     }
 
     /// The same if no pipeline had locked it. Expiry has no order to keep with pipelines, and surveys of the keyspace wait once for all locks.
-    pub fn serves_or_is_locked(&self, slot: Slot) -> bool {
+    pub fn serves_or_is_claimed(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.prepared.has(slot)
     }
 
@@ -309,6 +357,7 @@ impl SlotTables {
         if name.is_record {
             self.prepared.note(slot, name, expiries[1].is_some());
             self.locks.note(slot, name, expiries[1]);
+            self.claims.note(slot, name, expiries[1]);
         }
     }
 
@@ -326,6 +375,7 @@ impl SlotTables {
     /// The states of all slots, to change them.
     pub fn ownership_mut(&mut self) -> &mut Ownership {
         self.note_upheaval();
+        self.locks.has_changed = true;
         Rc::make_mut(&mut self.ownership)
     }
 
@@ -351,7 +401,8 @@ impl SlotTables {
     #[inline]
     pub fn expiring_keys(&self) -> u64 {
         // Most records are to go, too.
-        let lasting = self.databases.orders + self.prepared.len() as u64;
+        let lasting = self.databases.orders
+            + (self.prepared.len() + self.locks.count(LockKind::Prepared)) as u64;
         (self.expiries.count() as u64 + lasting).saturating_sub(self.records)
     }
 
@@ -447,6 +498,7 @@ impl SlotTables {
         self.note_upheaval();
         self.prepared.clear(slot);
         self.locks.clear(slot);
+        self.claims.clear(slot);
         if self.owns(slot)
             && let Some(changes) = &mut self.changes
         {

@@ -20,6 +20,9 @@ const TYPED_FORMAT: u16 = 3;
 /// That of a piece with long keys, strings or elements, which came with cluster version 4.
 const LONG_FORMAT: u16 = 4;
 
+/// That of a piece with what came with cluster version 5.
+const FIFTH_FORMAT: u16 = 5;
+
 /// Where the flags stand.
 const FLAGS_AT: usize = 4;
 
@@ -46,7 +49,7 @@ pub enum PieceError {
     #[error("it is cut short")]
     Truncated,
     /// The format is another version's.
-    #[error("it has format {0}; this version reads formats {FORMAT} to {LONG_FORMAT}")]
+    #[error("it has format {0}; this version reads formats {FORMAT} to {FIFTH_FORMAT}")]
     Format(u16),
     /// There is no such slot.
     #[error("it is of slot {0}, which does not exist")]
@@ -116,7 +119,7 @@ impl Header {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
         let format = u16::from_le_bytes(reader.array()?);
-        if !(FORMAT..=LONG_FORMAT).contains(&format) {
+        if !(FORMAT..=FIFTH_FORMAT).contains(&format) {
             return Err(PieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.array()?);
@@ -256,6 +259,7 @@ impl<'a> Change<'a> {
         let meta = Meta { version, expiry };
         let value = reader.take(value_length)?;
         let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long(value));
+        let form = form.filter(|form| format >= FIFTH_FORMAT || !form.has_groups(value));
         let form = form.ok_or(PieceError::BadCollection)?;
         if matches!(form, Form::FirstBlocks | Form::NextBlocks) && !name.is_record {
             length(&mut Reader(value), LONG_VALUE_MAX)?;
@@ -266,6 +270,7 @@ impl<'a> Change<'a> {
     /// The oldest format that can hold it.
     fn format(&self) -> u16 {
         match *self {
+            Self::Put { form, value, .. } if form.has_groups(value) => FIFTH_FORMAT,
             _ if self.name().key.len() > KEY_MAX => LONG_FORMAT,
             Self::Put { form, value, .. } if form.is_long(value) => LONG_FORMAT,
             _ if self.is_typed() => TYPED_FORMAT,
@@ -330,7 +335,8 @@ impl<'a> Piece<'a> {
         match self.format {
             FORMAT => ClusterVersion::FIRST,
             TYPED_FORMAT => ClusterVersion::THIRD,
-            _ => ClusterVersion::FOURTH,
+            LONG_FORMAT => ClusterVersion::FOURTH,
+            _ => ClusterVersion::FIFTH,
         }
     }
 

@@ -3,14 +3,14 @@
 use std::fmt::Debug;
 use std::ops::Deref;
 
-use sunstar_base::{Micros, Slot, Time};
+use sunstar_base::{Micros, Slot, Time, WallTime};
 
 /// Sends the steps, and supplies time and chance.
 pub trait Host<B: Buffer> {
     /// The present moment.
     fn now(&self) -> Time;
 
-    /// How long a transaction waits for a slot.
+    /// How long a transaction waits for a lock that has outlasted its lease.
     fn patience(&self) -> Micros;
 
     /// A number that no other attempt has, anywhere.
@@ -52,6 +52,11 @@ pub trait Host<B: Buffer> {
         0
     }
 
+    /// What the groups' clocks show by now, in milliseconds, or 0 if none has told.
+    fn date(&self) -> u64 {
+        0
+    }
+
     /// For those who keep count.
     fn note(&mut self, _: Event) {}
 }
@@ -68,6 +73,17 @@ pub enum Drafting {
     HomeHeld,
     /// Not at all.
     Never,
+}
+
+/// How a transaction begins.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    /// Its age, which decides conflicts.
+    pub since: WallTime,
+    /// How it finds its requests.
+    pub drafting: Drafting,
+    /// It is the command of a blocked client that has waited since then, and for which a key is reserved.
+    pub is_woken: bool,
 }
 
 /// How the last attempt of a transaction has gone.
@@ -137,8 +153,10 @@ pub enum Event {
     Committed,
     /// Somebody else has aborted an attempt.
     Aborted,
-    /// It found this slot held.
+    /// It met a lock in this slot.
     Met(Slot),
+    /// A group's clock showed this date, between that moment and now.
+    Dated(u64, Time),
     /// This slot has told its fence.
     Fenced(Slot, u64),
     /// Its primary was asked what became of it, and has told.

@@ -3,17 +3,19 @@
 //!
 //! ```text
 //!          ┌───────── receipts ─────────┐
-//! begin ─▶ Trying ─── Needs ─▶ Preparing┘── an older one has the slot ─▶ Yielding ─▶ begin again
+//! begin ─▶ Trying ─── Needs ─▶ Preparing┘─┬ a younger one has a key ─▶ Queued ─▶ ask again
+//!            │                           └ an older one ─▶ Yielding: release all, and queue ─▶ begin again
 //!            └─ Committed ─▶ the reply; Ending: RUN, then FORGET
 //! ```
 //!
 //! A host that can *draft* the call finds its requests without asking the primary. Then only the last `Trying` is left.
 //!
-//! A transaction that has locked a slot waits only for a younger one. So nothing deadlocks, and the oldest gets through
+//! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). Whatever is left undone here, the resolver of some node finishes.
 //!
 //! Gateways and the Rust client share it, each as a [`Host`].
 
+mod conflicts;
 mod host;
 #[cfg(test)]
 mod tests;
@@ -21,15 +23,18 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::call::call_of;
-use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_base::{Micros, Slot, Time};
 
+use self::conflicts::Conflicts;
 use crate::answer::Answer;
+use crate::dating::{Terms, Timing, Validity};
+use crate::locks::ticket_of;
 use crate::planted::{Mistake, makes};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
 use crate::transaction::{NO_FENCE, Transaction, Unfinished};
 
-pub use host::{Buffer, Course, Drafting, Event, Failure, Host, Miss};
+pub use host::{Buffer, Course, Drafting, Event, Failure, Host, Miss, Start};
 
 /// So long others leave a new transaction alone, and a microsecond more for each so many bytes.
 const LEASE: Micros = Micros::from_secs(2);
@@ -38,8 +43,7 @@ const LEASE_BYTES_PER_MICRO: u64 = 2;
 /// One that needs a longer lease is given up.
 const LEASE_MAX: Micros = Micros::from_secs(3_600);
 
-/// A slot that is held is asked again at once so often, and then after pauses.
-const EAGER_TRIES: u32 = 16;
+/// Where no queue wakes it, as before cluster version 5, a slot is asked again after this pause.
 const PAUSE: Micros = Micros::from_millis(5);
 
 /// The pause before a new attempt doubles so often.
@@ -79,6 +83,11 @@ pub struct Coordinator<B: Buffer, E> {
     /// Calls have joined it since its prepares were sent.
     has_grown: bool,
     transaction: Transaction,
+    /// With its date, which was the groups' at `dated_at`.
+    terms: Terms,
+    dated_at: Time,
+    /// When the steps of this round were sent.
+    sent_at: Time,
     began: Time,
     lease: Micros,
     phase: Phase<E>,
@@ -87,14 +96,15 @@ pub struct Coordinator<B: Buffer, E> {
     /// Of this attempt: how often the primary has needed something, and the slots that may be held.
     rounds: u32,
     participants: BTreeSet<Slot>,
+    /// Those of them that have said so.
+    locked: BTreeSet<Slot>,
     receipts: BTreeMap<Slot, B::Piece>,
     /// Requests that have no receipt yet, those of them that are not sent, and the bytes of the others.
     requests: BTreeMap<Slot, B::Piece>,
     unsent: VecDeque<Slot>,
     window: usize,
     in_flight: usize,
-    /// Since when it has got no further, and how often it has met a lock since then.
-    blocked: Option<(Time, u32)>,
+    conflicts: Conflicts,
 }
 
 #[derive(Debug)]
@@ -103,7 +113,9 @@ enum Phase<E> {
     Preparing,
     /// This attempt is over once the steps in flight are. With an error, so is the transaction.
     Failing(Option<Failure<E>>, Slot),
-    /// The slots are being released for another attempt, at this primary.
+    /// It keeps its locks, and waits for those of others.
+    Queued,
+    /// Its locks are being released, and it waits for its turn. The next attempt may have this primary.
     Yielding(Slot),
     /// Whether it has committed is asked.
     Resolving,
@@ -116,11 +128,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn begin(
         (sources, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
-        (wall, drafting): (WallTime, Drafting),
+        Start { since, drafting, is_woken }: Start,
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
-            since: wall.0,
+            since: since.0,
             nonce: host.nonce(),
             home: primary.unwrap_or_else(|| host.choose_home(slots)),
             fence: NO_FENCE,
@@ -129,10 +141,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         };
         let lease = Micros(LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
         let idle = Self::idle(transaction, host.now());
-        // No draft knows the record that it keeps at the primary.
-        let drafting = if primary.is_some() { Drafting::Never } else { drafting };
+        let terms = Terms { ticket: ticket_of(since.0, transaction.nonce), is_woken, ..idle.terms };
         let mut coordinator =
-            Self { sources, call, is_bound: primary.is_some(), drafting, lease, ..idle };
+            Self { sources, call, is_bound: primary.is_some(), drafting, terms, lease, ..idle };
+        coordinator.propose_date(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
     }
@@ -146,7 +158,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn idle(transaction: Transaction, now: Time) -> Self {
-        let (sources, call, participants, receipts, requests, unsent) = Default::default();
+        let (sources, call, participants, locked, receipts, requests, unsent) = Default::default();
         Self {
             sources,
             call,
@@ -156,18 +168,22 @@ impl<B: Buffer, E> Coordinator<B, E> {
             miss: None,
             has_grown: false,
             transaction,
+            terms: Terms::default(),
+            dated_at: now,
+            sent_at: now,
             began: now,
             lease: LEASE,
             phase: Phase::Trying,
             attempts: 0,
             rounds: 0,
             participants,
+            locked,
             receipts,
             requests,
             unsent,
             window: 0,
             in_flight: 0,
-            blocked: None,
+            conflicts: Conflicts::default(),
         }
     }
 
@@ -180,12 +196,22 @@ impl<B: Buffer, E> Coordinator<B, E> {
         ) && (self.attempts, self.rounds) == (0, 1)
     }
 
+    /// Whether it has no locks, and is to begin again. Its call may then be replaced too.
+    pub const fn is_yielding(&self) -> bool {
+        matches!(self.phase, Phase::Yielding(_)) && self.ranges.is_none()
+    }
+
     /// Replaces the call by one that further clients have joined.
     ///
     /// # Panics
     /// If it is not open: a bug of ours.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B)) {
-        assert!(self.is_open(), "round {} of attempt {}", self.rounds, self.attempts);
+        assert!(
+            self.is_open() || self.is_yielding(),
+            "round {} of attempt {}",
+            self.rounds,
+            self.attempts
+        );
         (self.sources, self.call, self.has_grown) = (sources, call, true);
     }
 
@@ -210,7 +236,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Phase::Ending(is_done) => {
                 *is_done &= outcome.is_ok() || makes(Mistake::DecisionForgottenEarly);
             }
-            Phase::Failing(..) | Phase::Yielding(_) => {}
+            Phase::Queued | Phase::Yielding(_) => {
+                self.conflicts.note_answer(outcome.ok().as_deref());
+            }
+            Phase::Failing(..) => {}
         }
         self.go_on(host)
     }
@@ -219,13 +248,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn go_on(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         while self.in_flight == 0 {
             match std::mem::replace(&mut self.phase, Phase::Ending(false)) {
+                Phase::Preparing | Phase::Trying if let Some(slot) = self.conflicts.first() => {
+                    self.wait(slot, host);
+                }
                 Phase::Preparing => self.begin_round(Micros(0), host),
+                Phase::Queued => self.ask_again(host),
                 Phase::Failing(Some(error), _) => {
                     self.end(&[], host);
                     return Some(Err(error));
                 }
                 Phase::Failing(None, primary) => {
                     self.drop_all(host);
+                    self.conflicts.forget_round();
                     self.phase = Phase::Yielding(primary);
                 }
                 Phase::Yielding(primary) => self.begin_again(primary, host),
@@ -244,9 +278,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
             // Even one that fits has a time before the new calls were sent.
             self.receipts.clear();
             self.transaction.joins += 1;
+            self.propose_date(host);
         }
         let Some(mut needs) = needs else { return self.attempt(pause, host) };
-        if self.rounds == 0 && self.attempts == 0 && !needs.is_empty() {
+        if self.rounds == 0 && self.attempts == 0 && !self.is_bound && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
@@ -297,7 +332,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // Most calls need the same of other slots whatever happens at the primary meanwhile, and leave it free. This one has not.
         let step = if self.rounds > 0 { Step::TryHolding } else { Step::Try };
         self.renew(host.now());
-        let mut call = B::from([self.sources.clone(), step.of(&self.transaction)].concat());
+        let mut call =
+            B::from([self.sources.clone(), step.on_terms(&self.transaction, &self.terms)].concat());
         let others = self.receipts.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let receipts = others.map(|(_, receipt)| receipt);
         add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
@@ -306,7 +342,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
         }
         call.add_all(&self.call);
-        self.phase = Phase::Trying;
+        (self.phase, self.sent_at) = (Phase::Trying, host.now());
         self.in_flight += 1;
         host.send(pause, self.transaction.home, call);
     }
@@ -315,6 +351,27 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn renew(&mut self, now: Time) {
         let lease = self.lease.0 + now.since(self.began).min(TIME_MAX).0;
         self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
+        self.terms.age = now.since(self.dated_at).0 / 1_000;
+    }
+
+    /// It has no receipts, so any date will do.
+    fn propose_date(&mut self, host: &impl Host<B>) {
+        let Terms { ticket, is_woken, .. } = self.terms;
+        self.terms = Terms { ticket, is_woken, date: host.date(), ..Terms::default() };
+        self.dated_at = host.now();
+    }
+
+    /// The primary has run the call at this date. It needs those receipts anew that were true only at another.
+    fn adopt_date(&mut self, Timing { now, date, validity }: Timing, host: &mut impl Host<B>) {
+        host.note(Event::Dated(now, self.sent_at));
+        if !self.terms.holds_at(date) {
+            self.receipts.clear();
+            self.terms.validity = Validity::default();
+        }
+        self.terms.validity.locked_at = validity.locked_at;
+        (self.terms.date, self.terms.is_confirmed) = (date, true);
+        self.dated_at =
+            Time(host.now().0.saturating_sub(now.saturating_sub(date).saturating_mul(1_000)));
     }
 
     fn tried(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
@@ -341,7 +398,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
             }
             Some(Answer::Needs(fence, needs)) => {
                 self.participants.extend((self.rounds > 0).then_some(primary));
-                self.stop_drafting(Miss::Misled);
+                self.locked.extend((self.rounds > 0).then_some(primary));
+                let timing = Timing::of(&bytes);
+                if timing.is_none_or(|it| self.terms.holds_at(it.date)) {
+                    self.stop_drafting(Miss::Misled);
+                }
+                self.drafting = Drafting::Never;
+                if let Some(timing) = timing {
+                    self.adopt_date(timing, host);
+                }
                 self.transaction.fence = fence;
                 host.note(Event::Fenced(primary, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
@@ -354,13 +419,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.stop_drafting(Miss::Misled);
                 self.phase = Phase::Failing(None, primary);
             }
-            Some(Answer::Busy(is_older)) => {
-                if let Some(pause) =
-                    self.meet_lock(primary, is_older && !self.participants.is_empty(), host)
-                {
-                    self.attempt(pause, host);
-                }
-            }
+            Some(Answer::Busy(_)) => self.meet_lock(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
                 // Only a `TRY` tells the new fence.
@@ -393,11 +452,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn prepare(&mut self, needs: Vec<(Slot, B::Piece)>, pause: Micros, host: &mut impl Host<B>) {
         // Other slots were held for it, so it has got further.
-        self.blocked.take_if(|_| self.rounds > 0);
+        if self.rounds > 0 {
+            self.conflicts.note_progress();
+        }
         self.rounds += 1;
-        self.unsent = needs.iter().map(|&(slot, _)| slot).collect();
         self.requests = needs.into_iter().collect();
-        self.phase = Phase::Preparing;
+        self.begin_requests(pause, host);
+    }
+
+    fn begin_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        self.unsent = self.requests.keys().copied().collect();
+        (self.phase, self.sent_at, self.window) = (Phase::Preparing, host.now(), 0);
         self.send_requests(pause, host);
     }
 
@@ -413,7 +478,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
         self.renew(host.now());
         let (mut call, requests) =
-            (B::from(Step::Hold.of(&self.transaction)), &self.requests[&slot]);
+            (B::from(Step::Hold.on_terms(&self.transaction, &self.terms)), &self.requests[&slot]);
         add_length(&mut call, requests.len());
         call.add_piece(requests);
         if let Some(ranges) = &self.ranges {
@@ -441,6 +506,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Receipt(receipt)) => {
                 self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 self.receipts.insert(slot, B::share(&bytes, receipt));
+                self.locked.insert(slot);
+                if let Some(timing) = Timing::of(&bytes) {
+                    host.note(Event::Dated(timing.now, self.sent_at));
+                    self.terms.validity = self.terms.validity.and(timing.validity);
+                }
                 self.send_requests(Micros(0), host);
             }
             // The primary names the requests of the shorter ranges in the next round.
@@ -450,15 +520,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.send_requests(Micros(0), host);
             }
             Some(Answer::Draining) => {
-                if let Some(pause) = self.meet_lock(slot, false, host) {
-                    self.send_prepare(slot, pause, host);
-                }
+                self.locked.insert(slot);
+                self.meet_lock(slot, &bytes, host);
             }
-            Some(Answer::Busy(is_older)) => {
-                self.participants.remove(&slot);
-                if let Some(pause) = self.meet_lock(slot, is_older, host) {
-                    self.send_prepare(slot, pause, host);
+            Some(Answer::Busy(_)) => {
+                if !self.locked.contains(&slot) {
+                    self.participants.remove(&slot);
                 }
+                self.meet_lock(slot, &bytes, host);
             }
             _ => self.fail(Failure::TimedOut, slot, host),
         }
@@ -473,26 +542,40 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn fail(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_early =
             matches!(error, Failure::TooOld) && host.now().since(self.began) < host.patience();
+        self.conflicts.is_in_vain = true;
         self.phase = Phase::Failing((!is_early).then_some(error), slot);
     }
 
-    /// Another transaction holds `slot`. Returns the pause before it is asked again, unless this attempt ends.
-    fn meet_lock(
-        &mut self,
-        slot: Slot,
-        must_yield: bool,
-        host: &mut impl Host<B>,
-    ) -> Option<Micros> {
-        let (since, times) = self.blocked.get_or_insert((host.now(), 0));
-        *times += 1;
-        let is_late = host.now().since(*since) >= host.patience();
+    fn meet_lock(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
         host.note(Event::Met(slot));
-        if is_late || must_yield {
-            // As its primary, the slot would cost the next attempt no prepare.
-            self.phase = Phase::Failing(is_late.then_some(Failure::Held), slot);
-            return None;
+        self.conflicts.meet(slot, answer, host.now());
+    }
+
+    /// The round has ended, and has met locks, the first of them in `slot`.
+    fn wait(&mut self, slot: Slot, host: &mut impl Host<B>) {
+        if self.conflicts.is_hopeless(host.now(), host.patience()) {
+            self.phase = Phase::Failing(Some(Failure::Held), slot);
+            return;
         }
-        Some(if *times > EAGER_TRIES { PAUSE } else { Micros(0) })
+        // Whoever waits for a lock that is overdue must not pass the delay on to its other keys.
+        let yields =
+            self.conflicts.must_yield || self.locked.is_empty() || self.conflicts.is_overdue;
+        if yields {
+            self.drop_all(host);
+        }
+        // As its primary, the slot would cost the next attempt no prepare.
+        self.phase = if yields { Phase::Yielding(slot) } else { Phase::Queued };
+        let calls = self.conflicts.queue(self.terms.ticket, !yields || self.terms.is_woken);
+        self.send_all(calls, host);
+    }
+
+    fn ask_again(&mut self, host: &mut impl Host<B>) {
+        let pause = if self.conflicts.is_in_vain { PAUSE } else { Micros(0) };
+        if self.requests.is_empty() {
+            self.attempt(pause, host);
+        } else {
+            self.begin_requests(pause, host);
+        }
     }
 
     fn begin_again(&mut self, primary: Slot, host: &mut impl Host<B>) {
@@ -501,14 +584,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, joins: 0, ..self.transaction };
-        (self.rounds, self.window, self.has_grown) = (0, 0, false);
-        self.receipts.clear();
+        (self.rounds, self.has_grown, self.receipts, self.requests) = Default::default();
+        self.propose_date(host);
         if let Some(ranges) = &mut self.ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
         }
         let longest = (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - PAUSE.0;
         self.attempts += 1;
-        self.begin_round(host.pause(Micros(longest)), host);
+        let pause = if self.conflicts.is_in_vain { host.pause(Micros(longest)) } else { Micros(0) };
+        self.begin_round(pause, host);
     }
 
     fn resolve(&mut self, host: &mut impl Host<B>) {
@@ -535,9 +619,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.send(*slot, Step::Run, host);
         }
         self.drop_all(host);
+        let calls = self.conflicts.leave(self.terms.ticket);
+        self.send_all(calls, host);
+    }
+
+    fn send_all(&mut self, calls: Vec<(Slot, Vec<u8>)>, host: &mut impl Host<B>) {
+        self.in_flight += calls.len();
+        for (slot, call) in calls {
+            host.send(Micros(0), slot, call.into());
+        }
     }
 
     fn drop_all(&mut self, host: &mut impl Host<B>) {
+        self.locked.clear();
         for slot in std::mem::take(&mut self.participants) {
             self.send(slot, Step::Drop, host);
         }

@@ -19,6 +19,9 @@ pub const BY_SLOT: u8 = 2;
 /// In an operation's flags: it is put off unless the group has run the one before it (`schema/across.md`).
 pub const FOLLOWS: u8 = 4;
 
+/// In an operation's flags: it keeps no order with those before it, should one of them have to wait for a lock.
+pub const APART: u8 = 8;
+
 /// A client's frame after its handshake.
 #[derive(Clone, Copy, Debug)]
 pub enum Request<'a> {
@@ -90,12 +93,9 @@ impl<'a> WriteBatch<'a> {
         self.len() == 0
     }
 
-    /// Whether there is a command at this position, and it has the flag [`FOLLOWS`].
-    pub fn follows(&self, position: usize) -> bool {
-        self.batch
-            .rows
-            .get(position)
-            .is_some_and(|row| schema::Operation(*row).flags() & FOLLOWS != 0)
+    /// Whether there is a command at this position, and it has the flag.
+    pub fn has_flag(&self, position: usize, flag: u8) -> bool {
+        self.batch.rows.get(position).is_some_and(|row| schema::Operation(*row).flags() & flag != 0)
     }
 
     /// The commands in order.
@@ -195,7 +195,7 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// What it does.
     pub kind: OperationKind,
-    /// Any of `EXPECT_ABSENT`, `BY_SLOT` and `FOLLOWS`.
+    /// Any of `EXPECT_ABSENT`, `BY_SLOT`, `FOLLOWS` and `APART`.
     pub flags: u8,
     /// The key, `1..=KEY_MAX` bytes; with `BY_SLOT` the slot instead.
     pub key: &'a [u8],

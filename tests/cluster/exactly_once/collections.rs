@@ -6,7 +6,8 @@ use sunstar::client::Options;
 use sunstar::client::blocking::Client;
 use sunstar::client::collections::End::{Back, Front};
 use sunstar::client::collections::{
-    Geo, Hash, HyperLogLog, List, Position, Request, RequestError, Set, SortedSet,
+    Entry, EntryId, Geo, Hash, HyperLogLog, List, Position, Request, RequestError, Set, SortedSet,
+    Stream,
 };
 use sunstar_testbed::{Cluster, Shape, wait_until};
 
@@ -34,7 +35,7 @@ impl Caller {
 fn every_typed_command_decodes_its_reply() {
     let cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     let mut it = Caller::of(&cluster);
-    for part in [hashes, lists, sets, sorted_sets, places_and_estimates] {
+    for part in [hashes, lists, sets, sorted_sets, streams, places_and_estimates] {
         part(&mut it);
     }
     assert_eq!(it.0.run(List(b"{t}h").len()), Err(RequestError::WrongType));
@@ -118,6 +119,36 @@ fn sets(it: &mut Caller) {
     );
     assert_eq!(it.run(set.scan(0, 10)), (0, it.run(set.members())));
     assert_eq!((it.run(set.pop(2)), it.run(set.len())), (vec!["a".into()], 0));
+}
+
+fn streams(it: &mut Caller) {
+    let ids_of = |entries: Vec<Entry>| entries.iter().map(|it| it.id).collect::<Vec<_>>();
+    let stream = Stream(b"{t}x");
+    let group = stream.group(b"g");
+    let (one, other) = (group.consumer(b"one"), group.consumer(b"other"));
+    it.run(group.create(None));
+    assert_eq!(it.run(one.read_within(1, MOMENT)), []);
+    let ids = ["a", "b", "c"].map(|value| it.run(stream.append([("f", value)])));
+    assert_eq!(it.run(stream.range(ids[1]..ids[2], 9))[0].fields, [("f".into(), "b".into())]);
+    assert_eq!(ids_of(it.run(stream.read_within(ids[0], 9, MOMENT))), ids[1..]);
+    assert_eq!(ids_of(it.run(one.read(2))), ids[..2]);
+    let info = &it.run(stream.groups())[0];
+    assert_eq!((info.consumers, info.pending, info.last, info.lag), (1, 2, ids[1], Some(1)));
+    assert_eq!(it.run(stream.remove([ids[0]])), 1);
+    assert_eq!(it.run(one.read_pending(EntryId::ZERO, 1))[0].fields, []);
+    let found = it.run(other.claim_idle(Duration::ZERO, EntryId::ZERO, 9));
+    assert_eq!((found.next, found.gone, ids_of(found.entries)), (None, vec![ids[0]], vec![ids[1]]));
+    assert_eq!(it.run(group.release([ids[1]])), 1);
+    assert_eq!(ids_of(it.run(one.claim(Duration::MAX, ids))), [ids[1]]);
+    let pending = &it.run(group.pending(.., 9))[0];
+    assert_eq!((&pending.consumer[..], pending.deliveries), (&b"one"[..], 3));
+    assert_eq!((it.run(group.acknowledge(ids)), it.run(stream.trim_acknowledged())), (1, 1));
+    it.run(group.seek(None));
+    assert_eq!(
+        (it.run(one.read(0)), it.run(one.remove()), it.run(group.destroy())),
+        (vec![], 0, true)
+    );
+    assert_eq!((it.run(stream.trim(0)), it.run(stream.len())), (1, 0));
 }
 
 fn sorted_sets(it: &mut Caller) {

@@ -97,7 +97,7 @@ fn a_log_with_something_missing_leaves_the_target_alone() {
     refused("log", "a.1: this append-only file is truncated");
     write("log/a.1", &[&set[..], &[0; 9]].concat());
     refused("log", "redis-check-aof");
-    write("log/a.1", &commands(&["XGROUP|CREATE|jobs|workers|0|MKSTREAM"]));
+    write("log/a.1", &commands(&["XGROUP|CREATE|jobs|workers|0"]));
     refused("log", "command XGROUP");
     refused("log", "BGREWRITEAOF");
     fs::create_dir(cluster.directory().join("cut")).unwrap();

@@ -145,7 +145,7 @@ impl Cluster {
     }
 
     fn pass_to_gateway(&mut self, id: NodeId, messages: Vec<ToGateway>) {
-        if let Some((_, inbox)) = self.gateway.as_mut().filter(|(node, _)| *node == id) {
+        if let Some(inbox) = self.gateways.get_mut(&id) {
             return inbox.extend(messages);
         }
         for answer in messages.iter().filter_map(ToGateway::unserved) {

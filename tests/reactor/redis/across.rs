@@ -29,6 +29,10 @@ fn commands_mean_what_they_mean_on_one_server() {
         client,
         "MSETNX a 1 b 2 => :1
          MSETNX c 3 b 4 => :0
+         MSETEX 2 a 5 c 5 XX => :0
+         MSETEX 2 a 1 b 2 XX EXAT 8000000000 => :1
+         EXPIRETIME b => :8000000000
+         MSETEX 2 a 1 b 2 => :1
          MGET a b c a => *4 $1 1 $1 2 $-1 $1 1
          EXISTS a b c a => :3
          PEXPIREAT a 9223372036854775807 => :1

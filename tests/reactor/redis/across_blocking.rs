@@ -29,15 +29,15 @@ fn has_sent(door: &Door, part: &[u8]) -> bool {
 }
 
 #[test]
-fn a_reader_of_streams_gets_what_is_added_and_writes_nothing_meanwhile() {
+fn a_reader_of_streams_gets_what_is_added_and_locks_nothing_meanwhile() {
     let (mut door, reader, writer) = door();
     door.say(reader, "SELECT 3");
     door.say(
         writer,
         "SELECT 3\r\nXADD a 1-1 f v\r\nXADD b 2-1 f v\r\nXADD b 3-1 f v\r\nXDEL b 3-1",
     );
+    door.say_briefly(reader, "XREAD BLOCK 0 STREAMS a b c $ $ $\r\nXLEN c");
     door.frames.clear();
-    door.ask(reader, "XREAD BLOCK 0 STREAMS a b c $ $ $\r\nXLEN c");
     door.pass(2_000);
     assert_eq!(door.heard(reader), "");
     assert!(has_sent(&door, b"XREAD") && !has_sent(&door, b"CROSS"));
@@ -118,12 +118,14 @@ fn a_transaction_at_the_start_of_a_wait_is_read_whole_or_not_at_all() {
     door.pass(50);
     door.lost = None;
     door.say_briefly(writer, "MULTI\r\nXADD a 1-1 f v\r\nXADD b 1-1 f v\r\nEXEC");
-    door.frames.clear();
     door.pass(4_000);
-    assert_eq!(door.heard(reader), "");
-    assert!(has_sent(&door, b"HOLD"), "the two rounds of reads differ");
     door.say_briefly(writer, "XADD b 2-1 f v");
-    assert_eq!(door.hear(reader), format!("*1 {}", entry("b", "2-1")));
+    let (whole, next) = (
+        format!("*2 {} {}", entry("a", "1-1"), entry("b", "1-1")),
+        format!("*1 {}", entry("b", "2-1")),
+    );
+    let heard = door.hear(reader);
+    assert!(heard == whole || heard == next, "{heard}");
 }
 
 #[test]
@@ -202,7 +204,9 @@ fn a_wait_in_once_fails_as_in_one_slot() {
     );
     assert_eq!(door.say_briefly(client, &format!("ONCE a {token} 3 BLPOP b c 0")), "");
     door.say_briefly(other, &format!("SESSION CLOSE a {token}"));
-    assert!(door.hear(client).starts_with("-SESSION_EXPIRED"));
+    // It learns that at its next renewal.
+    door.pass(1_100);
+    assert!(door.heard(client).starts_with("-SESSION_EXPIRED"));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
 
-const CLAIM: &[u8] = b"\x05\0\0\0CLAIM";
+const TAKE: &[u8] = b"\x04\0\0\0TAKE";
 
 /// Marks the frame that brings the write of `b`.
 const LATE: &[u8] = b"late";
@@ -65,7 +65,7 @@ fn whoever_has_seen_a_later_write_waits_for_the_earlier_one() {
 }
 
 #[test]
-fn a_command_whose_claim_has_lapsed_does_not_run() {
+fn a_command_whose_lock_has_lapsed_does_not_run() {
     let mut door = Door::atomic(1);
     let (writer, reader) = (pipelining(&mut door, 1), door.connect(2));
     door.lost = Some(LATE);
@@ -79,10 +79,10 @@ fn a_command_whose_claim_has_lapsed_does_not_run() {
 }
 
 #[test]
-fn the_claims_of_a_dead_gateway_lapse_and_leave_nothing() {
+fn the_locks_of_a_dead_gateway_lapse_and_leave_nothing() {
     let mut door = Door::atomic(1);
     let writer = pipelining(&mut door, 1);
-    door.deaf_after = Some(CLAIM);
+    door.deaf_after = Some(TAKE);
     door.say_briefly(writer, WRITES);
     door.deaf_after = None;
     door.restart(false);
@@ -94,11 +94,12 @@ fn the_claims_of_a_dead_gateway_lapse_and_leave_nothing() {
 }
 
 #[test]
-fn a_claimed_slot_stays_and_a_flush_waits() {
+fn a_locked_slot_stays_and_a_flush_waits() {
     let mut door = Door::atomic(1);
     let (writer, other) = (pipelining(&mut door, 1), door.connect(2));
+    door.say(other, "SET b late");
     door.lost = Some(b"\x07\0\0\0RELEASE");
-    assert_eq!(door.say_briefly(writer, WRITES), "+OK +OK +OK +OK +OK");
+    door.say_briefly(writer, WRITES);
     let slot = Slot::of_key(b"b");
     let to = GroupId(door.cluster.map().group_of(slot).0 % 3 + 1);
     let slots = vec![(slot.number(), slot.number())];
@@ -152,17 +153,17 @@ fn long_pipelines_take_a_few_rounds() {
 }
 
 #[test]
-fn short_pipelines_reads_and_single_slots_claim_nothing() {
+fn short_pipelines_reads_and_single_slots_lock_nothing() {
     let mut door = Door::atomic(1);
     let client = pipelining(&mut door, 1);
     door.say(client, "HSET a f v\r\nRPUSH b x\r\nGET c");
     door.say(client, &lines(0..100, |number| format!("GET k{number}")));
     door.say(client, &lines(0..100, |number| format!("SET {{a}}{number} 1")));
-    assert_eq!(count(&door.frames, CLAIM), 0);
+    assert_eq!(count(&door.frames, TAKE), 0);
 }
 
 #[test]
-fn pipelines_that_share_a_claim_have_one_order_in_all_groups() {
+fn pipelines_that_share_a_lock_have_one_order_in_all_groups() {
     let mut door = Door::atomic(1);
     let clients: Vec<_> = (1..=6).map(|number| pipelining(&mut door, number)).collect();
     for (number, &client) in clients.iter().enumerate() {
@@ -193,7 +194,7 @@ fn a_group_that_does_not_answer_costs_a_pipeline_one_wait() {
 }
 
 #[test]
-fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_claim() {
+fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_lock() {
     let mut door = Door::atomic(1);
     let client = door.connect(1);
     let group_of = |key: &str| door.cluster.map().group_of(Slot::of_key(key.as_bytes()));
@@ -208,23 +209,23 @@ fn a_script_that_uses_other_slots_of_its_group_is_not_confined_by_a_claim() {
 }
 
 #[test]
-fn two_gateways_claim_different_keys_of_a_slot_but_not_the_same_key_and_no_third_joins() {
+fn two_gateways_lock_different_keys_of_a_slot_but_not_the_same_key() {
     let mut door = Door::atomic(1);
-    let mut try_claim = |keys: &str, is_left: bool| {
+    let mut try_lock = |keys: &str, is_left: bool| {
         door.restart(false);
         let client = door.connect(1);
         door.say(client, "GET x\r\nGET z\r\nGET w");
-        door.deaf_after = is_left.then_some(CLAIM);
+        door.deaf_after = is_left.then_some(TAKE);
         let commands: Vec<_> = keys.split(' ').map(|key| format!("INCR {key}")).collect();
         let replies = door.say_briefly(client, &commands.join("\r\n"));
         door.deaf_after = None;
         replies
     };
-    try_claim("a b c d", true);
-    assert_eq!(try_claim("{a}1 {b}1 {c}1 {d}1", false), ":1 :1 :1 :1");
-    assert_eq!(try_claim("{a}1 {b}1 c {d}1", false), ":2 :2");
-    try_claim("e f g {d}2", true);
-    assert_eq!(try_claim("{a}1 {b}1 {c}1 {d}3", false), ":3 :3 :2");
+    try_lock("a b c d", true);
+    assert_eq!(try_lock("{a}1 {b}1 {c}1 {d}1", false), ":1 :1 :1 :1");
+    assert_eq!(try_lock("{a}1 {b}1 c {d}1", false), ":2 :2");
+    try_lock("e f g {d}2", true);
+    assert_eq!(try_lock("{a}1 {b}1 {c}1 {d}3", false), ":3 :3 :2 :1");
 }
 
 #[test]
@@ -257,7 +258,7 @@ fn a_reply_to_a_read_does_not_wait_for_later_ones_and_counts_once() {
 }
 
 #[test]
-fn pipelines_and_surveys_work_before_the_groups_know_claims() {
+fn pipelines_and_surveys_work_before_the_groups_know_locks() {
     for version in [ClusterVersion::FIRST, ClusterVersion::THIRD] {
         let mut door = Door::of_version(1, true, version);
         door.gateway.commit_cross_group();

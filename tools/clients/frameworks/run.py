@@ -29,7 +29,8 @@ ROWS = {"bullmq_check.js": "BullMQ", "celery_check.py": "Celery", "channels_chec
         "define_command_check.js": "ioredis", "django_check.py": "Django", "dramatiq_check.py": "Dramatiq",
         "flask_limiter_check.py": "Flask-Limiter", "lock_check.py": "redis-py `Lock`",
         "pipeline_check.py": "redis-py `pipeline()`", "rate_limiter_check.js": "rate-limiter-flexible",
-        "redlock_check.js": "redlock", "rq_check.py": "RQ"}
+        "redlock_check.js": "redlock", "rq_check.py": "RQ", "faststream_check.py": "FastStream",
+        "taskiq_check.py": "taskiq"}
 ROUNDS = 5
 FAILING_ROUNDS = 2
 # What a round says when its worker got the error, and logged it.

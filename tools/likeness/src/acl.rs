@@ -124,8 +124,11 @@ impl Comparison<'_> {
         let categories = self.redis.ask(&[words("ACL CAT")])?.concat();
         for category in String::from_utf8_lossy(&categories).lines().skip(2).step_by(2) {
             self.ask(&words(&format!("ACL CAT {category}")), "", |reply| {
-                let names: BTreeSet<_> =
-                    reply.lines().filter(|&name| common.contains(name)).collect();
+                // Redis 7.4 added `WAIT` to this category. Here that would change the rights of stored users.
+                let counts = |&name: &&str| {
+                    common.contains(name) && (category, name) != ("blocking", "wait")
+                };
+                let names: BTreeSet<_> = reply.lines().filter(counts).collect();
                 Vec::from_iter(names).join(" ")
             })?;
         }

@@ -1,10 +1,11 @@
-//! Hashes, lists, sets, sorted sets, geo and `HyperLogLog` beside Redis.
+//! Commands on keys of every type, beside Redis or Valkey.
 //!
 //! A round fills the same keys on both servers, sends random commands, and reads everything back. Rounds alternate
 //! between RESP2 and RESP3.
 
 mod judge;
 mod rules;
+mod streams;
 
 use rules::Line;
 pub(crate) use rules::{Rules, covers};
@@ -20,29 +21,23 @@ const ROUND: usize = 300;
 /// Bytes shown of a command or a reply.
 const SHOWN_MAX: usize = 240;
 
-const CATEGORIES: [&str; 6] = ["hash", "list", "set", "sortedset", "geo", "hyperloglog"];
-
 struct Comparison<'a> {
     node: Connection,
     redis: Connection,
     report: &'a mut Report,
 }
 
-/// Compares the categories of commands on collections, and the replies to `count` random ones.
+/// Compares the replies to `count` random commands.
 pub(crate) fn compare(
     servers: &Servers,
-    seed: u64,
+    mut rules: Rules,
     count: usize,
     report: &mut Report,
 ) -> Result<(), Trouble> {
     let mut both = Comparison { node: servers.node()?, redis: servers.redis()?, report };
-    let mut rules = Rules::new(seed);
     // Redis notices timeouts only so often.
     ask(&mut both.redis, &rules.lines("CONFIG SET hz 500"))?;
     both.run(&rules.lines("FLUSHALL"))?;
-    for category in CATEGORIES {
-        both.run(&rules.lines(&format!("ACL CAT {category}")))?;
-    }
     let mut agreed = 0;
     for round in 0..count.div_ceil(ROUND) {
         let hello = rules.lines(&format!("HELLO {}", 2 + round % 2));

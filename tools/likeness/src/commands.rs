@@ -6,6 +6,7 @@ use crate::burst::Pair;
 use crate::collections::Rules;
 use crate::connection::{Line, words};
 use crate::grammar::Grammar;
+use crate::reference::Reference;
 use crate::report::Report;
 use crate::servers::Trouble;
 
@@ -41,7 +42,7 @@ pub(crate) fn compare(
 ) -> Result<(), Trouble> {
     let common = &pair.catalogue.ours & &pair.catalogue.theirs;
     let (mut rng, mut rules, mut grammar) =
-        (Rng::with_seed(seed), Rules::new(seed), Grammar::new(seed, &[]));
+        (Rng::with_seed(seed), Rules::new(seed, Reference::Redis7), Grammar::new(seed, &[]));
     for protocol in [2, 3] {
         let mut lines = vec![words(&format!("HELLO {protocol}"))];
         lines

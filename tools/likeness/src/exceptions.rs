@@ -28,8 +28,8 @@ macro_rules! exceptions {
 
 exceptions! {
     NotInTransaction, OutsideTransaction, Lifetime, LastDate, DueKeys, Order, ScanCursor,
-    ScanCount, RandomChoice, Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality, BitcountUnit,
-    Object, Hello, Help, CommandList, CommandInfo, CommandKeys,
+    ScanCount, RandomChoice, Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality,
+    DumpVersion, StreamInfo, Object, Hello, Help, CommandList, CommandInfo, CommandKeys,
 }
 
 impl Exception {
@@ -85,7 +85,7 @@ pub(crate) fn probe(line: &[Vec<u8>]) -> Option<Probe> {
     Some(match (lower(line, 0).as_str(), &line[1..]) {
         ("ttl" | "pttl", [key]) => of_key("PTTL", key),
         ("expiretime" | "pexpiretime", [key]) => of_key("PEXPIRETIME", key),
-        ("incrbyfloat", [key, _]) | ("object", [_, key]) => of_key("GET", key),
+        ("dump", [key]) | ("incrbyfloat", [key, _]) | ("object", [_, key]) => of_key("GET", key),
         ("dbsize", []) => Probe::OutsideTransaction(words("KEYS *")),
         ("keys", [_]) => Probe::OutsideTransaction(line.to_vec()),
         ("scan", [_, options @ ..]) => {
@@ -117,7 +117,7 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
             (lifetimes::differ_by_elapsed_time(&name, case), Exception::Lifetime)
         }
         ("incrbyfloat", _) => (floats::differ_as_decimals(case), Exception::Decimal),
-        ("bitcount", _) => (has_empty_range_and_bad_unit(case), Exception::BitcountUnit),
+        ("dump", _) => (differ_in_version(case), Exception::DumpVersion),
         ("object", _) => (follows_from_value(&word, case), Exception::Object),
         _ => return descriptions::exception(&name, &word, case),
     };
@@ -175,13 +175,13 @@ fn without_replaced_counts(options: &[Vec<u8>]) -> Line {
     (0..pairs.len()).filter(|&at| !is_replaced(at)).flat_map(|at| pairs[at].to_vec()).collect()
 }
 
-/// Redis returns 0 for two negative indexes in the wrong order before it reads the unit.
-fn has_empty_range_and_bad_unit(case: &Case<'_>) -> bool {
-    let [_, _, start, end, _] = case.line else { return false };
-    let range = number::<i64>(start).zip(number::<i64>(end));
-    (case.ours, case.theirs) == (b"-ERR syntax error\r\n", b":0\r\n")
-        && range.is_some_and(|(start, end)| end < start && start < 0)
-        && !["bit", "byte"].contains(&lower(case.line, 4).as_str())
+/// The same value, followed by version 11 in place of 12, and a checksum. Redis judges such checksums in `RESTORE`.
+fn differ_in_version(case: &Case<'_>) -> bool {
+    let body = |reply, version| bulk(reply)?.split_last_chunk::<8>()?.0.strip_suffix(&[version, 0]);
+    let expected =
+        case.probes.first().and_then(|value| bulk(value)).map(sunstar_rdb::payload::of_string);
+    body(case.ours, 11).is_some_and(|ours| Some(ours) == body(case.theirs, 12))
+        && bulk(case.ours) == expected.as_deref()
 }
 
 /// `OBJECT` of a string: what Redis would say of a value of its own that was just set.

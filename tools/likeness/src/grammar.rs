@@ -153,6 +153,8 @@ SLOWLOG GET integer?
 SLOWLOG LEN
 SLOWLOG RESET
 SLOWLOG HELP
+XGROUP HELP
+XINFO HELP
 SPUBLISH name value
 STRLEN key
 SUBSTR key index index
@@ -200,7 +202,6 @@ const APART: &[(&str, &str)] = &[
     ("cluster", "the node serves as if it were alone"),
     ("command|docs", "there is more to say of Redis' commands, and more of them"),
     ("function|dump", "libraries have no order"),
-    ("hgetdel", "it came with Redis 8.0"),
     ("info", "another server"),
     ("lastsave", "another server"),
     ("lolwut", "another picture"),
@@ -227,10 +228,6 @@ const APART: &[(&str, &str)] = &[
     ("wait", "it waits for replicas"),
 ];
 
-/// Compared by `tools/types/streams.py`.
-const OF_STREAMS: &[&str] =
-    &["xadd", "xdel", "xlen", "xrange", "xread", "xrevrange", "xsetid", "xtrim"];
-
 /// Each gets a key and a value. The tests of `sunstar-lua` compare the language and its libraries.
 pub(crate) const SCRIPTS: &[&str] = &[
     "return redis.call('get', KEYS[1])",
@@ -255,10 +252,11 @@ const DIGESTS: &[&str] = &[
 ];
 
 /// Those that load have one name, so that no reply depends on an order of libraries.
+/// No function passes `nil` to a command: after that, Redis 7.4.7 crashes in `FUNCTION FLUSH`.
 pub(crate) const LIBRARIES: &[&str] = &[
-    "#!lua name=put\nredis.register_function('put', function(k, a) return redis.call('set', k[1], a[1]) end)",
+    "#!lua name=put\nredis.register_function('put', function(k, a) return k[1] and a[1] and redis.call('set', k[1], a[1]) end)",
     "#!lua name=put\nredis.register_function{function_name = 'get', flags = {'no-writes'}, description = 'reads',
-        callback = function(k) return redis.call('get', k[1]) end}",
+        callback = function(k) return k[1] and redis.call('get', k[1]) end}",
     "#!lua name=none\nreturn 1",
     "return 1",
 ];
@@ -361,6 +359,17 @@ const FLOATS: &[&str] = &[
 ];
 
 const RESTORING: &[&str] = &["REPLACE", "replace", "IDLETIME integer", "freq integer", "FREQ", "x"];
+
+const SCANNING: &[&str] = &[
+    "COUNT 1000",
+    "MATCH pattern",
+    "TYPE string",
+    "TYPE list",
+    "NOVALUES",
+    "COUNT integer",
+    "x",
+    "COUNT",
+];
 
 const WORDS: &[&str] = &[
     "foo", "HELP", "GET", "default", "ON", "no", "", "2", "3", "a b", "COUNT", "event", "WITHCODE",
@@ -553,18 +562,7 @@ impl Grammar {
                     ["LEN", "idx", "WITHMATCHLEN", "MINMATCHLEN integer", "MINMATCHLEN", "x"];
                 return self.words_of(&options, words);
             }
-            "scanning" => {
-                let options = [
-                    "COUNT 1000",
-                    "MATCH pattern",
-                    "TYPE string",
-                    "TYPE list",
-                    "COUNT integer",
-                    "x",
-                    "COUNT",
-                ];
-                return self.words_of(&options, words);
-            }
+            "scanning" => return self.words_of(SCANNING, words),
             "getting" | "setting-word" => {
                 let options = [
                     "EX lifetime",
@@ -610,7 +608,5 @@ pub(crate) fn covers(name: &str) -> bool {
         own.next().is_some_and(|own| own.eq_ignore_ascii_case(command))
             && word.is_none_or(|word| own.next().is_some_and(|own| own.eq_ignore_ascii_case(word)))
     };
-    APART.iter().any(|(own, _)| is_apart(own))
-        || OF_STREAMS.contains(&name)
-        || LINES.lines().any(is_line)
+    APART.iter().any(|(own, _)| is_apart(own)) || LINES.lines().any(is_line)
 }

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! Every command that the node serves is in the grammar, or in a list that says why it cannot be compared.
+//! Redis 7.4 is asked about all that it has. Redis 8 and Valkey 9 get the rules of `collections/commands.txt` that name them.
 //! Exit code 0: there is no difference. The same seed makes the same lines.
 
 mod acl;
@@ -13,8 +14,10 @@ mod burst;
 mod collections;
 mod commands;
 mod connection;
+mod coverage;
 mod exceptions;
 mod grammar;
+mod reference;
 mod reply;
 mod report;
 mod servers;
@@ -25,12 +28,14 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use burst::Pair;
+use collections::Rules;
 use connection::{Connection, words};
 use grammar::Grammar;
+use reference::Reference;
 use report::Report;
 use servers::{Servers, Trouble};
 
-/// Gives the same commands to a node and to a redis-server of version 7.2, and compares what they answer.
+/// Gives the same commands to a node and to Redis or Valkey, and compares what they answer.
 #[derive(Debug, Parser)]
 #[command(name = "sunstar-likeness", version)]
 struct Arguments {
@@ -55,7 +60,10 @@ struct Arguments {
     /// Only commands whose names begin so, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
-    /// The redis-server to compare with.
+    /// Only these rules of `commands.txt`, such as `hash,zset`.
+    #[arg(long, value_delimiter = ',', value_name = "RULES", conflicts_with = "only")]
+    families: Vec<String>,
+    /// The server to compare with: Redis 7.4, Redis 8.8 or Valkey 9.
     #[arg(long, default_value = "redis-server", value_name = "PROGRAM")]
     redis: PathBuf,
     /// The server to check [default: the `sunstar` beside this program]
@@ -81,14 +89,33 @@ fn main() -> ExitCode {
 
 fn perform(arguments: &Arguments) -> Result<Report, Trouble> {
     let servers = Servers::start(arguments.server.as_deref(), &arguments.redis, arguments.groups)?;
-    let mut pair = Pair::connect(&servers)?;
+    let mut report = Report::default();
+    if arguments.only.is_empty() && arguments.families.is_empty() {
+        coverage::compare(&servers, &mut report)?;
+    }
+    if servers.reference == Reference::Redis7 && arguments.families.is_empty() {
+        compare_bursts(&servers, arguments, &mut report)?;
+    }
+    if arguments.only.is_empty() {
+        let rules = Rules::new(arguments.seed, servers.reference).only(&arguments.families)?;
+        collections::compare(&servers, rules, arguments.collection_lines, &mut report)?;
+    }
+    Ok(report)
+}
+
+/// Users, the lines of the grammar, and what `COMMAND` says.
+fn compare_bursts(
+    servers: &Servers,
+    arguments: &Arguments,
+    report: &mut Report,
+) -> Result<(), Trouble> {
+    let mut pair = Pair::connect(servers)?;
     let is_covered = |name: &&String| grammar::covers(name) || collections::covers(name);
     if let Some(name) = pair.catalogue.ours.iter().find(|name| !is_covered(name)) {
         return Err(Trouble::Uncovered(name.clone()));
     }
-    let (mut grammar, mut report) =
-        (Grammar::new(arguments.seed, &arguments.only), Report::default());
-    acl::compare(&servers, arguments.seed, arguments.users, &mut report)?;
+    let mut grammar = Grammar::new(arguments.seed, &arguments.only);
+    acl::compare(servers, arguments.seed, arguments.users, report)?;
     let mut compared = 0;
     while compared < arguments.lines {
         begin(&mut pair.node)?;
@@ -96,7 +123,7 @@ fn perform(arguments: &Arguments) -> Result<Report, Trouble> {
         // Values have other forms in the younger protocol: every other burst speaks it.
         let mut lines = vec![words(if grammar.is_even() { "HELLO 2" } else { "HELLO 3" })];
         lines.extend((0..BURST).map(|_| grammar.line()));
-        compared += pair.compare(&lines, &mut report)? - 1;
+        compared += pair.compare(&lines, report)? - 1;
         if compared == 0 && !report.is_clean() {
             // Not even `HELLO` agrees, so no burst would get further.
             break;
@@ -105,14 +132,13 @@ fn perform(arguments: &Arguments) -> Result<Report, Trouble> {
     println!("{compared} commands compared");
     if arguments.only.is_empty() {
         commands::compare(
-            &mut Pair::connect(&servers)?,
+            &mut Pair::connect(servers)?,
             arguments.seed,
             arguments.key_lines,
-            &mut report,
+            report,
         )?;
-        collections::compare(&servers, arguments.seed, arguments.collection_lines, &mut report)?;
     }
-    Ok(report)
+    Ok(())
 }
 
 /// Both begin each burst with the same: no key, one script, one library, and a slow log that stays empty.

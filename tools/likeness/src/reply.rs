@@ -52,5 +52,10 @@ pub(crate) fn of(words: &str) -> Vec<u8> {
         }
         _ => format!("${}\r\n{}\r\n", word.trim_matches('"').len(), word.trim_matches('"')),
     };
-    words.split_whitespace().map(line).collect::<String>().into_bytes()
+    words
+        .split([' ', '\n'])
+        .filter(|word| !word.is_empty())
+        .map(line)
+        .collect::<String>()
+        .into_bytes()
 }

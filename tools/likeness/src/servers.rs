@@ -6,30 +6,29 @@ use std::path::Path;
 use sunstar_testbed::{Cluster, Process, Shape, Testbed, free_address, process, wait_until};
 
 use crate::connection::{Connection, words};
+use crate::reference::Reference;
 
 /// Why nothing can be compared.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Trouble {
     #[error("{0}")]
     NoServer(std::io::Error),
-    #[error(
-        "`{program}` cannot be run: install redis-server {VERSION}, or name one by --redis ({source})"
-    )]
+    #[error("`{program}` cannot be run: install Redis 7.4, or name a server by --redis ({source})")]
     NoRedis { program: String, source: std::io::Error },
-    #[error("`{program}` is `{found}`: the answers compared are those of {VERSION}")]
+    #[error("`{program}` is `{found}`: name Redis 7.4, Redis 8.8 or Valkey 9 by --redis")]
     OtherRedis { program: String, found: String },
     #[error("a server does not answer: {0}")]
     Silent(#[from] std::io::Error),
     #[error("`{0}` is served, and neither in the grammar nor among what cannot be compared")]
     Uncovered(String),
+    #[error("`commands.txt` has no rule `{0}` for this server: name another by --families")]
+    NoFamily(String),
 }
-
-/// The version whose words these are.
-const VERSION: &str = "7.2";
 
 /// Servers that run; they end when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Servers {
+    pub(crate) reference: Reference,
     node_address: SocketAddr,
     redis_address: SocketAddr,
     is_untagged: bool,
@@ -52,9 +51,9 @@ impl Servers {
         let missing = |source| Trouble::NoRedis { program: name.clone(), source };
         let told = process::command(program).arg("--version").output().map_err(missing)?;
         let found = String::from_utf8_lossy(&told.stdout).trim().to_owned();
-        if !found.contains(&format!("v={VERSION}.")) {
+        let Some(reference) = Reference::of_version(&found) else {
             return Err(Trouble::OtherRedis { program: name, found });
-        }
+        };
         let mut cluster = testbed.prepare(Shape { nodes: 1, smp: 1 });
         let (redis_address, mut redis) = (free_address(), process::command(program));
         redis
@@ -70,6 +69,7 @@ impl Servers {
         cluster.set("groups", groups);
         cluster.start_all();
         let servers = Self {
+            reference,
             node_address,
             redis_address,
             is_untagged: groups > 1,

@@ -153,6 +153,7 @@ const ACROSS_GROUPS: &[&str] = &[
     "MergedRepliesSwapped",
     "HeldPopWaits",
     "CommitMeetsLimit",
+    "AbsentKeyUnlocked",
 ];
 
 /// The lasting fault under which a mistake shows, if no storm shows it.
@@ -186,6 +187,10 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "HolesIgnored" | "FooterUnchecked" | "LostSnapshotIgnored" => {
             "takes damage at one of few places: the tests of every byte do it"
         }
+        "LockPassesQueue" | "MoveStarves" | "ReservationLeftBehind" => {
+            "only delays: the tests of the lock table see it"
+        }
+        "OwnDates" => "no client compares deadlines: the reactor's tests do",
         "WritesWhenFull" | "ReserveUsedUp" => {
             "disks are not full for long enough to use up what is set aside"
         }

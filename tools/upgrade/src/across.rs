@@ -1,7 +1,8 @@
 //! Redis clients that work across groups while the nodes are replaced.
 //!
 //! A client loses its connection when its node stops, so not every outcome is known. Each has counters of its own in all
-//! groups: they must stay equal, count every answered transaction, and count no refused one.
+//! groups: they must stay equal, count every answered transaction, and count no refused one. All clients transfer between
+//! the same accounts, so that old and new gateways compete for keys, and each hands jobs to a worker at another node.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -15,11 +16,18 @@ pub(crate) const VERSION_MIN: u8 = 4;
 /// Hash tags in each third of the slots, with even and odd numbers. The clients share them, and meet each other's holds.
 const TAGS: [&str; 4] = ["a", "b", "c", "d"];
 
+/// Those of queues. No move brings the first two into one group, where a wait that meets a lock would abort the nodes
+/// of the first release with such locks.
+pub(crate) const QUEUE_TAGS: [&str; 4] = ["a", "qc", "b", "c"];
+
 const SCRIPT: &str =
     "local all = {} for i, key in ipairs(KEYS) do all[i] = redis.call('INCR', key) end return all";
 
 /// Errors that a restart or a move can cause.
 const PASSING: [&str; 4] = ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNCERTAIN"];
+
+/// Seconds. Shorter than a connection's own timeout, so that a lost job is not taken for a node that has stopped.
+const JOB_TIMEOUT: &str = "60";
 
 /// Rounds in which a client uses one node.
 const STAY: usize = 16;
@@ -56,13 +64,16 @@ impl Client {
     fn run(&mut self, nodes: &[SocketAddr], progress: &Progress) {
         let (mut nodes, mut serial) = (nodes.iter().cycle().skip(self.number), 0);
         while !progress.is_stopped() {
-            let mut connection =
-                wait_for("a node listens", || Connection::try_connect(*nodes.next()?).ok());
+            let [mut connection, mut worker] = [(); 2].map(|()| {
+                wait_for("a node listens", || Connection::try_connect(*nodes.next()?).ok())
+            });
             for _ in 0..STAY {
                 serial += 1;
                 let done = self
                     .transact(&mut connection, serial)
-                    .and_then(|()| self.pipeline(&mut connection, serial));
+                    .and_then(|()| transfer(&mut connection, serial))
+                    .and_then(|()| self.pipeline(&mut connection, serial))
+                    .and_then(|()| self.hand_over(&mut connection, &mut worker, serial));
                 if done.is_none() {
                     self.unanswered += 1;
                     break;
@@ -73,7 +84,7 @@ impl Client {
     }
 
     /// Increments all counters, in turn by `MULTI` and by a script.
-    fn transact(&mut self, connection: &mut Connection, serial: u64) -> Option<()> {
+    fn transact(&mut self, connection: &mut Connection, serial: usize) -> Option<()> {
         let keys = TAGS.map(|tag| format!("{{{tag}}}count:{}", self.name));
         let (keys, key_count) = (keys.each_ref().map(String::as_str), TAGS.len().to_string());
         let commands = if serial.is_multiple_of(2) {
@@ -99,24 +110,79 @@ impl Client {
     }
 
     /// Writes a key in each group, renames one into another group, and reads all: each command must see those before it.
-    fn pipeline(&self, connection: &mut Connection, serial: u64) -> Option<()> {
+    fn pipeline(&self, connection: &mut Connection, serial: usize) -> Option<()> {
         // Commands that were cut off may still run, so their keys are not used again.
         let keys = TAGS.map(|tag| format!("{{{tag}}}piped:{}:{}", self.name, self.unanswered));
         let (keys, value) = (keys.each_ref().map(String::as_str), serial.to_string());
         let mut commands: Vec<_> = keys[1..].iter().map(|key| vec!["SET", key, &value]).collect();
         commands.extend([vec!["RENAME", keys[1], keys[0]], [&["MGET"][..], &keys].concat()]);
-        let replies = exchange(connection, &commands)?;
-        if replies.iter().any(|reply| matches!(reply, Reply::Error(_))) {
-            return None;
-        }
+        let replies = exchange(connection, &commands).filter(|it| has_no_error(it))?;
         assert_eq!(replies.last()?.to_string(), format!("{value} nil {value} {value}"));
+        Some(())
+    }
+
+    /// A worker waits for a job, in turn by a pop and by a move. It must get it, and leave no copy.
+    fn hand_over(
+        &self,
+        producer: &mut Connection,
+        worker: &mut Connection,
+        serial: usize,
+    ) -> Option<()> {
+        let queues =
+            QUEUE_TAGS.map(|tag| format!("{{{tag}}}jobs:{}:{}", self.name, self.unanswered));
+        let (queues, job) = (queues.each_ref().map(String::as_str), serial.to_string());
+        let turn = serial / 2;
+        let (wait, from, expected, left) = if serial.is_multiple_of(2) {
+            let from = queues[turn % queues.len()];
+            ([&["BLPOP"][..], &queues, &[JOB_TIMEOUT]].concat(), from, format!("{from} {job}"), 0)
+        } else {
+            let (from, to) = (queues[turn % 2], queues[1 - turn % 2]);
+            (vec!["BLMOVE", from, to, "LEFT", "LEFT", JOB_TIMEOUT], from, job.clone(), 1)
+        };
+        let mut call = |command| exchange(producer, &[command]).filter(|it| has_no_error(it));
+        let clear = [&["DEL"][..], &queues].concat();
+        worker.send_all([&wait]).ok()?;
+        // Gives the worker the time to block.
+        assert_eq!(call(clear.clone())?, [Reply::Integer(0)]);
+        call(vec!["RPUSH", from, &job])?;
+        let replies = receive(worker, &[wait]).filter(|it| has_no_error(it))?;
+        assert_eq!(replies[0].to_string(), expected);
+        assert_eq!(call(clear)?, [Reply::Integer(left)], "copies of job {job}");
         Some(())
     }
 }
 
-/// `None` if the connection breaks. The first error must be a passing one; others may follow from it.
+/// Pipelines two transfers and a read of all accounts. Whichever transfers have run, the sum is zero.
+fn transfer(connection: &mut Connection, serial: usize) -> Option<()> {
+    let (amount, mut commands) = (serial.to_string(), Vec::new());
+    for distance in [1, 2] {
+        let [from, to] = [0, distance].map(|ahead| TAGS[(serial + ahead) % TAGS.len()]);
+        commands.extend([
+            vec!["MULTI"],
+            vec!["DECRBY", from, &amount],
+            vec!["INCRBY", to, &amount],
+            vec!["EXEC"],
+        ]);
+    }
+    commands.push([&["MGET"][..], &TAGS].concat());
+    let balances = exchange(connection, &commands).filter(|it| has_no_error(it))?.pop()?;
+    let opened = balances.elements().iter().filter(|it| **it != Reply::Null);
+    let sum: i64 = opened.map(|it| it.to_string().parse::<i64>().expect("a balance")).sum();
+    assert_eq!(sum, 0, "the accounts hold {balances}");
+    Some(())
+}
+
+fn has_no_error(replies: &[Reply]) -> bool {
+    !replies.iter().any(|reply| matches!(reply, Reply::Error(_)))
+}
+
 fn exchange(connection: &mut Connection, commands: &[Vec<&str>]) -> Option<Vec<Reply>> {
     connection.send_all(commands).ok()?;
+    receive(connection, commands)
+}
+
+/// `None` if the connection breaks. The first error must be a passing one; others may follow from it.
+pub(crate) fn receive(connection: &mut Connection, commands: &[Vec<&str>]) -> Option<Vec<Reply>> {
     let replies: Vec<_> =
         commands.iter().map(|_| connection.receive().ok()).collect::<Option<_>>()?;
     if let Some(Reply::Error(error)) = replies.iter().find(|it| matches!(it, Reply::Error(_))) {

@@ -9,7 +9,7 @@ use std::thread;
 use serde_json::Value;
 use sunstar_testbed::{Cluster, Process, process};
 
-use crate::across;
+use crate::{across, sleepers};
 
 /// `sunstar bench` against all nodes, and work across groups if the old program has it.
 pub(crate) struct Load {
@@ -40,7 +40,9 @@ impl Load {
                 }
             });
             match &self.gateways {
-                Some(nodes) => across::during(nodes, phase, work),
+                Some(nodes) => {
+                    sleepers::during(nodes, phase, || across::during(nodes, phase, work));
+                }
                 None => work(),
             }
             drop(working);

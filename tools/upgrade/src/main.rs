@@ -7,6 +7,7 @@
 mod across;
 mod load;
 mod rollout;
+mod sleepers;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
 //! The project's own programs. Each function builds one if it is out of date, and returns its path.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use xshell::{Cmd, cmd};
+use xshell::{Cmd, PushDir, cmd};
 
 use crate::step::Context;
 
@@ -49,23 +49,36 @@ pub(crate) fn cargo_for_lints(context: &Context) -> Cmd<'_> {
 
 /// The server of a release, from the history. It carries little load, so it is not optimised.
 pub(crate) fn release(context: &Context, commit: &str) -> Result<PathBuf> {
-    let (shell, program) = (&context.shell, context.path(&format!("sunstar-{commit}")));
+    let program = context.path(&format!("sunstar-{commit}"));
     if !program.exists() {
-        let source = shell.create_temp_dir()?;
-        let archive = source.path().join("source.tar");
-        cmd!(shell, "git archive --output {archive} {commit}")
-            .run()
-            .context("a shallow clone lacks the releases: run `git fetch --unshallow`")?;
-        let _inside = shell.push_dir(source.path());
-        cmd!(shell, "tar --extract --file {archive}").run()?;
-        cmd!(
-            shell,
-            "cargo build --quiet --locked --package sunstar --bin sunstar --target-dir target"
-        )
-        .envs([("CARGO_PROFILE_DEV_OPT_LEVEL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")])
-        .env("CARGO_INCREMENTAL", "0")
-        .run()?;
-        shell.copy_file("target/debug/sunstar", &program)?;
+        let source = context.shell.create_temp_dir()?;
+        let _inside = enter_release(context, commit, source.path())?;
+        cargo_for_release(context, "build").args(["--bin", "sunstar"]).run()?;
+        context.shell.copy_file("target/debug/sunstar", &program)?;
     }
     Ok(program)
+}
+
+/// Unpacks a release into `directory`, and makes that the current one. Files get the commit's date, so an earlier build
+/// there stays fresh.
+pub(crate) fn enter_release<'a>(
+    context: &'a Context,
+    commit: &str,
+    directory: &Path,
+) -> Result<PushDir<'a>> {
+    let shell = &context.shell;
+    let archive = shell.create_dir(directory)?.join("source.tar");
+    cmd!(shell, "git archive --output {archive} {commit}")
+        .run()
+        .context("a shallow clone lacks the releases: run `git fetch --unshallow`")?;
+    let inside = shell.push_dir(directory);
+    cmd!(shell, "tar --extract --file {archive}").run()?;
+    Ok(inside)
+}
+
+/// Cargo for the release in the current directory, with the settings that build it soonest.
+pub(crate) fn cargo_for_release<'a>(context: &'a Context, verb: &str) -> Cmd<'a> {
+    cmd!(context.shell, "cargo {verb} --quiet --locked --package sunstar --target-dir target")
+        .envs([("CARGO_PROFILE_DEV_OPT_LEVEL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")])
+        .env("CARGO_INCREMENTAL", "0")
 }

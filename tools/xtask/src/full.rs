@@ -19,7 +19,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("million", "A history of a million commands is checked", million),
     Step::new("clients", "Client libraries for Redis", clients),
     Step::new("frameworks", "Frameworks under kills, with one group and with three", frameworks),
-    Step::new("likeness", "Random commands beside Redis, on 1, 3 and 12 groups", |context| {
+    Step::new("likeness", "Replies beside Redis and Valkey, on 1, 3 and 12 groups", |context| {
         ["1", "3", "12"].into_iter().try_for_each(|groups| likeness(context, &["--groups", groups]))
     }),
     Step::new("types", "Streams beside Redis; queues, job workers and a lock under faults", types),
@@ -27,6 +27,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("disks", "Full and failing disks; needs root", disks),
     Step::new("power", "Power loss at 60 points; needs root", power),
     Step::new("upgrades", "From each release, under load", upgrades),
+    Step::new("old-client", "Transactions of the Rust client that locks whole slots", old_client),
     Step::new(
         "backups",
         "The manual's examples, restored seconds, interruptions and damage",
@@ -75,6 +76,8 @@ pub(crate) fn storms(context: &Context, raft: Range<u64>, reactor: Range<u64>) -
     let shell = &context.shell;
     let command = cmd!(shell, "cargo test --test raft storms:: -- --nocapture");
     command.env("SUNSTAR_RAFT_SEEDS", format!("{raft:?}")).run()?;
+    let command = cmd!(shell, "cargo test --test reactor histories::");
+    command.env("SUNSTAR_HISTORIES", format!("{reactor:?}")).run()?;
     let command = cmd!(shell, "cargo test --test reactor storms -- --nocapture");
     Ok(command.env("SUNSTAR_STORMS", format!("{reactor:?}")).run()?)
 }
@@ -113,8 +116,13 @@ fn frameworks(context: &Context) -> Result<()> {
 
 pub(crate) fn likeness(context: &Context, arguments: &[&str]) -> Result<()> {
     let (likeness, server) = (builds::tool(context, "sunstar-likeness")?, builds::server(context)?);
-    let redis = programs::REDIS.get(context)?;
-    Ok(cmd!(context.shell, "{likeness} --server {server} --redis {redis} {arguments...}").run()?)
+    // Later steps must not find these servers first on `PATH`.
+    let _path = context.shell.push_env("PATH", context.shell.var("PATH")?);
+    for reference in &programs::NEWER_SERVERS {
+        let redis = reference.get(context)?;
+        cmd!(context.shell, "{likeness} --server {server} --redis {redis} {arguments...}").run()?;
+    }
+    Ok(())
 }
 
 fn types(context: &Context) -> Result<()> {
@@ -123,6 +131,7 @@ fn types(context: &Context) -> Result<()> {
     let python = programs::python(context, "types", &["-r", "tools/types/requirements.txt"])?;
     cmd!(shell, "{python} tools/types/streams.py {server} {redis} --commands 10000").run()?;
     cmd!(shell, "{python} tools/types/queues.py {server}").run()?;
+    cmd!(shell, "{python} tools/types/consumers.py {server}").run()?;
     for queue in ["celery", "huey"] {
         cmd!(shell, "{python} tools/types/jobs.py {server} {queue} --jobs 1000").run()?;
     }
@@ -135,7 +144,7 @@ fn migration(context: &Context) -> Result<()> {
     cmd!(context.shell, "python3 tools/migration/run.py {server} {redis}").run()?;
     // Later steps must not find these servers first on `PATH`.
     let _path = context.shell.push_env("PATH", context.shell.var("PATH")?);
-    let newer = programs::NEWER_SOURCES.iter().map(|program| program.get(context));
+    let newer = programs::NEWER_SERVERS.iter().map(|program| program.get(context));
     let newer = newer.collect::<Result<Vec<_>>>()?;
     let script = "tools/migration/versions_check.py";
     Ok(cmd!(context.shell, "python3 {script} {server} {redis} {newer...}").run()?)
@@ -165,6 +174,16 @@ fn upgrades(context: &Context) -> Result<()> {
         cmd!(context.shell, "{upgrade} {old} {new} --from-version {version}").run()?;
     }
     Ok(())
+}
+
+/// That client coordinates its transactions itself, with the calls of cluster version 4. Its release has the tests.
+fn old_client(context: &Context) -> Result<()> {
+    const COMMIT: &str = "9cf6eb69";
+    let (server, source) = (builds::server(context)?, context.path(&format!("source-{COMMIT}")));
+    let _inside = builds::enter_release(context, COMMIT, &source)?;
+    let tests =
+        builds::cargo_for_release(context, "test").args(["--test", "cluster", "transactions::"]);
+    Ok(tests.env("SUNSTAR_TESTBED_PROGRAM", server).run()?)
 }
 
 fn backups(context: &Context) -> Result<()> {

@@ -50,8 +50,8 @@ pub(crate) const REDIS: Conda = Conda {
     is_suitable: |text| version(text) == (7, 2),
     remedy: "install Redis 7.2",
 };
-/// Later servers to import from.
-pub(crate) const NEWER_SOURCES: [Conda; 3] = [
+/// Later servers, to compare replies with and to import from.
+pub(crate) const NEWER_SERVERS: [Conda; 3] = [
     Conda {
         package: "redis-server=7.4",
         is_suitable: |text| version(text) == (7, 4),
@@ -66,9 +66,9 @@ pub(crate) const NEWER_SOURCES: [Conda; 3] = [
     },
     Conda {
         name: "valkey-server",
-        package: "valkey-server=9.0",
-        is_suitable: |text| version(text).0 == 9,
-        remedy: "install Valkey 9",
+        package: "valkey-server=9.1",
+        is_suitable: |text| version(text) == (9, 1),
+        remedy: "install Valkey 9.1",
     },
 ];
 pub(crate) const SHELLCHECK: Conda = Conda {

@@ -89,7 +89,7 @@ pub(super) fn popped<T: Decode>(reply: Reply) -> Option<T> {
     })
 }
 
-fn array<const N: usize>(reply: Reply) -> Option<[Reply; N]> {
+pub(super) fn array<const N: usize>(reply: Reply) -> Option<[Reply; N]> {
     if let Reply::Array(values) = reply { values.try_into().ok() } else { None }
 }
 

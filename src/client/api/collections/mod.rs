@@ -1,4 +1,4 @@
-//! Typed commands on hashes, lists, sets, sorted sets, geo indexes and `HyperLogLog`s.
+//! Typed commands on hashes, lists, sets, sorted sets, streams, geo indexes and `HyperLogLog`s.
 //!
 //! A handle such as [`List`] only names a key. Its methods build [`Request`]s, which every client executes with `run`:
 //! writes exactly once, reads linearizably. An absent key counts as an empty collection.
@@ -17,8 +17,12 @@
 mod decode;
 mod handles;
 mod request;
+mod stream_values;
+mod streams;
 mod wait;
 
 pub use handles::{End, Field, Geo, Hash, HyperLogLog, List, Position, Scored, Set, SortedSet};
 pub use request::{Request, RequestError};
+pub use stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};
+pub use streams::{Consumer, ConsumerGroup, Stream};
 pub(crate) use wait::pause_of;

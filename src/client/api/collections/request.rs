@@ -44,9 +44,17 @@ pub enum RequestError {
 
 /// A command whose first argument is `key`, and that may write.
 pub(super) fn write<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
+    headed([name], key).bytes(key)
+}
+
+/// A command that begins with these words, names `key` later, and may write.
+pub(super) fn headed<'a, T: Decode, const N: usize>(
+    words: [&str; N],
+    key: &'a [u8],
+) -> Request<'a, T> {
     Request {
         key,
-        call: call_of([name.as_bytes(), key]),
+        call: call_of(words),
         timeout: None,
         wait: None,
         reads: false,
@@ -56,7 +64,7 @@ pub(super) fn write<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> 
 
 /// A command whose first argument is `key`, and that only reads.
 pub(super) fn read<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
-    Request { reads: true, ..write(name, key) }
+    write(name, key).only_reading()
 }
 
 impl<'a> Request<'a, Option<Vec<u8>>> {
@@ -130,9 +138,21 @@ impl<T> Request<'_, T> {
 
     pub(super) fn waiting(self, timeout: Duration) -> Self {
         // A server takes zero for no limit, and refuses a deadline that overflows.
-        let seconds = timeout.as_secs_f64().clamp(0.001, 1e9);
+        self.number(timeout.as_secs_f64().clamp(0.001, 1e9)).within(timeout)
+    }
+
+    /// The same as an option of a stream's reader.
+    pub(super) fn blocking(self, timeout: Duration) -> Self {
+        self.bytes("BLOCK").number(timeout.as_millis().clamp(1, 1_000_000_000_000)).within(timeout)
+    }
+
+    pub(super) fn only_reading(self) -> Self {
+        Self { reads: true, ..self }
+    }
+
+    fn within(self, timeout: Duration) -> Self {
         let timeout = Some(Micros(timeout.as_micros().try_into().unwrap_or(u64::MAX)));
-        Self { timeout, ..self.number(seconds) }
+        Self { timeout, ..self }
     }
 
     pub(super) fn decoded_by(self, decode: fn(Reply) -> Option<T>) -> Self {

@@ -77,7 +77,7 @@ pub(super) fn pairs_of(signs: &Signs) -> impl Iterator<Item = [&[u8]; 2]> + Clon
 pub(super) fn keys_of(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), TransactionError> {
     let refuse = TransactionError::Unsupported;
     let args = arguments_of(call).ok_or(refuse("an empty command"))?;
-    let row = Row::of_call(args[0]).filter(|row| row.id.is_keyed());
+    let row = Row::executed_for(&args).filter(|row| row.id.is_keyed());
     let row = row.ok_or(refuse("no command on keys, or its name is not in upper case"))?;
     if !row.accepts(args.len()) {
         return Err(refuse("a command with the wrong number of arguments"));

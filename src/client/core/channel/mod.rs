@@ -334,6 +334,17 @@ impl Channel {
         Some(batch.frame.bytes())
     }
 
+    /// Whether the command with this ticket is staged or in flight.
+    pub(super) fn carries(&self, ticket: u64) -> bool {
+        let staged = self.staged_writes.iter().chain(&self.staged_reads).map(|it| &it.callers);
+        self.in_flight
+            .iter()
+            .map(|it| &it.callers)
+            .chain(staged)
+            .flatten()
+            .any(|it| it.ticket == ticket)
+    }
+
     fn frames_in_flight(&self, writes: bool) -> usize {
         self.in_flight.iter().filter(|batch| batch.identity.is_some() == writes).count()
     }

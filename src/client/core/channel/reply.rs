@@ -154,7 +154,12 @@ impl Channel {
         let outcome = Outcome::Rejected(rejection(refusal.head.outcome));
         for stray in shared.strays.split_off(first) {
             if let Some(named) = refusal.elsewhere(stray.slot()) {
-                shared.misplaced.push(Misplaced { stray, asked: self.position, named });
+                shared.misplaced.push(Misplaced {
+                    stray,
+                    asked: self.position,
+                    named,
+                    wanted: Vec::new(),
+                });
                 continue;
             }
             for caller in stray.callers() {
@@ -225,7 +230,7 @@ impl Channel {
                 brought = Some(BTreeSet::new());
             }
             if brought.as_mut().is_none_or(|brought| shared.sources.supply(&mut stray, brought)) {
-                no_effect.submit_anew(stray, self.position, shared);
+                no_effect.submit_anew(stray, (self.position, value), shared);
             } else {
                 let outcome = Outcome::Rejected(Rejection::Malformed);
                 shared.completions.failed(stray.caller.ticket, outcome, Evidence::default());

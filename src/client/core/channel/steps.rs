@@ -5,7 +5,7 @@ use sunstar_base::stage::{CROWDED, Handle};
 use sunstar_wire::client::{Answer, OperationKind, Status};
 
 use super::verdict::Verdict;
-use crate::api::{Applied, Evidence, Outcome};
+use crate::api::{Applied, Effect, Evidence, Outcome};
 use crate::core::batch::{Batch, strays_of};
 use crate::core::completions::{Step, is_step};
 use crate::core::stray::Stray;
@@ -25,17 +25,16 @@ pub(super) fn step_of(
     verdict: &Verdict,
     (row, value, evidence): (Answer, &[u8], Evidence),
 ) -> Option<Step> {
+    let ticket = batch.callers[at].ticket;
+    let applied = |effect| {
+        Outcome::Applied(Applied { effect, number: row.number, value: &[], place: evidence.place })
+    };
     let outcome = match *verdict {
-        Verdict::Applied(effect) => Outcome::Applied(Applied {
-            effect,
-            number: row.number,
-            value: &[],
-            place: evidence.place,
-        }),
+        Verdict::Applied(effect) => applied(effect),
+        Verdict::Waiting if is_step(ticket) => applied(Effect::Done),
         Verdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
         _ => return None,
     };
-    let ticket = batch.callers[at].ticket;
     let step = Step { ticket, outcome, evidence, value: value.to_vec(), command: None };
     if is_step(ticket) {
         return Some(step);

@@ -36,20 +36,27 @@ pub(super) struct Verdicts<'a> {
     batch: &'a Batch,
     /// The last one was a read that has no result yet. Its followers are read again, or they would be older than it.
     is_stopped: bool,
+    /// The same for the later reads of its stream, if it has met a lock.
+    locked_stream: Option<u64>,
 }
 
 impl<'a> Verdicts<'a> {
     pub(super) const fn of(batch: &'a Batch) -> Self {
-        Self { batch, is_stopped: false }
+        Self { batch, is_stopped: false, locked_stream: None }
     }
 
     #[inline]
     pub(super) fn judge(&mut self, (row, value): (Answer, &[u8]), caller: &Caller) -> Verdict {
-        if self.is_stopped && caller.follows {
+        let is_behind_lock =
+            self.locked_stream == Some(caller.stream) && row.status != Status::WrongSlot;
+        if self.is_stopped && caller.follows || is_behind_lock {
             return Verdict::Again(NoEffect { elsewhere: None });
         }
         self.is_stopped = (row.status == Status::WrongSlot || caller.is_call && value == FOREIGN)
             && self.batch.identity.is_none();
+        if self.is_stopped && row.status == Status::WrongSlot && !value.is_empty() {
+            self.locked_stream = Some(caller.stream);
+        }
         Verdict::of(row, self.batch)
     }
 }
@@ -81,10 +88,17 @@ impl Verdict {
 }
 
 impl NoEffect {
-    /// Has the command routed anew. `asked`: the position of the channel that sent it.
-    pub(super) fn submit_anew(self, stray: Stray, asked: usize, shared: &mut Shared) {
+    /// Has the command routed anew. `asked`: the position of the channel that sent it, and `value` that of the answer.
+    pub(super) fn submit_anew(
+        self,
+        stray: Stray,
+        (asked, value): (usize, &[u8]),
+        shared: &mut Shared,
+    ) {
         match self.elsewhere {
-            Some(named) => shared.misplaced.push(Misplaced { stray, asked, named }),
+            Some(named) => {
+                shared.misplaced.push(Misplaced { stray, asked, named, wanted: value.to_vec() });
+            }
             None => shared.strays.push(stray),
         }
     }

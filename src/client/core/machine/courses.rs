@@ -27,8 +27,17 @@ impl Core {
     /// Stages a command, or an atomic batch of several, with the channel of its slot, or keeps it until
     /// that is known. `caller`: of the first.
     pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
-        if caller.follows && !(makes(Mistake::PipelinePassesHold) && self.detours.has_waiting()) {
+        if caller.follows
+            && !(makes(Mistake::PipelinePassesHold)
+                && (self.detours.has_waiting() || !self.queued.is_empty()))
+        {
             self.follow_or_park(slot, &commands[0], caller);
+        } else if !self.queued.is_empty()
+            && let Some(place) = self.queued.ahead_of(caller.stream, slot)
+            && !passes_locks(&commands[0])
+            && !makes(Mistake::PipelinePassesHold)
+        {
+            self.queued.join(place, Stray::new(commands, caller));
         } else if self.unmapped_slots.contains(&slot) {
             self.await_map(Stray::new(commands, caller));
         } else if self.detours.is_paused(slot, self.shared.now)
@@ -51,8 +60,7 @@ impl Core {
     #[inline]
     pub(super) fn route_new(&mut self, slot: Slot, command: Fields<'_>, caller: Caller) {
         if self.detours.has_waiting()
-            && command.kind == OperationKind::Call
-            && Step::passes_holds(command.value)
+            && passes_locks(&command)
             && let Some(position) = self.channel_of(slot)
         {
             self.channels[position].stage(&[command], caller, &mut self.shared);
@@ -81,10 +89,13 @@ impl Core {
     /// Sends on what came back because the group asked does not serve the slot: to the group that
     /// was named, unless an earlier answer or a newer map has turned the slot already.
     pub(super) fn send_on(&mut self) {
-        for Misplaced { stray, asked, named } in std::mem::take(&mut self.shared.misplaced) {
+        for Misplaced { stray, asked, named, wanted } in std::mem::take(&mut self.shared.misplaced)
+        {
             let slot = stray.slot();
             self.shared.counters.rerouted += stray.len() as u64;
-            if self.channel_of(slot) != Some(asked) {
+            if !wanted.is_empty() {
+                self.enqueue(stray, wanted);
+            } else if self.channel_of(slot) != Some(asked) {
                 self.shared.strays.push(stray);
             } else if let Some(named) = self.listed_channel(named) {
                 let turn = Turn { asked, named, mapped: self.mapped_channel(slot) };
@@ -127,12 +138,22 @@ impl Core {
         self.forget_detours();
         let mut strays = std::mem::take(&mut self.shared.strays);
         strays.append(&mut self.unmapped);
+        strays.extend(
+            std::mem::take(&mut self.queued).places.into_values().flat_map(|it| it.commands),
+        );
         self.reject_all(&strays, Rejection::Closed);
     }
 
     /// The channel of the group to be asked for `slot`, as far as is known.
     pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
         self.detours.channel_of(slot).or_else(|| self.mapped_channel(slot))
+    }
+
+    /// That group.
+    #[doc(hidden)]
+    #[inline]
+    pub fn group_of(&self, slot: Slot) -> Option<GroupId> {
+        self.channel_of(slot).map(|position| self.channels[position].group)
     }
 
     fn mapped_channel(&self, slot: Slot) -> Option<usize> {
@@ -156,7 +177,7 @@ impl Core {
 
     /// How much patience must be left for another attempt at a slot on its way: one that is under
     /// way when patience ends leaves a doubt where there was none.
-    fn last_call(&self) -> Micros {
+    pub(super) fn last_call(&self) -> Micros {
         LAST_CALL_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
     }
 
@@ -172,4 +193,8 @@ impl Core {
             self.shared.completions.failed(caller.ticket, outcome, Evidence::default());
         }
     }
+}
+
+fn passes_locks(command: &Fields<'_>) -> bool {
+    command.kind == OperationKind::Call && Step::passes_holds(command.value)
 }

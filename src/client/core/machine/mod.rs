@@ -5,6 +5,7 @@ mod courses;
 mod links;
 mod local;
 mod map;
+mod queueing;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -25,6 +26,7 @@ use super::detours::Detours;
 use super::fields::{Fields, Tail, check_batch};
 use super::link::{Phase, Purpose};
 use super::map_fetch::MapFetch;
+use super::queued::Queued;
 use super::shared::{Counters, Shared};
 use super::stray::{Caller, Parked, Stray};
 use super::transfer::Transfers;
@@ -51,6 +53,7 @@ pub struct Core {
     map: MapFetch,
     /// Slots for which groups named another group than the map does.
     detours: Detours,
+    queued: Queued,
     /// Commands whose slots have no known group: they wait for a map.
     unmapped: Vec<Stray>,
     /// With `Options::in_order`, their slots: other commands on these wait too, so as not to overtake them.
@@ -59,6 +62,9 @@ pub struct Core {
     transfers: Transfers,
     /// The last `Caller::serial` given.
     serial: u64,
+    /// The last `Caller::stream` given, and whether new commands get it too.
+    stream: u64,
+    shares_stream: bool,
     /// New commands follow the one before them.
     is_chaining: bool,
     /// Followers that the caller has yet to take back.
@@ -79,6 +85,9 @@ impl Core {
         let mut shared = Shared::new(options);
         let map = MapFetch::new(seeds, &mut shared.random);
         Self {
+            shares_stream: shared.options.in_order,
+            stream: 0,
+            queued: Queued::default(),
             shared,
             credentials: None,
             refusals: None,
@@ -307,6 +316,7 @@ impl Core {
         self.shared.release_held(self.shared.now);
         self.expire_links();
         self.expire_strays();
+        self.expire_places();
         for position in 0..self.channels.len() {
             self.channels[position].expire(&mut self.shared);
             self.queue(position);
@@ -319,6 +329,7 @@ impl Core {
     #[inline]
     pub fn poll_action(&mut self) -> Option<Action> {
         self.transfers.newest = None;
+        self.stream += 1;
         let is_idle = self.shared.actions.is_empty()
             && self.shared.completions.steps.is_empty()
             && self.to_pump.is_empty()
@@ -399,7 +410,15 @@ impl Core {
     fn caller(&mut self, ticket: u64) -> Caller {
         self.serial += u64::from(self.shared.options.in_order);
         let deadline = self.shared.now + self.shared.options.operation_timeout;
-        Caller { ticket, deadline, serial: self.serial, follows: false, is_call: false }
+        self.stream += u64::from(!self.shares_stream);
+        Caller {
+            ticket,
+            deadline,
+            serial: self.serial,
+            stream: self.stream,
+            follows: false,
+            is_call: false,
+        }
     }
 
     fn queue(&mut self, position: usize) {
@@ -412,7 +431,9 @@ impl Core {
     }
 
     fn pump(&mut self) {
+        self.advance_transfers();
         self.route_strays();
+        self.leave_used_places();
         self.advance_transfers();
         for at in 0..self.to_pump.len() {
             let position = self.to_pump[at];
@@ -496,7 +517,10 @@ impl Core {
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
-                self.shared.held.serve(row.number, value, &mut self.shared.completions);
+                match self.queued.of_token(row.number) {
+                    Some(place) => self.take_turn(place),
+                    None => self.shared.held.serve(row.number, value, &mut self.shared.completions),
+                }
             }
             return Ok(());
         }

@@ -19,7 +19,7 @@ use sunstar_wire::client::RequestBuilder;
 
 use super::Core;
 use crate::api::{Command, CommandError, Doubt, Evidence, Outcome, Rejection};
-use crate::core::completions::{FIRST_STEP, Step};
+use crate::core::completions::{Step, UNAWAITED};
 use crate::core::fields::Fields;
 use crate::core::long::{ENVELOPE_MAX, LongCall, Replied, Shape, rejection_by};
 use crate::core::stray::{Caller, Stray};
@@ -27,9 +27,6 @@ use crate::core::transfer::{Answered, PIECE_BYTES, Phase, Transfer, Transfers, l
 
 /// How long a read waits before it is tried again.
 const PAUSE: Micros = Micros::from_millis(50);
-
-/// The ticket of steps whose outcome concerns nobody.
-const UNAWAITED: u64 = FIRST_STEP;
 
 /// How a transfer ends.
 enum End {
@@ -213,7 +210,7 @@ impl Core {
         self.send_step(id, (slot, matches!(stage, Stage::Get(..))), &stage.to_call());
     }
 
-    fn send_step(&mut self, ticket: u64, (slot, reads): (Slot, bool), call: &[u8]) {
+    pub(super) fn send_step(&mut self, ticket: u64, (slot, reads): (Slot, bool), call: &[u8]) {
         if self.closing {
             let outcome = Outcome::Rejected(Rejection::Closed);
             return self.shared.completions.failed(ticket, outcome, Evidence::default());
@@ -221,7 +218,7 @@ impl Core {
         let (caller, mut number) = (self.caller(ticket), [0; 8]);
         let (command, string_max) =
             (Command::CallSlot { slot, call, reads }, self.transfers.string_max);
-        self.route(slot, &[command.fields(&mut number).limited(string_max.as_ref())], caller);
+        self.route_new(slot, command.fields(&mut number).limited(string_max.as_ref()), caller);
     }
 
     /// Goes on with the transfers whose steps have their outcomes.
@@ -234,6 +231,9 @@ impl Core {
 
     #[cold]
     fn take_step(&mut self, mut step: Step) {
+        if self.queued.places.contains_key(&step.ticket) {
+            return self.take_queue_answer(&step);
+        }
         let (id, mut transfer) = if let Some(command) = step.command.take() {
             let call = LongCall::of(&command.fields(), self.transfers.call_max);
             let (id, mut transfer) =

@@ -1,25 +1,25 @@
 //! Values as rows of bits: bit 0 is the highest of the first byte.
 
 mod bitfield;
+mod bitop;
 
-use sunstar_base::limits::VALUE_MAX;
-use sunstar_commands::BitmapCommand;
+use sunstar_commands::{BitmapCommand, Id};
 use sunstar_meter as meter;
-use sunstar_store::string::{LongString, Text};
-use sunstar_store::table::Entry;
+use sunstar_store::string::Text;
 
 use self::bitfield::BAD_OFFSET;
 use super::strings::{nearest_range, range_of};
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
+use crate::calls::arguments::{integer, is};
+use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome, number, work};
+use crate::calls::{Args, Handler, Outcome, number};
 
 pub(super) const fn handler(id: BitmapCommand) -> Handler {
     match id {
         BitmapCommand::BITCOUNT => bitcount,
         BitmapCommand::BITFIELD | BitmapCommand::BITFIELD_RO => bitfield::bitfield,
-        BitmapCommand::BITOP => bitop,
+        BitmapCommand::BITOP => bitop::bitop,
         BitmapCommand::BITPOS => bitpos,
         BitmapCommand::GETBIT => getbit,
         BitmapCommand::SETBIT => setbit,
@@ -28,12 +28,6 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
 
 /// Bits that Redis numbers: those of 512 MiB.
 const BITS_END: u64 = 1 << 32;
-
-/// Bytes of values that one `BITOP` reads before cluster version 4, at most: what takes some milliseconds.
-const OPERANDS_MAX: usize = 64 << 20;
-
-/// `BITOP` computes so many bytes at a time.
-const STRETCH_BYTES: usize = 64 << 10;
 
 /// A bit's number.
 fn offset_of(text: &[u8]) -> Result<usize, Failure> {
@@ -76,42 +70,62 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 /// How two numbers mean a range of so many things.
 type Range = fn((i64, i64), usize) -> Option<(usize, usize)>;
 
-/// A part of a value, in bits: `None` if there is nothing of it.
-fn bits_of(
-    words: &[&[u8]],
-    length: usize,
-    range_of: Range,
-) -> Result<Option<(usize, usize)>, Failure> {
-    let (start, end) = match words {
-        [] => (0, -1),
-        [start] => (number::integer(start).ok_or(NOT_AN_INTEGER)?, -1),
-        [start, end, ..] => (
-            number::integer(start).ok_or(NOT_AN_INTEGER)?,
-            number::integer(end).ok_or(NOT_AN_INTEGER)?,
-        ),
-    };
-    let in_bits = match words {
-        [] | [_] | [_, _] => false,
-        [_, _, unit] if unit.eq_ignore_ascii_case(b"BIT") => true,
-        [_, _, unit] if unit.eq_ignore_ascii_case(b"BYTE") => false,
-        _ => return Err(SYNTAX),
-    };
-    if in_bits {
-        return Ok(range_of((start, end), length * 8));
+/// The part of a value that `BITCOUNT` or `BITPOS` looks at.
+#[derive(Clone, Copy)]
+struct Span {
+    ends: (i64, i64),
+    in_bits: bool,
+}
+
+impl Span {
+    /// Reads `[start [end [BYTE | BIT]]]`.
+    fn read(space: &Keyspace<'_>, id: Id, words: &[&[u8]]) -> Result<Self, Failure> {
+        let is_unit = |word| is(word, "BIT") || is(word, "BYTE");
+        let ends = match *words {
+            [] => (0, -1),
+            [_] if id == Id::BITCOUNT => return Err(SYNTAX),
+            [start] => (integer(start)?, -1),
+            // Here the unit is looked at before the end.
+            [start, _, unit] if id == Id::BITPOS && space.is_amended() && !is_unit(unit) => {
+                return integer(start).and(Err(SYNTAX));
+            }
+            [_, _, _, _, ..] if space.rules().follows_redis_7_4() => return Err(SYNTAX),
+            [start, end, ..] => (integer(start)?, integer(end)?),
+        };
+        match *words {
+            [] | [_] | [_, _] => Ok(Self { ends, in_bits: false }),
+            [_, _, unit] if is_unit(unit) => Ok(Self { ends, in_bits: is(unit, "BIT") }),
+            _ => Err(SYNTAX),
+        }
     }
-    let bytes = range_of((start, end), length);
-    Ok(bytes.map(|(first, last)| (first * 8, last * 8 + 7)))
+
+    /// Its first and last bit in a value of `length` bytes; `None` if it is empty.
+    fn bits(self, length: usize, range_of: Range) -> Option<(usize, usize)> {
+        if self.in_bits {
+            return range_of(self.ends, length * 8);
+        }
+        range_of(self.ends, length).map(|(first, last)| (first * 8, last * 8 + 7))
+    }
+}
+
+/// The key's value, and the span in the arguments from `first` on. Redis 7.2 read these only if it found a string.
+fn look_up_span<'a>(
+    space: &'a Keyspace<'_>,
+    args: Args<'_>,
+    first: usize,
+) -> Result<Option<(Text<'a>, Span)>, Failure> {
+    let read = || Span::read(space, args.id(), &args[first..]);
+    let span = space.rules().follows_redis_7_4().then(read).transpose()?;
+    let Some(value) = space.look_up_value(args[1])? else { return Ok(None) };
+    Ok(Some((value, span.map_or_else(read, Ok)?)))
 }
 
 fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let Some(value) = space.look_up_value(args[1])? else {
+    let Some((value, span)) = look_up_span(space, args, 2)? else {
         reply.integer(0);
         return Ok(());
     };
-    if args.len() == 3 {
-        return Err(SYNTAX);
-    }
-    let count = bits_of(&args[2..], value.len(), range_of)?.map_or(0, |(first, last)| {
+    let count = span.bits(value.len(), range_of).map_or(0, |(first, last)| {
         let (from, to) = (first / 8, last / 8);
         let all: usize = value.blocks(from..to + 1).map(ones_in).sum();
         let before = value.byte(from) & !(0xff_u8 >> (first % 8));
@@ -130,25 +144,17 @@ fn ones_in(bytes: &[u8]) -> usize {
 }
 
 fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let bit = match number::integer(args[2]).ok_or(NOT_AN_INTEGER)? {
+    let bit = match integer(args[2])? {
         0 => 0,
         1 => 1,
         _ => return Err(fixed("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(value) = space.look_up_value(args[1])? else {
+    let Some((value, span)) = look_up_span(space, args, 3)? else {
         reply.integer(-i64::from(bit));
         return Ok(());
     };
-    if let [start, _, unit] = args[3..]
-        && space.is_amended()
-        && ![&b"BIT"[..], b"BYTE"].iter().any(|known| unit.eq_ignore_ascii_case(known))
-    {
-        // Here the unit is looked at before the end.
-        number::integer(start).ok_or(NOT_AN_INTEGER)?;
-        return Err(SYNTAX);
-    }
     let range_of = if space.is_amended() { nearest_range } else { range_of };
-    let range = bits_of(&args[3..], value.len(), range_of)?;
+    let range = span.bits(value.len(), range_of);
     let found = range.and_then(|range| first_bit(value, bit, range));
     match found {
         Some(at) => reply.count(at),
@@ -172,71 +178,4 @@ fn first_bit(value: Text<'_>, bit: u8, (first, last): (usize, usize)) -> Option<
         start += block.len() * 8;
         found
     })
-}
-
-fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (target, sources) = (args[2], &args[3..]);
-    let name = args[1].to_ascii_uppercase();
-    let join: Join = match &name[..] {
-        b"AND" => |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a &= b),
-        b"OR" => |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a |= b),
-        b"XOR" => |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a ^= b),
-        b"NOT" if sources.len() == 1 => {
-            |result, other| result.iter_mut().zip(other).for_each(|(a, b)| *a = !b)
-        }
-        b"NOT" => return Err(fixed("ERR BITOP NOT must be called with a single source key.")),
-        _ => return Err(SYNTAX),
-    };
-    sources.iter().try_for_each(|key| space.look_up_value(key).map(drop))?;
-    let lengths = sources.iter().flat_map(|key| space.length(key));
-    let longest = lengths.max().unwrap_or(0);
-    if longest * sources.len() > OPERANDS_MAX && !space.tables().moment().rules.has_long_values() {
-        return Err(fixed_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
-    }
-    space.check_room(longest)?;
-    let texts =
-        sources.iter().map(|key| space.entry(key).and_then(Entry::text).unwrap_or_default());
-    let (texts, neutral) = (texts.collect::<Vec<_>>(), if name == b"AND" { 0xff } else { 0 });
-    if longest == 0 {
-        space.remove(target);
-    } else if longest <= VALUE_MAX {
-        let result = joined(&texts, 0..longest, neutral, join)?;
-        space.put(target, &result, 0);
-    } else {
-        let mut result = LongString::new();
-        for start in (0..longest).step_by(STRETCH_BYTES) {
-            result.append(&joined(
-                &texts,
-                start..longest.min(start + STRETCH_BYTES),
-                neutral,
-                join,
-            )?);
-        }
-        space.put_long(target, result, 0);
-    }
-    reply.count(longest);
-    Ok(())
-}
-
-/// Combines the bytes of a source with those of the result so far.
-type Join = fn(&mut [u8], &[u8]);
-
-/// A range of the result of `BITOP`. Sources go on with zeros.
-fn joined(
-    sources: &[Text<'_>],
-    range: std::ops::Range<usize>,
-    neutral: u8,
-    join: Join,
-) -> Result<Vec<u8>, Failure> {
-    let mut result = vec![neutral; range.len()];
-    for source in sources {
-        meter::charge_bytes(4, range.len());
-        work::check(0)?;
-        let mut rest = &mut result[..];
-        for block in source.blocks(range.start.min(source.len())..range.end.min(source.len())) {
-            join(rest.split_off_mut(..block.len()).expect("the blocks lie in the range"), block);
-        }
-        join(rest, &vec![0; rest.len()]);
-    }
-    Ok(result)
 }

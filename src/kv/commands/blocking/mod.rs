@@ -7,24 +7,33 @@
 //! ```
 //!
 //! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for
-//! keys of several slots stands in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`.
+//! keys of several slots stands in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`,
+//! and its gateway goes on with `watchers`.
 //!
 //! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after
 //! a few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
 //! keeps its place, and tries again when it is renewed. What is popped for a client that its node has seen leave goes
 //! back (`returns`).
 
+mod lines;
+pub(crate) mod lost;
 mod records;
+mod reservations;
 mod returns;
+mod watchers;
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
-use sunstar_store::collection::{Collection, Kind};
-use sunstar_store::table::Name;
+use sunstar_store::collection::Kind;
+use sunstar_store::indexes::LockMode;
+
 use sunstar_store::table::records::WAITER;
 
-use self::records::{KEPT_MS, place_of};
+use self::lines::{forget, leave, make_room, next_renewal, stand, waiter_at};
+use self::records::{ID_MAX, KEPT_MS};
+use self::reservations::YOUNGEST;
+pub(super) use self::watchers::{tell_watcher, unwatch, watch};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
@@ -34,18 +43,9 @@ use crate::calls::{Outcome, whole};
 use crate::planted::{Mistake, makes};
 use crate::state::waiters::{Notice, Waiter, token_of};
 
-/// How often a waiter is to be renewed, and how long its lease lasts. In milliseconds.
-const RENEWAL_MS: u64 = 1_000;
-const LEASE_MS: u64 = 3_000;
-
-const ID_MAX: usize = 128;
-
 /// Bytes of a command that waits, at most, and the same before cluster version 4.
 const COMMAND_MAX: usize = 256 << 10;
 const FIRST_COMMAND_MAX: usize = 64 << 10;
-
-/// Waiters for one key, at most: one entry may serve them all.
-const LINE_MAX: usize = 65_536;
 
 /// Every reader of a stream gets a copy of its entries. Beyond so many bytes, the others wait for their renewals.
 const COPIES_MAX: i64 = 16 << 20;
@@ -64,19 +64,32 @@ pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply)
         return Err(SYNTAX);
     }
     let name = [&[WAITER], id].concat();
-    let waiter = Waiter::find(space.tables(), space.slot, &name);
+    let reserved = reservations::enter(space, &name, command);
+    let outcome = take_step(space, (step, &name), command, reply);
+    reservations::release(space, &name, reserved);
+    outcome
+}
+
+fn take_step(
+    space: &mut Keyspace<'_>,
+    (step, name): (&[u8], &[u8]),
+    command: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let may_return = space.rules().returns_elements();
+    let waiter = Waiter::find(space.tables(), space.slot, name);
     // Rights are checked by the command, so only the same command may collect the reply.
     if waiter.as_ref().is_some_and(|waiter| waiter.call != call_of(command)) {
         return Err(fixed("ERR another command waits under this ID"));
     }
     match (step, waiter) {
         (b"RETURN", _) if !may_return => return Err(SYNTAX),
-        (b"START", None) => return start(space, &name, command, reply),
+        (b"START", None) => return start(space, name, command, reply),
         (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
             return Err(fixed("UNCERTAIN the wait was interrupted, and its outcome is forgotten"));
         }
         (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => {
-            return renew(space, &name, waiter, reply);
+            return renew(space, name, waiter, reply);
         }
         // A client that takes no long reply must not lose the element.
         (b"RENEW" | b"CANCEL", Some(waiter))
@@ -84,13 +97,13 @@ pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply)
         {
             returns::put_back(space, command, &waiter);
             reply.error(whole::reply_too_long(space).text());
-            forget(space, &name, &waiter);
+            forget(space, name, &waiter);
         }
         (b"RENEW" | b"CANCEL" | b"RETURN", Some(waiter)) => {
             let is_void = waiter.reply.is_empty()
                 || step == b"RETURN" && returns::put_back(space, command, &waiter);
             reply.encoded(if is_void { b"+CANCELLED\r\n" } else { &waiter.reply });
-            forget(space, &name, &waiter);
+            forget(space, name, &waiter);
         }
         _ => return Err(SYNTAX),
     }
@@ -109,17 +122,7 @@ fn start(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]], reply: &mut R
     if call.len() > COMMAND_MAX {
         return Err(fixed("ERR the keys to wait for exceed 256 KiB"));
     }
-    for &line in &lines {
-        // Waiters whose clients died must not pile up at a key that nobody pushes to.
-        for _ in 0..2 {
-            if let Some((slot, first, None)) = waiter_at(space, line, 0) {
-                space.within(slot, space.scope, |space| leave(space, &first, &[line]));
-            }
-        }
-        if line_in(space, line).is_some_and(|line| line.len() >= LINE_MAX) {
-            return Err(fixed("ERR too many clients wait for this key"));
-        }
-    }
+    make_room(space, &lines)?;
     wait(space, name, Waiter { deadline, lines, positions, call, ..Waiter::default() }, reply);
     Ok(())
 }
@@ -136,29 +139,12 @@ fn renew(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut Repl
 
 /// Gives the waiter a lease and a place in its lines, and says when to renew it.
 fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
-    let (now, member) = (space.now_ms(), &member_of(space.slot, name));
-    waiter.lease = (now + LEASE_MS).min(waiter.deadline);
-    waiter.leadership = space.tables().moment().leadership;
-    space.put_record(name, &waiter.encode(), now + KEPT_MS);
-    for (slot, line) in waiter.lines.iter().copied().map(place_of) {
-        let expiry = space.tables().now_ms(slot) + KEPT_MS;
-        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
-        cursor.edit(Kind::SortedSet, |line| {
-            if !line.contains(member) {
-                let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
-                let is_first = makes(Mistake::NewestWaiterFirst) && !line.is_empty();
-                line.set_score(
-                    member,
-                    if is_first { line.at(0).score() - 1.0 } else { last + 1.0 },
-                );
-            }
-        });
-        cursor.set_expiry(expiry);
-    }
-    // All waiters come back at the same moments, so that their renewals share log entries.
-    let next = (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS).min(waiter.deadline);
+    stand(space, name, &mut waiter);
+    let now = space.now_ms();
+    let next = next_renewal(now).min(waiter.deadline);
     // The deadline is in the time of the first key's slot, which may be behind that of this one.
     let pause_ms = if makes(Mistake::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
+    let pause_ms = pause_ms.min(space.ready_in_ms.take().unwrap_or(u64::MAX));
     reply.encoded(&Notice { token: token_of(name), pause_ms }.encode());
 }
 
@@ -179,12 +165,16 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
     while (kind != Kind::Stream || space.tables().nominal_bytes() < bytes_max)
         && (space.tables().bytes() <= before + GROWTH_MAX || !space.counts_working_memory())
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
+        && !reservations::is_taken(space, key)
         && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
     {
         *serial += 1;
+        let ready = (space.scope.database, key);
         let source = returns::source_of(space, (key, line), *serial);
         space.within(slot, Scope::default(), |space| {
-            if waiter.is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter })) {
+            if waiter
+                .is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter }, ready))
+            {
                 leave(space, &name, &[line]);
             } else {
                 rank += 1;
@@ -193,15 +183,28 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
     }
 }
 
-fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter) -> bool {
+/// `ready`: the key that has something, with its database.
+fn maybe_serve(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    mut waiter: Waiter,
+    ready: (u8, &[u8]),
+) -> bool {
     let (now, mut reply) = (space.now_ms(), space.waiter_reply(Vec::new()));
     let has_lease = now < waiter.lease && waiter.leadership == space.tables().moment().leadership;
     let tried = match has_lease {
         false => Ok(false),
+        true if watchers::is_watcher(&waiter) => {
+            watchers::wake(space, name, waiter, ready.1);
+            return false;
+        }
         true if space.tables().is_held(space.slot) => Err(Failure::Held),
         true => retry(space, &waiter, Attempt::Again, &mut reply),
     };
     if !matches!(tried, Ok(true)) {
+        if matches!(tried, Err(Failure::Held)) && space.rules().locks_keys() {
+            reservations::reserve(space, (name, YOUNGEST), ready, LockMode::Exclusive);
+        }
         if tried.is_err() {
             // Its renewal waits for the transaction, and then tries again.
             let token = token_of(name);
@@ -262,44 +265,4 @@ fn run(
         _ => reply.error(failure.text()),
     }
     Ok(None)
-}
-
-fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
-    leave(space, name, &waiter.lines);
-    space.record_cursor(name).remove();
-}
-
-fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
-    let (member, tables) = (member_of(space.slot, name), space.tables_mut());
-    for (slot, line) in lines.iter().copied().map(place_of) {
-        if tables.serves(slot) {
-            let mut cursor = tables.live_cursor(slot, Name::of_record(&line));
-            cursor.edit(Kind::SortedSet, |line| line.remove(&member));
-        }
-    }
-}
-
-/// The slot and name at a place in a line, and its waiter if that still waits there.
-fn waiter_at(
-    space: &Keyspace<'_>,
-    line: u64,
-    rank: usize,
-) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
-    let members = line_in(space, line)?;
-    let (slot, name) = members.range(rank..rank + 1).next()?.name.split_first_chunk()?;
-    let (slot, tables) = (Slot::new(u16::from_le_bytes(*slot))?, space.tables());
-    let waiter =
-        Waiter::find(tables, slot, name).filter(|it| tables.owns(slot) && it.lines.contains(&line));
-    Some((slot, name.to_vec(), waiter))
-}
-
-/// What stands for a waiter in a line.
-fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
-    [&slot.number().to_le_bytes(), name].concat()
-}
-
-fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
-    let (slot, name) = place_of(line);
-    let record = space.tables().live(slot, Name::of_record(&name))?;
-    record.collection().filter(|line| line.kind() == Kind::SortedSet)
 }

@@ -6,6 +6,9 @@ use sunstar_store::table::records::LINE;
 /// How long a record stays, in milliseconds.
 pub(super) const KEPT_MS: u64 = 60_000;
 
+/// Bytes of a waiter's ID, at most.
+pub(super) const ID_MAX: usize = 128;
+
 /// The slot and the name of a line's record.
 pub(super) fn place_of(line: u64) -> (Slot, [u8; 9]) {
     let mut name = [LINE; 9];

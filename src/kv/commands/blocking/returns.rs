@@ -65,7 +65,8 @@ pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
     let line = line_of(kind, scope.database, key);
     let source = waiter.source.unwrap_or_default();
     let expiry = if source.line == line { source.expiry } else { 0 };
-    space.has_met_hold |= args.keys().any(|key| space.tables().is_held(Slot::of_key(key)));
+    space.has_met_hold |= args.keys().any(|key| space.tables().is_held(Slot::of_key(key)))
+        || space.within(slot, scope, |space| space.use_keys(args).is_err());
     space.tables().serves(slot)
         && space.within(slot, scope, |space| {
             if space.collection(key, kind).is_err() || !withdraw(space, args, elements) {

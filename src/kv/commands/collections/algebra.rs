@@ -1,5 +1,6 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
+use sunstar_base::ClusterVersion;
 use sunstar_commands::Id;
 use sunstar_store::collection::Kind::{self, Set, SortedSet};
 use sunstar_store::collection::{Collection, Element};
@@ -37,6 +38,8 @@ struct Query<'a> {
     output: Output,
     sources: Vec<Source<'a>>,
     aggregate: fn(f64, f64) -> f64,
+    /// `AGGREGATE COUNT`: every score counts as 1, like that of a member of a set.
+    ignores_scores: bool,
     with_scores: bool,
     /// Counting stops here, unless it is 0.
     limit: usize,
@@ -83,6 +86,7 @@ impl<'a> Query<'a> {
             output,
             sources: Vec::new(),
             aggregate: sum,
+            ignores_scores: false,
             with_scores: false,
             limit: 0,
         }
@@ -98,14 +102,14 @@ impl<'a> Query<'a> {
         })?;
         // Redis checks options before types for sets, and after them for sorted sets.
         if query.kind == Set {
-            query.read_options(options)?;
+            query.read_options(options, space.rules())?;
         }
         for key in keys {
             let members = space.look_up_collection(key, query.kind);
             let members = members.or_else(|_| space.collection(key, Set))?;
             query.sources.push(Source { members, weight: 1.0 });
         }
-        query.read_options(options)?;
+        query.read_options(options, space.rules())?;
         // Smallest first: that is the least work, and the order in which Redis rounds sums.
         if query.operator == Operator::Intersection
             || (query.operator, query.kind) == (Operator::Union, SortedSet)
@@ -128,7 +132,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    fn read_options(&mut self, words: &[&[u8]]) -> Outcome {
+    fn read_options(&mut self, words: &[&[u8]], rules: ClusterVersion) -> Outcome {
         let weighs = self.operator != Operator::Difference && self.output != Output::Count;
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -138,8 +142,11 @@ impl<'a> Query<'a> {
                         float::read(weight).ok_or(fixed("ERR weight value is not a float"))?;
                 }
             } else if is(word, "AGGREGATE") && weighs {
-                self.aggregate = match &words.next().ok_or(SYNTAX)?.to_ascii_uppercase()[..] {
+                let name = words.next().ok_or(SYNTAX)?.to_ascii_uppercase();
+                self.ignores_scores = name == b"COUNT";
+                self.aggregate = match &name[..] {
                     b"SUM" => sum,
+                    b"COUNT" if rules.has_newer_options() => sum,
                     b"MIN" => f64::min,
                     b"MAX" => f64::max,
                     _ => return Err(SYNTAX),
@@ -161,7 +168,7 @@ impl<'a> Query<'a> {
         work::check_bytes(self.sources.iter().map(|source| source.members.size()).sum())?;
         for source in &self.sources {
             for member in source.members.iter() {
-                let own = or_zero(source.weigh(member));
+                let own = or_zero(self.weigh(source, member));
                 let score = result.score(member.name).map_or(own, |it| (self.aggregate)(it, own));
                 include(result, member.name, score);
                 space.check_result(result)?;
@@ -179,17 +186,20 @@ impl<'a> Query<'a> {
         let (mut count, mut lookups) = (0, 0);
         for member @ Element { name, .. } in first.members.iter() {
             lookups += 1;
-            let score = others.iter().try_fold(or_zero(first.weigh(member)), |score, other| {
-                lookups += 1;
-                // The check below fails too.
-                work::check(0).ok()?;
-                let found =
-                    other.members.get(name).map(|value| other.weigh(Element { name, value }));
-                match self.operator {
-                    Operator::Difference => found.is_none().then_some(score),
-                    _ => found.map(|found| (self.aggregate)(score, found)),
-                }
-            });
+            let score =
+                others.iter().try_fold(or_zero(self.weigh(first, member)), |score, other| {
+                    lookups += 1;
+                    // The check below fails too.
+                    work::check(0).ok()?;
+                    let found = other
+                        .members
+                        .get(name)
+                        .map(|value| self.weigh(other, Element { name, value }));
+                    match self.operator {
+                        Operator::Difference => found.is_none().then_some(score),
+                        _ => found.map(|found| (self.aggregate)(score, found)),
+                    }
+                });
             // A lookup costs a fraction of an insertion.
             work::check(lookups / 4)?;
             let Some(score) = score else { continue };
@@ -203,11 +213,10 @@ impl<'a> Query<'a> {
         }
         Ok(count)
     }
-}
 
-impl Source<'_> {
-    fn weigh(&self, member: Element<'_>) -> f64 {
-        if self.members.kind() == Set { self.weight } else { self.weight * member.score() }
+    fn weigh(&self, source: &Source<'_>, member: Element<'_>) -> f64 {
+        let has_score = source.members.kind() != Set && !self.ignores_scores;
+        if has_score { source.weight * member.score() } else { source.weight }
     }
 }
 

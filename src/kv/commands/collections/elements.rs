@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::ClusterVersion;
 use sunstar_base::limits::CALL_REPLY_MAX;
-use sunstar_commands::Id;
+use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
 
-use crate::calls::arguments::{integer, is, magnitude, signed};
+use crate::calls::arguments::{integer, is, magnitude, omits_values, signed};
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -138,10 +139,11 @@ pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Outco
 
 /// `HSCAN`, `SSCAN` and `ZSCAN`.
 pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (kind, cursor) =
-        (kind_of(args.id()), cursor_of(args[2]).ok_or(fixed("ERR invalid cursor"))?);
+    let (kind, cursor) = (kind_of(args.id()), cursor_of(args[2], space.rules())?);
     let all = space.look_up_collection(args[1], kind)?;
-    let (count, pattern) = scan_options(if all.is_empty() { &[] } else { &args[3..] })?;
+    let options = if all.is_empty() { &[] } else { &args[3..] };
+    let ScanOptions { count, pattern, names_only } =
+        ScanOptions::read(options, kind, space.rules())?;
     let (mut found, mut visited, mut bytes) = (Vec::new(), 0, 0);
     let cursor = all.scan(cursor, |element| {
         if pattern.is_none_or(|pattern| work::matches(pattern, element.name)) {
@@ -154,10 +156,11 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     work::check(0)?;
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
-    reply.array(found.len() * if kind == Kind::Set { 1 } else { 2 });
+    reply.array(found.len() * if names_only { 1 } else { 2 });
     for element in found {
         reply.element(element.name)?;
         match kind {
+            _ if names_only => {}
             Kind::Hash => reply.element(element.value)?,
             Kind::SortedSet => reply.element(float::text(element.score()).as_bytes())?,
             _ => {}
@@ -166,25 +169,32 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// As C's `strtoul` reads it.
-fn cursor_of(text: &[u8]) -> Option<u64> {
+fn cursor_of(text: &[u8], rules: ClusterVersion) -> Result<u64, Failure> {
     work::charge_parsing(text);
-    let text = str::from_utf8(text).ok()?;
-    match text.strip_prefix('-') {
-        Some(digits) => digits.parse().ok().map(u64::wrapping_neg),
-        None if text.is_empty() => Some(0),
-        None => text.parse().ok(),
-    }
+    let read = if rules.follows_redis_7_4() { cursor::read } else { cursor::read_loosely };
+    read(text).ok_or(fixed("ERR invalid cursor"))
 }
 
-fn scan_options<'a>(words: &[&'a [u8]]) -> Result<(usize, Option<&'a [u8]>), Failure> {
-    let (mut count, mut pattern) = (10, None);
-    for option in words.chunks(2) {
-        match *option {
-            [word, given] if is(word, "COUNT") && integer(given)? > 0 => count = integer(given)?,
-            [word, given] if is(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
-            _ => return Err(SYNTAX),
+struct ScanOptions<'a> {
+    count: usize,
+    pattern: Option<&'a [u8]>,
+    names_only: bool,
+}
+
+impl<'a> ScanOptions<'a> {
+    fn read(mut words: &[&'a [u8]], kind: Kind, rules: ClusterVersion) -> Result<Self, Failure> {
+        let (mut count, mut pattern, mut names_only) = (10, None, kind == Kind::Set);
+        while let Some(word) = words.split_off_first() {
+            if omits_values(word, Some(kind), rules)? {
+                names_only = true;
+                continue;
+            }
+            match *words.split_off_first().ok_or(SYNTAX)? {
+                given if is(word, "COUNT") && integer(given)? > 0 => count = integer(given)?,
+                given if is(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
+                _ => return Err(SYNTAX),
+            }
         }
+        Ok(Self { count: magnitude(count).min(SCAN_COUNT_MAX), pattern, names_only })
     }
-    Ok((magnitude(count).min(SCAN_COUNT_MAX), pattern))
 }

@@ -1,4 +1,4 @@
-//! What the steps share as they end: answering the coordinator, and accounting for their records.
+//! How the steps answer the coordinator.
 
 use sunstar_base::Slot;
 use sunstar_txn::Answer;
@@ -6,6 +6,8 @@ use sunstar_txn::Answer;
 use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::locks::conflicts::Conflict;
+use crate::locks::queue::Wanted;
 
 pub(super) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
     reply.encoded(&answer.to_bytes());
@@ -23,8 +25,16 @@ pub(super) fn begin_committed(
     reply.len()
 }
 
-/// The record that was just stored is accepted however full the memory is.
-pub(super) fn exempt_record(space: &mut Keyspace<'_>) {
-    let tables = space.tables().bytes();
-    space.room.exempt(tables);
+/// `Busy` or `Draining`, and what the coordinator is to wait for.
+pub(super) fn refuse(
+    space: &Keyspace<'_>,
+    answer: &Answer<'_>,
+    conflict: Conflict,
+    reply: &mut Reply,
+) -> Outcome {
+    tell(reply, answer)?;
+    reply.encoded(
+        &Wanted { behind: conflict.owner, keys: vec![conflict.key] }.into_bytes(space.tables()),
+    );
+    Ok(())
 }

@@ -13,11 +13,14 @@ use super::replies::{body_of, bulk_in, number_in};
 use super::requests::{ask, ask_at};
 use super::{guesses, guests, values};
 use crate::calls::arguments::is;
-use crate::calls::failure::{Failure, WRONG_TYPE, fixed, wrong_arity};
+use crate::calls::failure::{Failure, WRONG_TYPE, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::wait::Attempt;
 use crate::calls::{Args, Outcome};
 use crate::commands::keys::sort;
+use crate::commands::streams::check_apart;
+use crate::commands::strings::several::Assignments;
 
 /// Executes a command of which at least one key is elsewhere.
 #[cold]
@@ -37,14 +40,14 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up(space, args, reply),
         Id::MGET => get_all(space, &keys, reply),
-        Id::MSET | Id::MSETNX => set_all(space, args, reply),
+        Id::MSET | Id::MSETEX | Id::MSETNX => set_all(space, args, reply),
         Id::RENAME | Id::RENAMENX | Id::COPY => copy(space, args, reply),
         Id::LMOVE | Id::BLMOVE | Id::RPOPLPUSH | Id::BRPOPLPUSH => move_element(space, args, reply),
         Id::SMOVE => move_member(space, args, reply),
         Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX => pop_first(space, args, 1, reply),
         Id::LMPOP | Id::ZMPOP => pop_first(space, args, 2, reply),
         Id::BLMPOP | Id::BZMPOP => pop_first(space, args, 3, reply),
-        Id::XREAD => read_streams(space, args, keys.len(), reply),
+        Id::XREAD | Id::XREADGROUP => read_streams(space, args, keys.len(), reply),
         _ => guests::run(space, args, reply),
     }?;
     if reply.len() == start {
@@ -69,8 +72,12 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// drafted again anyway; and never if it moves whole values, of which those at home need not travel.
 const fn suits_drafts(id: Id, is_scripted: bool) -> bool {
     match id {
-        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET => true,
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET | Id::MSETEX => true,
         Id::MSETNX | Id::LMOVE | Id::RPOPLPUSH | Id::SMOVE | Id::LMPOP | Id::ZMPOP => is_scripted,
+        // Their gateway has found the last key filled, and has made its slot the primary.
+        Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP => {
+            !is_scripted
+        }
         _ => false,
     }
 }
@@ -123,22 +130,19 @@ fn get_all(space: &mut Keyspace<'_>, keys: &[&[u8]], reply: &mut Reply) -> Outco
 }
 
 fn set_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (pairs, rest) = args[1..].as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(wrong_arity(args[0]));
+    let (all, mut is_allowed) = (Assignments::read(space, args)?, true);
+    if let Some(wanted) = all.must_exist() {
+        for [key, _] in all.pairs {
+            is_allowed &=
+                ask(space, &[b"EXISTS", key])?.is_none_or(|told| (number_in(&told) > 0) == wanted);
+        }
     }
-    let (only_absent, mut found) = (args.id() == Id::MSETNX, 0);
-    for [key, _] in pairs.iter().filter(|_| only_absent) {
-        found += ask(space, &[b"EXISTS", key])?.as_deref().map_or(0, number_in);
+    let mut set = [&[&b"SET"[..], b"", b""], all.lifetime()].concat();
+    for pair in all.pairs.iter().filter(|_| is_allowed) {
+        set[1..3].copy_from_slice(pair);
+        ask(space, &set)?;
     }
-    for [key, value] in pairs.iter().filter(|_| found == 0) {
-        ask(space, &[b"SET", key, value])?;
-    }
-    if only_absent {
-        reply.integer((found == 0).into());
-    } else {
-        reply.ok();
-    }
+    all.write_reply(is_allowed, reply);
     Ok(())
 }
 
@@ -224,7 +228,7 @@ fn pop_first(space: &mut Keyspace<'_>, args: Args<'_>, first: usize, reply: &mut
     let keys: Vec<_> = args.keys().collect();
     let mut chosen = None;
     for &key in &keys {
-        if ask(space, &[b"EXISTS", key])?.is_some_and(|told| number_in(&told) > 0) {
+        if is_source(space, args, key)? {
             chosen = Some(key);
             break;
         }
@@ -240,16 +244,37 @@ fn pop_first(space: &mut Keyspace<'_>, args: Args<'_>, first: usize, reply: &mut
     pass_on(space, (args, key), &rest, reply)
 }
 
+/// Whether a pop is to go to this key. A client that has waited passes over a value of another type.
+fn is_source(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
+    if !space.rules().locks_keys() {
+        return Ok(ask(space, &[b"EXISTS", key])?.is_some_and(|told| number_in(&told) > 0));
+    }
+    let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
+    Ok(has_type(space, key, name)?
+        .is_some_and(|is_right| is_right || space.attempt != Attempt::Last))
+}
+
 fn read_streams(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     count: usize,
     reply: &mut Reply,
 ) -> Outcome {
+    if args.id() == Id::XREADGROUP {
+        // An error must come before the first delivery.
+        check_apart(space, args, |space, words| ask(space, words).map(drop))?;
+    }
     let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (&key, &id) in streams.iter().zip(&streams[count..]) {
-        let told = ask_at(space, key, &[&[&b"XREAD"[..]], options, &[key, id]].concat())?;
+        let told = match ask_at(space, key, &[&[&name_of(args)[..]], options, &[key, id]].concat())
+        {
+            // A reader that has waited has had all errors but that of another type, which it passes over.
+            Err(Failure::Error(_)) if space.attempt == Attempt::Last && args.id() == Id::XREAD => {
+                None
+            }
+            told => told?,
+        };
         bytes += told.as_ref().map_or(0, Vec::len);
         space.check_working_memory(2 * bytes)?;
         found.extend(told.filter(|told| !body_of(told).is_empty()));

@@ -67,6 +67,8 @@ impl Request<'_> {
 pub(super) const fn reply_to(id: Id) -> &'static [u8] {
     match id {
         Id::DEL
+        | Id::DELEX
+        | Id::DELIFEQ
         | Id::UNLINK
         | Id::EXISTS
         | Id::TOUCH
@@ -94,10 +96,12 @@ pub(super) const fn reply_to(id: Id) -> &'static [u8] {
         | Id::ZREMRANGEBYSCORE
         | Id::XLEN
         | Id::XDEL
+        | Id::XACK
         | Id::PFCOUNT => b":0\r\n",
         Id::APPEND
         | Id::INCR
         | Id::INCRBY
+        | Id::MSETEX
         | Id::SETNX
         | Id::HSET
         | Id::HSETNX
@@ -107,6 +111,7 @@ pub(super) const fn reply_to(id: Id) -> &'static [u8] {
         | Id::SADD
         | Id::ZADD
         | Id::PFADD => b":1\r\n",
+        Id::INCREX => b"*2\r\n:1\r\n:1\r\n",
         Id::DECR | Id::DECRBY => b":-1\r\n",
         Id::TTL | Id::PTTL | Id::EXPIRETIME | Id::PEXPIRETIME => b":-2\r\n",
         Id::HGETALL

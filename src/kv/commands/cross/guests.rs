@@ -18,9 +18,11 @@ use crate::state::State;
 
 pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
+    // Redis 7.2 counted its destination as read, so entries of that time asked for it.
+    let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
     for keys in args.command.keys {
         for key in keys.find(args.len(), |at| args[at]).map(|at| args[at]) {
-            sources.extend((!keys.access.contains(Access::OW)).then(|| key.to_vec()));
+            sources.extend((reads_all || !keys.access.contains(Access::OW)).then(|| key.to_vec()));
             let is_target =
                 keys.access.intersects(Access::OW | Access::RW) && !args.command.reads();
             targets.extend(is_target.then_some(key));

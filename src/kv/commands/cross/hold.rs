@@ -2,16 +2,20 @@
 
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
+use sunstar_store::indexes::{KeyLock, LockKind};
 use sunstar_store::slots::Moment;
+use sunstar_store::table::Entry;
 use sunstar_store::table::records::hold_name;
 use sunstar_txn::encoding::{take, take_argument, take_word};
 use sunstar_txn::{Answer, Transaction};
 
 use crate::api::command::Place;
 use crate::calls::keyspace::Keyspace;
+use crate::calls::usage::Usage;
+use crate::locks::leases;
 use crate::state::transactions::transaction_of;
 
-/// All that a command's effect depends on, besides its keys. It stays the same for as long as a slot is held.
+/// All that a command's effect depends on, besides its keys. It stays the same from a receipt to the commit.
 #[derive(Clone, Copy)]
 pub(super) struct ExecutionContext {
     /// The slot's time, and what is added to it for a date.
@@ -29,6 +33,10 @@ pub(super) struct Hold {
     pub(super) circumstances: ExecutionContext,
     /// If it holds a run that begins at its slot: where that ends.
     pub(super) last: Option<Slot>,
+    /// What it has locked; `None` if that is its whole run or, before cluster version 5, its whole slot.
+    pub(super) keys: Option<Vec<KeyLock>>,
+    /// It has had its keys before this step. No part of the record.
+    pub(super) is_renewed: bool,
     /// The requests that may change something, each as an argument.
     pub(super) writes: Vec<u8>,
 }
@@ -37,6 +45,21 @@ impl ExecutionContext {
     pub(super) fn of(space: &Keyspace<'_>) -> Self {
         let (place, string_max) = (space.origin.place, space.string_max as u64);
         Self { now_ms: space.now_ms(), date_ahead_ms: space.date_ahead(), place, string_max }
+    }
+
+    pub(super) const fn date(self) -> u64 {
+        self.now_ms.saturating_add_signed(self.date_ahead_ms)
+    }
+
+    pub(super) const fn set_date(&mut self, date: u64) {
+        self.now_ms = date.saturating_sub_signed(self.date_ahead_ms);
+    }
+
+    /// Whether commands have found a key expired that others would still find.
+    pub(super) fn is_premature(self, space: &Keyspace<'_>, usage: &Usage) -> bool {
+        let (last, _) = usage.expiries.get();
+        last != 0
+            && self.now_ms.min(last.saturating_sub_signed(self.date_ahead_ms)) > space.now_ms()
     }
 
     /// Runs `work` under them.
@@ -68,7 +91,17 @@ impl Hold {
         let kept = same_calls.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
         let circumstances = kept.unwrap_or_else(|| ExecutionContext::of(space));
         let last = own.and_then(|it| it.last);
-        Self { transaction, until_ms, circumstances, last, writes: Vec::new() }
+        let keys =
+            own.map_or_else(|| space.rules().locks_keys().then(Vec::new), |it| it.keys.clone());
+        Self {
+            transaction,
+            until_ms,
+            circumstances,
+            last,
+            keys,
+            is_renewed: kept.is_some(),
+            writes: Vec::new(),
+        }
     }
 
     /// Others may still write in its run, so its circumstances are those of a later step.
@@ -76,18 +109,28 @@ impl Hold {
         self.circumstances.place.index = Index::ZERO;
     }
 
-    /// The hold of `transaction` on the slot, or on a run that begins there. Fails with what to answer if only others
-    /// hold the slot.
+    /// The hold of `transaction` in the slot, or on a run that begins there. Fails with what to answer if it has none, and
+    /// others hold the whole slot.
     pub(super) fn of(
         space: &Keyspace<'_>,
         transaction: &Transaction,
     ) -> Result<Option<Self>, Answer<'static>> {
+        if let Some(lock) =
+            leases::owned(space.tables(), space.slot, LockKind::Prepared, transaction.nonce)
+        {
+            let record = space.tables().record_of(lock).and_then(Entry::text);
+            let own = record.and_then(|text| Self::decode(&text.bytes(), None));
+            return Ok(own.map(|own| Self { keys: Some(lock.keys.clone()), ..own }));
+        }
+        if !space.tables().has_holds() {
+            return Ok(None);
+        }
         let single = Self::named(space, transaction, None);
         match (single, Self::of_run(space, transaction, space.slot)) {
             (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
             // A claim waits for nobody, so anybody may wait for it.
-            _ if space.tables().is_locked(space.slot) => Err(Answer::Busy(false)),
+            _ if space.tables().is_claimed(space.slot) => Err(Answer::Busy(false)),
             _ => Ok(None),
         }
     }
@@ -122,7 +165,19 @@ impl Hold {
 
     /// Takes its record away, if it has one.
     pub(super) fn remove(&self, space: &mut Keyspace<'_>) {
-        space.record_cursor(&hold_name(self.last)).remove();
+        let name = match self.keys {
+            None => Some(hold_name(self.last)),
+            Some(_) => leases::owned(
+                space.tables(),
+                space.slot,
+                LockKind::Prepared,
+                self.transaction.nonce,
+            )
+            .map(|it| it.name.clone()),
+        };
+        if let Some(name) = name {
+            space.record_cursor(&name).remove();
+        }
     }
 
     /// Runs `work` under its circumstances, on the keys that it holds.
@@ -138,16 +193,21 @@ impl Hold {
         result
     }
 
-    /// Makes it the slot's hold, with as much memory as its writes will add.
+    /// Stores it, with as much memory as its writes will add.
     pub(super) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
         let ExecutionContext { now_ms, date_ahead_ms, place, string_max } = self.circumstances;
         let words =
             [self.until_ms, now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
-        let mut bytes = self.transaction.to_bytes().to_vec();
+        let mut bytes = Vec::with_capacity(80 + self.writes.len());
+        bytes.extend(self.transaction.to_bytes());
         bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
         bytes.extend(place.position.to_le_bytes());
         sunstar_base::call::push_argument(&mut bytes, &self.writes);
-        let name = hold_name(self.last);
+        let Transaction { nonce, since, .. } = self.transaction;
+        let name = self.keys.as_ref().map_or_else(
+            || hold_name(self.last),
+            |keys| LockKind::Prepared.name(nonce, since, keys),
+        );
         let mut cursor = space.record_cursor(&name);
         cursor.put_until(&bytes, 0);
         let growth = usize::try_from(growth).unwrap_or(usize::MAX);
@@ -164,6 +224,14 @@ impl Hold {
         let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
         let circumstances = ExecutionContext { now_ms, date_ahead_ms, place, string_max };
         let writes = take_argument(bytes)?.to_vec();
-        Some(Self { transaction, until_ms, circumstances, last, writes })
+        Some(Self {
+            transaction,
+            until_ms,
+            circumstances,
+            last,
+            keys: None,
+            is_renewed: true,
+            writes,
+        })
     }
 }

@@ -4,19 +4,24 @@ use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::{Flags, Id};
 use sunstar_meter::Terms;
+use sunstar_store::indexes::{Lock, LockKind};
+use sunstar_txn::dating::Validity;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::{Answer, Transaction};
 
-use super::answers::{exempt_record, tell};
+use super::answers::{refuse, tell};
 use super::hold::{ExecutionContext, Hold};
+use super::proposal::{Proposal, Refusal, validity_of};
 use crate::api::allowance::Room;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::{Bound, Reply};
+use crate::calls::usage::Role;
 use crate::calls::{Outcome, whole, work};
 use crate::commands::keyspace;
+use crate::locks::conflicts::{Conflict, conflict_in};
 use crate::planted::{Mistake, makes};
 
 /// Random numbers that one request may draw before they are those of the next.
@@ -25,62 +30,109 @@ const DRAWS_APART: u32 = 40;
 /// `HOLD`: these requests take the place of those that the transaction had here.
 pub(super) fn hold(
     space: &mut Keyspace<'_>,
-    transaction: Transaction,
+    proposal: &Proposal,
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    match Hold::of(space, &transaction) {
-        Ok(own) => grant(space, Hold::new(space, transaction, own.as_ref()), requests, reply),
-        Err(busy) => tell(reply, &busy),
+    match Hold::of(space, &proposal.transaction) {
+        Ok(own) => grant(
+            space,
+            (proposal, Hold::new(space, proposal.transaction, own.as_ref())),
+            requests,
+            reply,
+        ),
+        Err(busy) => refuse(space, &busy, Conflict::with_hold(space.slot), reply),
     }
 }
 
-/// The same of the slots from this one to `last`. It keeps new holds away while it waits for those that are there, or a
+/// The same of the slots from this one to `last`. It keeps new locks away while it waits for those that are there, or a
 /// steady stream of them would never let it in.
 pub(super) fn hold_run(
     space: &mut Keyspace<'_>,
-    transaction: Transaction,
+    proposal: &Proposal,
     (requests, last): (&[u8], Slot),
     reply: &mut Reply,
 ) -> Outcome {
-    let mut hold = match Hold::of_run(space, &transaction, last) {
+    let (run, tables) = (space.slot..=last, space.tables());
+    let own = match Hold::of_run(space, &proposal.transaction, last) {
         Ok(Some(own)) if own.last != Some(last) => return Err(MALFORMED),
-        Ok(own) => Hold { last: Some(last), ..Hold::new(space, transaction, own.as_ref()) },
-        Err(busy) => return tell(reply, &busy),
+        Ok(own) => own,
+        Err(busy) => {
+            let held = tables.held_range(run).map_or(last, |other| last.min(*other.end()));
+            return refuse(space, &busy, Conflict::with_hold(held), reply);
+        }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
-    if let Some(lacked) = slots.find(|&slot| !space.tables().owns(slot)) {
+    if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
         return tell(reply, &Answer::Lacks(lacked));
     }
-    if space.tables().has_held_slot(&(space.slot..=last)) && !makes(Mistake::RunOverHeldSlots) {
+    // A client with a reserved key could not run in a held range. So it goes first, but only once.
+    let turn = proposal.turn(space);
+    let goes_first =
+        |it: &Lock| turn.follows(it) || it.kind == LockKind::Reserved && turn.arrival.is_none();
+    if own.is_none()
+        && let Some(conflict) = conflict_in(tables, &run, goes_first)
+    {
+        return proposal.refuse(space, Refusal::Locked(conflict), reply);
+    }
+    let mut hold = Hold {
+        last: Some(last),
+        keys: None,
+        ..Hold::new(space, proposal.transaction, own.as_ref())
+    };
+    let holder =
+        conflict_in(tables, &run, |it| matches!(it.kind, LockKind::Prepared | LockKind::Pipeline));
+    if (holder.is_some() || tables.has_held_slot(&run)) && !makes(Mistake::RunOverHeldSlots) {
         hold.drain();
         hold.store(space, 0);
-        exempt_record(space);
-        return tell(reply, &Answer::Draining);
+        space.exempt_record();
+        return match holder {
+            Some(conflict) => refuse(space, &Answer::Draining, conflict, reply),
+            None => tell(reply, &Answer::Draining),
+        };
     }
-    grant(space, hold, requests, reply)
+
+    grant(space, (proposal, hold), requests, reply)
 }
 
-fn grant(space: &mut Keyspace<'_>, mut hold: Hold, requests: &[u8], reply: &mut Reply) -> Outcome {
+fn grant(
+    space: &mut Keyspace<'_>,
+    (proposal, mut hold): (&Proposal, Hold),
+    requests: &[u8],
+    reply: &mut Reply,
+) -> Outcome {
     // They are in the call, and are copied into the hold.
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
+    let (has_date, start) = (proposal.date(space, &mut hold), space.state_mut().savepoint());
     hold.remove(space);
-    reply.encoded(&Answer::Receipt(&space.slot.number().to_le_bytes()).to_bytes());
+    proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
-    let tried =
-        space.holding(bytes, |space| hold.apply(space, |space| try_out(space, &requests, reply)));
+    let (tried, usage) = space.using(proposal.usage(&hold), |space| {
+        space.holding(bytes, |space| hold.apply(space, |space| try_out(space, &requests, reply)))
+    });
     let growth = space.tables().bytes().saturating_sub(before);
     // The hold is larger than what its writes remove, and must not be refused where they would free memory.
     let brings_data = space.brings_data && growth > 0;
     space.roll_back(savepoint);
+    let mut validity = validity_of(space, &usage);
+    if let Some(refusal) = proposal.judge(space, &mut hold, usage, true) {
+        space.roll_back(start);
+        return proposal.refuse(space, refusal, reply);
+    }
+    if !has_date {
+        // Its dates say nothing to the other groups.
+        let is_dated = validity.is_dated || validity.expiry != u64::MAX;
+        validity = Validity { is_dated, ..Validity::default() };
+    }
+    proposal.end_answer(space, (&hold, validity), reply);
     space.brings_data = brings_data;
     hold.writes = tried?;
     space.room.check(before + growth, brings_data)?;
     hold.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { growth });
     if growth == 0 && only_remove(space, &hold.writes) {
-        exempt_record(space);
+        space.exempt_record();
     }
     Ok(())
 }
@@ -123,6 +175,9 @@ fn try_out(
         };
         space.check_working_memory(receipt.copied() + 2 * reply.len())?;
         let outcome = whole::check_running(space, reply.len()).and(outcome);
+        if space.may_queue() {
+            return Err(Failure::Held);
+        }
         if let Err(failure @ Failure::NoRoom(_)) = outcome {
             return Err(failure);
         }
@@ -169,7 +224,7 @@ pub(super) fn release(space: &mut Keyspace<'_>, transaction: &Transaction, runs:
     Ok(())
 }
 
-/// If the slot is held by this transaction: does what it has promised. No limit applies to that, nor to serving the
+/// If this transaction has a hold here: does what it has promised. No limit applies to that, nor to serving the
 /// clients that wait for it.
 ///
 /// Fails if a write cannot run all the same, which is a bug. The call is then undone, so the hold keeps its writes and the
@@ -184,6 +239,7 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
         space.room = Room::UNLIMITED;
     }
     let is_unlimited = space.rules().commits_without_limits() && !makes(Mistake::CommitMeetsLimit);
+    space.usage.role = Role::Exempt;
     hold.apply(space, |space| -> Outcome {
         let (mut writes, mut written) = (&hold.writes[..], 0);
         while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
@@ -198,6 +254,7 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
         }
         Ok(())
     })?;
+    space.usage.role = Role::Command;
     if !is_unlimited {
         space.begin_work();
     }

@@ -5,77 +5,172 @@
 
 use sunstar_base::call::arguments_of;
 use sunstar_store::table::records::{FENCE, decision_name};
+use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::{Answer, EACH, NO_FENCE, RUNS, SlotRanges, Transaction};
 
-use super::answers::{begin_committed, exempt_record, tell};
+use super::answers::{begin_committed, refuse, tell};
 use super::hold::Hold;
+use super::proposal::{Proposal, validity_of};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
 use crate::calls::reply::Reply;
+use crate::calls::usage::Usage;
+use crate::calls::wait::Attempt;
 use crate::calls::{Outcome, whole};
+use crate::locks::conflicts::Conflict;
 use crate::planted::{Mistake, makes};
+
+/// One run of a transaction's call at its primary.
+struct Run {
+    outcome: Outcome,
+    reply: Reply,
+    remote: Box<Remote>,
+    usage: Usage,
+    /// Its requests have used up the room, so holding them would only take more.
+    is_too_large: bool,
+}
+
+/// A transaction's call, and what it knows of the other slots.
+#[derive(Clone, Copy)]
+struct Work<'a> {
+    receipts: &'a [u8],
+    call: &'a [&'a [u8]],
+}
 
 /// `TRY` and `TRYHOLD`.
 pub(super) fn attempt(
     space: &mut Keyspace<'_>,
-    (mut transaction, keeps_hold): (Transaction, bool),
+    (mut proposal, keeps_hold): (Proposal, bool),
     (receipts, call): (&[u8], &[&[u8]]),
     reply: &mut Reply,
 ) -> Outcome {
-    let (fence, mut remote) = (fence_of(space), Remote::new(receipts).ok_or(MALFORMED)?);
-    let call = match call {
-        [RUNS, firsts, call @ ..] if !call.is_empty() => {
-            remote.runs = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
-            call
-        }
-        _ => call,
-    };
-    let is_first = transaction.fence == NO_FENCE && receipts.is_empty();
-    if !is_first && transaction.fence != fence && !makes(Mistake::FenceIgnored) {
+    let (fence, work) = (fence_of(space), Work { receipts, call });
+    let opened = work.open(space)?;
+    let is_first = proposal.transaction.fence == NO_FENCE && receipts.is_empty();
+    if !is_first && proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
         return tell(reply, &Answer::Aborted);
     }
-    transaction.fence = fence;
-    let hold = match Hold::of(space, &transaction) {
-        Ok(own) => Hold::new(space, transaction, own.as_ref()),
-        Err(busy) => return tell(reply, &busy),
+    proposal.transaction.fence = fence;
+    let mut hold = match Hold::of(space, &proposal.transaction) {
+        Ok(own) => Hold::new(space, proposal.transaction, own.as_ref()),
+        Err(busy) => return refuse(space, &busy, Conflict::with_hold(space.slot), reply),
     };
+    proposal.date(space, &mut hold);
+    let start = space.state_mut().savepoint();
     hold.remove(space);
-    let (savepoint, mut told) = (space.state_mut().savepoint(), space.outer_reply(Vec::new()));
-    space.remote = Some(Box::new(remote));
-    let outcome = hold.circumstances.apply(space, |space| run_call(space, call, &mut told));
-    // Its requests have used up the room, so holding them would only take more.
-    let is_too_large = matches!(outcome, Err(Failure::NoRoom(_))) && space.working_memory() > 0;
-    let remote = space.remote.take().expect("it was put there");
+    let mut savepoint = space.state_mut().savepoint();
+    let mut run = Run::of(space, (&proposal, &hold), opened);
+    let validity = run.validity(space, &proposal);
+    if let Some(date) = run.later_date(space, &hold, validity).filter(|_| proposal.terms.is_some())
+    {
+        drop(run);
+        space.roll_back(savepoint);
+        savepoint = space.state_mut().savepoint();
+        hold.circumstances.set_date(date);
+        run = Run::of(space, (&proposal, &hold), work.open(space)?);
+    }
+    let Run { outcome, reply: told, remote, usage, is_too_large } = run;
     if remote.needs_runs {
         space.roll_back(savepoint);
         return tell(reply, &Answer::NeedsRuns);
     }
-    let is_limit = outcome.as_ref().is_err_and(Failure::is_limit);
-    if is_too_large || is_limit && !remote.has_guessed() {
+    let is_stale = proposal.terms.is_some_and(|it| !it.holds_at(hold.circumstances.date()));
+    let needs = remote.needs(is_stale);
+    if let Some(refusal) = proposal.judge(space, &mut hold, usage, keeps_hold && !needs.is_empty())
+    {
+        space.roll_back(start);
+        return proposal.refuse(space, refusal, reply);
+    }
+    if is_too_large || outcome.as_ref().is_err_and(Failure::is_limit) && !remote.has_guessed() {
         return outcome;
     }
-    let needs = remote.needs();
-    if !needs.is_empty() {
-        space.roll_back(savepoint);
-        if keeps_hold {
-            hold.store(space, 0);
-            exempt_record(space);
-        }
-        return tell(reply, &Answer::Needs(fence, needs));
+    if needs.is_empty() {
+        return commit(space, (&proposal.transaction, &remote), outcome.map(|()| told), reply);
     }
+    space.roll_back(savepoint);
+    if keeps_hold {
+        hold.store(space, 0);
+        space.exempt_record();
+    }
+    proposal.begin_answer(&Answer::Needs(fence, needs), reply);
+    proposal.end_answer(space, (&hold, validity), reply);
+    Ok(())
+}
+
+impl<'a> Work<'a> {
+    fn open(self, space: &Keyspace<'_>) -> Result<(Box<Remote>, &'a [&'a [u8]]), Failure> {
+        let mut remote = Box::new(Remote::new(self.receipts).ok_or(MALFORMED)?);
+        let call = match self.call {
+            [RUNS, firsts, call @ ..] if !call.is_empty() => {
+                remote.runs = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
+                call
+            }
+            call => call,
+        };
+        Ok((remote, call))
+    }
+}
+
+impl Run {
+    fn of(
+        space: &mut Keyspace<'_>,
+        (proposal, hold): (&Proposal, &Hold),
+        (remote, call): (Box<Remote>, &[&[u8]]),
+    ) -> Self {
+        let mut reply = space.outer_reply(Vec::new());
+        space.remote = Some(remote);
+        space.attempt = if proposal.is_woken() { Attempt::Last } else { Attempt::Only };
+        let (outcome, usage) = space.using(proposal.usage(hold), |space| {
+            hold.circumstances.apply(space, |space| run_call(space, call, &mut reply))
+        });
+        let is_too_large = matches!(outcome, Err(Failure::NoRoom(_))) && space.working_memory() > 0;
+        Self {
+            outcome,
+            reply,
+            remote: space.remote.take().expect("it was put there"),
+            usage,
+            is_too_large,
+        }
+    }
+
+    /// Of all slots. The clock of one that is far ahead is not followed.
+    fn validity(&self, space: &Keyspace<'_>, proposal: &Proposal) -> Validity {
+        let mut others = proposal.terms.unwrap_or_default().validity;
+        if others.locked_at > space.date() + 2 * SKEW_MAX_MS {
+            others.locked_at = 0;
+        }
+        others.and(validity_of(space, &self.usage))
+    }
+
+    /// The date at which it has to run instead (`txn/dating`). A script must not be told an earlier time than the one that
+    /// had its keys before it.
+    fn later_date(&self, space: &Keyspace<'_>, hold: &Hold, validity: Validity) -> Option<u64> {
+        let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
+        let for_script = (self.remote.has_told_time && !hold.is_renewed).then(|| space.date());
+        for_expiry.max(for_script).filter(|&date| date > hold.circumstances.date())
+    }
+}
+
+/// The call's effect here stands, and the other slots are to follow.
+fn commit(
+    space: &mut Keyspace<'_>,
+    (transaction, remote): (&Transaction, &Remote),
+    outcome: Result<Reply, Failure>,
+    reply: &mut Reply,
+) -> Outcome {
     let slots = remote.slots();
     if !slots.is_empty() {
         // The call's own data need room, and the decision does not.
         space.room.check(space.tables().bytes(), std::mem::take(&mut space.brings_data))?;
         let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
         space.put_record(&decision_name(transaction.nonce), &decision, 0);
-        exempt_record(space);
+        space.exempt_record();
     }
     begin_committed(space, slots, reply);
     match outcome {
-        Ok(()) => reply.append(told),
+        Ok(told) => reply.append(told),
         Err(failure) => reply.error(failure.text()),
     }
     Ok(())
@@ -125,7 +220,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     // A gateway may remember a higher one, from before a recovery emptied the slot. No later abort may lead there.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
         space.put_record(&[FENCE], &(transaction.fence + 1).to_le_bytes(), 0);
-        exempt_record(space);
+        space.exempt_record();
     }
     Answer::Aborted
 }

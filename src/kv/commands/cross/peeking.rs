@@ -4,7 +4,10 @@
 use sunstar_base::Slot;
 use sunstar_commands::Id;
 use sunstar_store::encoding::content_hash;
+use sunstar_store::indexes::LockMode;
+use sunstar_store::table::Entry;
 use sunstar_txn::Answer;
+use sunstar_txn::dating::Validity;
 
 use super::answers::tell;
 use crate::calls::call::Call;
@@ -24,6 +27,7 @@ pub(crate) fn peek(
     reply: &mut Reply,
 ) -> Outcome {
     call.scope.is_across = true;
+    let mut validity = Validity::default();
     let stamp = space.within(space.slot, call.scope, |space| {
         let mut keys =
             call.command.into_iter().flat_map(|it| Args { command: it, all: call.args }.keys());
@@ -34,9 +38,13 @@ pub(crate) fn peek(
         }
         keys.try_fold(first, |stamp, key| {
             space.check_key(key)?;
+            // It goes on behind a lock, so that it waits for all its keys at once.
+            _ = space.use_key(key, LockMode::Shared);
             sunstar_meter::charge_bytes(20, key.len());
             // A key that is not there has no version, and may have come and gone.
-            let sign = match space.entry(key) {
+            let entry = space.entry(key);
+            validity = validity.and(validity_of(space, key, entry));
+            let sign = match entry {
                 Some(entry) => [1, entry.meta().version],
                 None if makes(Mistake::StampMissesRemovals) => [0, 0],
                 None => [0, space.tables().last_removal(Slot::of_key(key))],
@@ -47,8 +55,28 @@ pub(crate) fn peek(
     if matches!(stamp, Err(Failure::Elsewhere)) {
         return tell(reply, &Answer::Foreign);
     }
-    tell(reply, &Answer::Stamped(stamp?, &[]))?;
+    if space.may_queue() {
+        return Err(Failure::Held);
+    }
+    let mut rest = Vec::new();
+    if !wants_reply {
+        validity.write(&mut rest);
+    }
+    tell(reply, &Answer::Stamped(stamp?, &rest))?;
     if wants_reply { call.run(space, reply) } else { Ok(()) }
+}
+
+/// Clocks differ a little, so one group may still have a key when another has lost one of the same date.
+fn validity_of(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> Validity {
+    let any = Validity::default();
+    match entry.map(Entry::expiry) {
+        None => Validity { locked_at: space.date(), ..any },
+        Some(0) => any,
+        Some(expiry) => Validity {
+            expiry: expiry.saturating_add_signed(space.tables().date_ahead_ms(Slot::of_key(key))),
+            ..any
+        },
+    }
 }
 
 /// Changes whenever a key comes or goes in the slots that `COUNTSLOTS` counts. It is a sum, so that it does not matter where holds

@@ -2,39 +2,43 @@
 
 use sunstar_base::Slot;
 use sunstar_txn::encoding::take_slot;
-use sunstar_txn::{Answer, STRAYED, Step, Transaction};
+use sunstar_txn::{Answer, STRAYED, Step};
 
 use super::answers::{begin_committed, tell};
-use super::{claiming, holding, home};
+use super::proposal::Proposal;
+use super::version4::claims;
+use super::{holding, home, pipelines};
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::keyspace;
+use crate::locks::conflicts::Conflict;
 
 /// A call of `CROSS` within an entry. `args`: those behind that word.
 pub(crate) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (step, args) = read(args)?;
     match (step, args) {
         (Step::Local, _) => return local(space, args, reply),
-        (Step::Claim, [nonce, slots]) => return claiming::claim(space, nonce, slots, reply),
-        (Step::Release, [nonce]) => return claiming::release(space, nonce, reply),
+        (Step::Claim, [nonce, slots]) if !space.rules().locks_keys() => {
+            return claims::claim(space, nonce, slots, reply);
+        }
+        (Step::Release, [nonce]) => return pipelines::release(space, nonce, reply),
         _ => {}
     }
-    let (mut named, args) =
-        args.split_first().map(|(named, rest)| (*named, rest)).ok_or(MALFORMED)?;
-    let transaction = Transaction::take(&mut named).ok_or(MALFORMED)?;
+    let (named, args) = args.split_first().map(|(named, rest)| (*named, rest)).ok_or(MALFORMED)?;
+    let proposal @ Proposal { transaction, .. } = Proposal::read(space, named).ok_or(MALFORMED)?;
     let is_home = transaction.home == space.slot;
     match (step, args) {
         (Step::Try | Step::TryHolding, [receipts, call @ ..]) if is_home && !call.is_empty() => {
-            home::attempt(space, (transaction, step == Step::TryHolding), (receipts, call), reply)
+            home::attempt(space, (proposal, step == Step::TryHolding), (receipts, call), reply)
         }
-        (Step::Hold, [requests]) => holding::hold(space, transaction, requests, reply),
+        (Step::Hold, [requests]) => holding::hold(space, &proposal, requests, reply),
         (Step::Hold, &[requests, mut last]) => {
             let is_apart = |last: &Slot| !(space.slot..=*last).contains(&transaction.home);
             let last = take_slot(&mut last).filter(|&last| last >= space.slot).filter(is_apart);
-            holding::hold_run(space, transaction, (requests, last.ok_or(MALFORMED)?), reply)
+            holding::hold_run(space, &proposal, (requests, last.ok_or(MALFORMED)?), reply)
         }
         (Step::Run | Step::Drop, []) => {
             holding::release(space, &transaction, step == Step::Run)?;
@@ -62,7 +66,7 @@ pub(crate) fn read<'a, 'b>(args: &'a [&'b [u8]]) -> Result<(Step, &'a [&'b [u8]]
 /// Executes a call, unless it meets a key that is not at hand.
 fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     if space.tables().is_held(space.slot) {
-        return Err(Failure::Held);
+        return Err(space.meet(Conflict::with_hold(space.slot)));
     }
     let call = Call::resolve(space, call);
     if is_sure_flush(space, call) {
@@ -85,16 +89,15 @@ fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
         && space.rules().commits_without_limits()
         && space.tables().has_all_slots()
         && !space.tables().has_holds()
+        && !space.tables().has_locks()
 }
 
-/// Whether a call that meets a hold is to wait for its end. Where one group has all slots, a transaction across groups
-/// would only add holds that send further calls the same way.
+/// Whether a call is to wait for the lock that it has met. A transaction across groups would only add locks that send
+/// further calls the same way.
 fn outwaits_holds(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
     // A read is in no log, so it needs no version.
-    (space.rules().stops_chains() || space.is_read())
-        && tables.has_all_slots()
-        && tables.has_holds()
+    (space.may_queue() || space.is_read() && tables.has_all_slots() && tables.has_holds())
         && tables.entered_slot().is_none()
 }
 

@@ -2,16 +2,18 @@
 //! is finished.
 
 pub(crate) mod draft;
+mod lock_calls;
 mod stage;
 mod staged_rights;
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
+use sunstar_txn::locks::LOCKS;
 use sunstar_txn::{CROSS, Step};
 
 use super::blocking;
-use super::cross::{claiming, peeking, steps};
+use super::cross::{peeking, pipelines, steps};
 use super::dispatch::run_command;
 use super::native::operations;
 use super::scripts::named;
@@ -23,6 +25,7 @@ use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::{Bounds, Keyspace, Origin};
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
+use crate::locks::conflicts::Conflict;
 use crate::planted::{Mistake, makes};
 use crate::state::State;
 
@@ -55,17 +58,17 @@ pub(crate) fn execute(
         }),
         Some(args) => carry_out(&mut space, &args, &mut reply),
     };
-    space.tables().leave_lock();
+    space.tables().leave_claim();
     if let Err(Failure::NoRoom(shortage)) = outcome {
         return Err(shortage);
     }
     let status;
-    (status, *buffer) = conclude(outcome, reply);
+    (status, *buffer) = conclude(&space, outcome, reply);
     Ok(status)
 }
 
 /// Carries out a call of the slot `slot` that changes nothing; one that may change something is unknown.
-/// The reply is empty unless the status is `Ok`.
+/// With `WrongSlot`, the bytes say what to wait for.
 pub(crate) fn read(
     state: &State,
     whose: (Slot, Option<Owner>),
@@ -73,7 +76,7 @@ pub(crate) fn read(
     bounds: (Origin, &Limits),
 ) -> (Status, Vec<u8>) {
     let answer = answer_read(state, whose, call, bounds);
-    state.tables.leave_lock();
+    state.tables.leave_claim();
     answer
 }
 
@@ -86,7 +89,7 @@ fn answer_read(
 ) -> (Status, Vec<u8>) {
     let mut space = Keyspace::read(state, run_command, slot, bounds);
     let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
-    let Some(args) = arguments_of(call) else { return conclude(Err(MALFORMED), reply) };
+    let Some(args) = arguments_of(call) else { return conclude(&space, Err(MALFORMED), reply) };
     if args[0] == STAGE
         && let Some(piece) = stage::fetch(&space, &args)
     {
@@ -95,20 +98,20 @@ fn answer_read(
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    let args = named::enter(&mut space, &args).and_then(|args| claiming::enter(&space, args));
+    let args = named::enter(&mut space, &args).and_then(|args| pipelines::enter(&mut space, args));
     let (step, args) = match args.and_then(|args| step_of(&space, args)) {
         _ if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) => {
-            return (Status::WrongSlot, Vec::new());
+            return conclude(&space, Err(space.meet(Conflict::with_hold(slot))), reply);
         }
         Ok(found) => found,
-        Err(failure) => return conclude(Err(failure), reply),
+        Err(failure) => return conclude(&space, Err(failure), reply),
     };
     let args = match (step, args) {
         (Some(Step::Past), [known, call @ ..]) if !call.is_empty() => {
-            match claiming::find_earlier(&space, known) {
+            match pipelines::find_earlier(&space, known) {
                 Ok(None) => call,
                 Ok(Some(answer)) => return (Status::Ok, answer),
-                Err(failure) => return conclude(Err(failure), reply),
+                Err(failure) => return conclude(&space, Err(failure), reply),
             }
         }
         _ => args,
@@ -130,7 +133,7 @@ fn answer_read(
     if outcome.is_ok() {
         stage::hold_reply(&space, &mut reply);
     }
-    conclude(outcome, reply)
+    conclude(&space, outcome, reply)
 }
 
 /// The step of a transaction across groups that a read is, if any, and its command.
@@ -160,14 +163,15 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let args = named::enter(space, args)?;
-    let args = claiming::enter_and_renew(space, args)?;
+    let args = pipelines::enter(space, args)?;
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.has_long_values() => stage::step(space, args, carry_out, reply),
         [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => {
             steps::step(space, rest, reply)
         }
-        _ if space.tables().is_held(space.slot) => Err(Failure::Held),
+        [LOCKS, rest @ ..] if space.rules().locks_keys() => lock_calls::run(space, rest, reply),
+        _ if space.tables().is_held(space.slot) => Err(space.meet(Conflict::with_hold(space.slot))),
         [OPERATIONS, ..] if space.has_long_values() => operations::run(space, args, reply),
         [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
             let outcome = blocking::block(space, args, reply);
@@ -179,18 +183,19 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
     };
     if !(space.is_whole() && outcome.as_ref().is_err_and(Failure::is_limit)) {
         // A waiter may use any key of the slot.
-        space.tables().leave_shared_lock();
+        space.tables().leave_shared_claim();
+        space.usage.locker.seniority = None;
         blocking::serve(space);
     }
     outcome
 }
 
-fn conclude(outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
+fn conclude(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
     if let Err(failure) = outcome {
         reply.truncate(0);
         match failure {
             Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
-            Failure::Held => return (Status::WrongSlot, reply.into_bytes()),
+            Failure::Held => return (Status::WrongSlot, space.wanted()),
             _ => reply.error(failure.text()),
         }
     }

@@ -51,7 +51,7 @@ struct Rights<'a> {
 
 impl Rights<'_> {
     fn permit_keyed(&self, args: &[&[u8]]) -> Outcome {
-        let command = Command::of_call(args[0]).filter(|it| it.id.is_keyed());
+        let command = Command::executed_for(args).filter(|it| it.id.is_keyed());
         self.permit(command.ok_or(DENIED)?, args)
     }
 

@@ -5,6 +5,7 @@ mod sphere;
 
 use sunstar_commands::{GeoCommand, Id};
 use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::indexes::LockMode;
 
 use self::query::{Query, read_point, read_unit};
 use self::sphere::Point;
@@ -88,7 +89,7 @@ fn locate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let source = if args.id() == Id::GEOSEARCHSTORE { args[2] } else { args[1] };
     let index = space.look_up_collection(source, Kind::SortedSet)?;
-    let query = Query::read(args, &index)?;
+    let query = Query::read(args, &index, space.rules())?;
     let found = find(&index, &query)?;
     let Some(target) = query.target else {
         reply.array(found.len());
@@ -96,6 +97,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     };
     // The row finds only the first STORE, while the last one counts.
     space.check_key(target)?;
+    space.use_key(target, LockMode::Exclusive)?;
     let mut stored = Collection::new(Kind::SortedSet);
     for Found { name, score, metres } in found {
         stored.set_score(name, if query.stores_distances { metres / query.unit } else { score });
@@ -109,7 +111,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 #[expect(clippy::cast_precision_loss, reason = "the scores of positions have 52 bits")]
 fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a>>, Failure> {
     let (mut found, count) = (Vec::new(), query.count.unwrap_or(usize::MAX));
-    let Some((centre, area)) = query.centre.zip(query.area) else { return Ok(found) };
+    let Some((centre, area)) = query.centre.zip(query.area.as_ref()) else { return Ok(found) };
     let rank = |score: u64| index.count_below(score as f64);
     sunstar_meter::charge(300);
     let cells = area.cover(centre).into_iter();

@@ -1,5 +1,6 @@
 //! The arguments of a search, checked in the order in which Redis reports their errors.
 
+use sunstar_base::ClusterVersion;
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::Collection;
 
@@ -26,6 +27,7 @@ pub(super) struct Query<'a> {
     pub(super) target: Option<&'a [u8]>,
     pub(super) stores_distances: bool,
     is_from_member: bool,
+    rules: ClusterVersion,
 }
 
 /// What is returned beside each name.
@@ -43,8 +45,12 @@ impl Details {
 }
 
 impl<'a> Query<'a> {
-    pub(super) fn read(args: Args<'a>, index: &Collection<'_>) -> Result<Self, Failure> {
-        let mut query = Self::default();
+    pub(super) fn read(
+        args: Args<'a>,
+        index: &Collection<'_>,
+        rules: ClusterVersion,
+    ) -> Result<Self, Failure> {
+        let mut query = Self { rules, ..Self::default() };
         let mut options = &args.all[query.read_positional(args, index)?..];
         while let [option, values @ ..] = options {
             options = &values[query.read_option(args.command, option, values, index)?..];
@@ -115,7 +121,11 @@ impl<'a> Query<'a> {
         values: Words<'a>,
         index: &Collection<'_>,
     ) -> Result<usize, Failure> {
-        match (option, values, self.area) {
+        match (option, values, &self.area) {
+            (b"BYPOLYGON", [count, rest @ ..], _) if !rest.is_empty() && self.takes_polygon() => {
+                self.read_polygon(count, rest)
+            }
+            (.., Some(Area::Polygon(_))) => Err(SYNTAX),
             (b"FROMMEMBER", [member, ..], _) if self.is_from_member || self.centre.is_none() => {
                 self.read_member(member, index).map(|()| 1)
             }
@@ -160,6 +170,31 @@ impl<'a> Query<'a> {
         self.unit = read_unit(unit)?;
         self.area = Some(Area::Box { width: width * self.unit, height: height * self.unit });
         Ok(())
+    }
+
+    /// A polygon has its own centre.
+    const fn takes_polygon(&self) -> bool {
+        match self.area {
+            None => self.rules.has_newer_options() && self.centre.is_none() && !self.is_from_member,
+            Some(ref area) => matches!(area, Area::Polygon(_)),
+        }
+    }
+
+    /// Returns how many words it has, with its count.
+    fn read_polygon(&mut self, count: &[u8], words: Words<'_>) -> Result<usize, Failure> {
+        let count = integer(count).ok().and_then(|count| i32::try_from(count).ok());
+        let count =
+            usize::try_from(count.ok_or(fixed("ERR invalid number of vertices"))?).unwrap_or(0);
+        let pairs = words.as_chunks().0.get(..count).filter(|_| count >= 3);
+        let pairs = pairs.ok_or(fixed("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+        let vertices = pairs.iter().map(|[longitude, latitude]| {
+            sunstar_meter::charge(20);
+            read_point(longitude, latitude)
+        });
+        let vertices = vertices.collect::<Result<Vec<_>, _>>()?;
+        (self.centre, self.unit) = (Some(Point::amid(&vertices)), 1.0);
+        self.area = Some(Area::Polygon(vertices));
+        Ok(1 + 2 * count)
     }
 
     fn check(&self, args: Args<'_>) -> Outcome {

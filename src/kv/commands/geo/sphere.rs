@@ -29,10 +29,17 @@ pub(super) struct Point {
 }
 
 /// An area around a centre, in metres.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Area {
-    Circle { radius: f64 },
-    Box { width: f64, height: f64 },
+    Circle {
+        radius: f64,
+    },
+    Box {
+        width: f64,
+        height: f64,
+    },
+    /// Its edges are straight in longitude and latitude, so none crosses the antimeridian.
+    Polygon(Vec<Point>),
 }
 
 /// A coordinate, by its greatest magnitude.
@@ -43,7 +50,8 @@ struct Axis(f64);
 struct Extent {
     axis: Axis,
     centre: f64,
-    reach: f64,
+    low: f64,
+    high: f64,
 }
 
 impl Point {
@@ -55,6 +63,32 @@ impl Point {
             longitude: LONGITUDE.centre(gather(hash >> 1)),
             latitude: LATITUDE.centre(gather(hash)),
         }
+    }
+
+    /// The point above the mean of these points in space.
+    pub(super) fn amid(points: &[Self]) -> Self {
+        let [x, y, z] = points.iter().fold([0.0; 3], |[x, y, z], point| {
+            sunstar_meter::charge(20);
+            let (east, ahead) = libm::sincos(radians(point.longitude));
+            let (north, level) = libm::sincos(radians(point.latitude));
+            [x + level * ahead, y + level * east, z + north]
+        });
+        Self {
+            longitude: libm::atan2(y, x) / RADIANS_PER_DEGREE,
+            latitude: libm::atan2(z, libm::hypot(x, y)) / RADIANS_PER_DEGREE,
+        }
+    }
+
+    /// By the even-odd rule: a ray to the east crosses an odd number of the polygon's edges.
+    fn is_inside(self, vertices: &[Self]) -> bool {
+        sunstar_meter::charge(vertices.len() as u64);
+        let is_crossed = |(from, to): &(&Self, &Self)| {
+            (from.latitude > self.latitude) != (to.latitude > self.latitude) && {
+                let share = (self.latitude - from.latitude) / (to.latitude - from.latitude);
+                self.longitude < from.longitude + share * (to.longitude - from.longitude)
+            }
+        };
+        vertices.iter().zip(vertices.iter().cycle().skip(1)).filter(is_crossed).count() % 2 == 1
     }
 
     pub(super) fn is_valid(self) -> bool {
@@ -90,33 +124,39 @@ impl Point {
 
 impl Area {
     /// The distance of `point` from `centre`, if it is inside.
-    pub(super) fn distance_within(self, centre: Point, point: Point) -> Option<f64> {
-        match self {
+    pub(super) fn distance_within(&self, centre: Point, point: Point) -> Option<f64> {
+        match *self {
             Self::Circle { radius } => Some(centre.distance(point)).filter(|&it| it <= radius),
             Self::Box { width, height } => {
                 let corner = Point { latitude: point.latitude, ..centre };
                 (corner.distance(centre) <= height / 2.0 && point.distance(corner) <= width / 2.0)
                     .then(|| centre.distance(point))
             }
+            Self::Polygon(ref vertices) => {
+                point.is_inside(vertices).then(|| centre.distance(point))
+            }
         }
     }
 
     /// Up to nine disjoint ranges of scores in which to look for its points.
-    pub(super) fn cover(self, centre: Point) -> Vec<Range<u64>> {
-        let (across, along, radius) = match self {
-            Self::Circle { radius } => (radius, radius, radius),
-            Self::Box { width, height } => {
-                (width / 2.0, height / 2.0, libm::hypot(width, height) / 2.0)
-            }
+    pub(super) fn cover(&self, centre: Point) -> Vec<Range<u64>> {
+        let ([columns, rows], radius) = match *self {
+            Self::Circle { radius } => (Extent::around(centre, (radius, radius)), radius),
+            Self::Box { width, height } => (
+                Extent::around(centre, (width / 2.0, height / 2.0)),
+                libm::hypot(width, height) / 2.0,
+            ),
+            Self::Polygon(ref vertices) => Extent::of_polygon(centre, vertices),
         };
-        let reach = along / EARTH_RADIUS_M / RADIANS_PER_DEGREE;
-        let rows = Extent { axis: LATITUDE, centre: centre.latitude, reach };
-        // The edge nearer to the pole spans the most degrees.
-        let narrowing = libm::cos(radians(centre.latitude.abs() + reach));
-        let reach = across / EARTH_RADIUS_M / narrowing / RADIANS_PER_DEGREE;
-        let columns = Extent { axis: LONGITUDE, centre: centre.longitude, reach };
         let mut bits = grid_for(radius, centre.latitude);
         if bits > 1 && (rows.exceeds_neighbours(bits) || columns.exceeds_neighbours(bits)) {
+            bits -= 1;
+        }
+        // Near a pole, or the long way around the Earth, a polygon spans more cells than its radius suggests.
+        while matches!(self, Self::Polygon(_))
+            && bits > 1
+            && !(rows.fits(bits) && columns.fits(bits))
+        {
             bits -= 1;
         }
         let mut ranges = Vec::new();
@@ -151,6 +191,44 @@ impl Axis {
 }
 
 impl Extent {
+    /// The longitudes and latitudes within so many metres of `centre`.
+    fn around(centre: Point, (across, along): (f64, f64)) -> [Self; 2] {
+        let extent = |axis, centre: f64, reach: f64| Self {
+            axis,
+            centre,
+            low: centre - reach,
+            high: centre + reach,
+        };
+        let north = along / EARTH_RADIUS_M / RADIANS_PER_DEGREE;
+        // The edge nearer to the pole spans the most degrees.
+        let narrowing = libm::cos(radians(centre.latitude.abs() + north));
+        let east = across / EARTH_RADIUS_M / narrowing / RADIANS_PER_DEGREE;
+        [extent(LONGITUDE, centre.longitude, east), extent(LATITUDE, centre.latitude, north)]
+    }
+
+    /// Those of a polygon, and the metres from `centre` to their farthest corner.
+    fn of_polygon(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
+        let extent = |axis: Axis, of: fn(&Point) -> f64| Self {
+            axis,
+            // The centre may lie beyond the last cell.
+            centre: of(&centre).clamp(-axis.0, axis.centre((1 << BITS) - 1)),
+            low: vertices.iter().map(of).fold(axis.0, f64::min),
+            high: vertices.iter().map(of).fold(-axis.0, f64::max),
+        };
+        let (columns, rows) =
+            (extent(LONGITUDE, |it| it.longitude), extent(LATITUDE, |it| it.latitude));
+        let corners = [columns.low, columns.high]
+            .map(|longitude| [rows.low, rows.high].map(|latitude| Point { longitude, latitude }));
+        let distances = corners.as_flattened().iter().map(|&corner| centre.distance(corner));
+        ([columns, rows], distances.fold(0.0, f64::max))
+    }
+
+    /// Whether it lies within the centre's cell and its two neighbours, without wrapping around.
+    fn fits(&self, bits: u32) -> bool {
+        let Range { start, end } = self.axis.edges(self.neighbour(0, bits), bits);
+        start - (end - start) <= self.low && self.high <= end + (end - start)
+    }
+
     /// The cell `step` away from the centre's; the grid wraps around.
     fn neighbour(&self, step: i32, bits: u32) -> u32 {
         let cell = self.axis.cell(self.centre, bits);
@@ -159,14 +237,14 @@ impl Extent {
 
     fn exceeds_neighbours(&self, bits: u32) -> bool {
         let edges = |step| self.axis.edges(self.neighbour(step, bits), bits);
-        edges(1).end < self.centre + self.reach || edges(-1).start > self.centre - self.reach
+        edges(1).end < self.high || edges(-1).start > self.low
     }
 
     fn reaches(&self, step: i32, bits: u32) -> bool {
         let own = self.axis.edges(self.neighbour(0, bits), bits);
         match step {
-            1 => own.end <= self.centre + self.reach,
-            -1 => own.start >= self.centre - self.reach,
+            1 => own.end <= self.high,
+            -1 => own.start >= self.low,
             _ => true,
         }
     }

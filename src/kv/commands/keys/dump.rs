@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
-use sunstar_store::collection::Collection;
+use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::string::{LongString, Text};
 use sunstar_store::table::Entry;
 
@@ -12,6 +12,9 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
+
+/// What a pending entry of a stream takes while it is dumped.
+const PENDING_BYTES: usize = 128;
 
 pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let entry = space.look_up(args[1]);
@@ -25,11 +28,18 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if collection.size() > reply.room() {
         return Err(reply.too_long());
     }
-    work::check(collection.len())?;
+    let has_state = collection.kind() == Kind::Stream && space.rules().has_consumer_groups();
+    let pending = if has_state { pending_in(&collection) } else { 0 };
+    work::check(collection.len().max(pending))?;
     // Two of elements, payload and reply are there at a time.
-    space.check_working_memory(2 * collection.size())?;
-    let payload = payload::of_collection(&collection.to_rdb());
+    space.check_working_memory(2 * collection.size() + pending * PENDING_BYTES)?;
+    let copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
+    let payload = payload::of_collection(&copy);
     reply.element(&payload)
+}
+
+fn pending_in(stream: &Collection<'_>) -> usize {
+    size(stream.groups().map(|it| it.1.pending_count(stream)).fold(0, u64::saturating_add))
 }
 
 fn dump_long(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
@@ -76,7 +86,7 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
     space.check_room(bytes.len())?;
     let size_max = space.room_left().min(LONG_CALL_MAX);
     let value = if rules.has_long_values() {
-        payload::read_long(bytes, size_max, newest)
+        payload::read_by(bytes, size_max, newest, rules)
     } else {
         payload::read_up_to(bytes, DECODED_MAX, newest)
     };

@@ -6,6 +6,7 @@ use std::ops::Range;
 use sunstar_base::Slot;
 use sunstar_commands::Id;
 use sunstar_store::collection::{Collection, Element, Kind};
+use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::string::Text;
 
 use crate::calls::arguments::{integer, is, magnitude};
@@ -194,12 +195,15 @@ fn confined<'a>(
         let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
         tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
     });
+    if is_confined && pattern.contains(&b'*') {
+        space.use_all(KeyLock::of_slot(space.slot, LockMode::Shared))?;
+    }
     if (is_confined || space.check_all_slots().is_ok())
         && pattern.len() <= space.tables().moment().key_max()
     {
         return Ok(pattern);
     }
-    if space.diverts && !is_confined {
+    if (space.diverts || space.may_queue()) && !is_confined {
         return Err(Failure::Held);
     }
     Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))

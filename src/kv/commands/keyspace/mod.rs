@@ -7,6 +7,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::{Scope, databases_to_swap};
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_commands::Id;
+use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
 use self::slots::{SCANNED_MAX, Search, keys_of, live_keys};
@@ -33,6 +34,15 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let handler = handler(args.id()).ok_or(MALFORMED)?;
     if space.diverts && space.check_all_slots().is_err() {
         return Err(Failure::Held);
+    }
+    let mode = LockMode::of(args.command.reads());
+    match &space.run {
+        // That of the primary slot. The others were drained of locks.
+        Some(run) => space.use_all(KeyLock::of_slot(*run.start(), mode))?,
+        None if space.tables().has_all_slots() && !makes(Mistake::KeyspaceIgnoresHolds) => {
+            space.use_all(KeyLock::of_all(mode))?;
+        }
+        None => {}
     }
     handler(space, args, reply)
 }
@@ -74,7 +84,7 @@ fn random(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
 
 fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_entries(entries_in_reach(space))?;
-    write_keys(space, all_slots(space)?, &Search::read(&[b"MATCH", args[1]])?, reply)
+    write_keys(space, all_slots(space)?, &Search::read(&[b"MATCH", args[1]], space.rules())?, reply)
 }
 
 /// Takes whole slots, because the order of a slot's index differs between replicas. The cursor is the next slot.
@@ -85,12 +95,12 @@ fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     reply.bulk(
         slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
     );
-    write_keys(space, slots.into_iter(), &Search::read(&args[2..])?, reply)
+    write_keys(space, slots.into_iter(), &Search::read(&args[2..], space.rules())?, reply)
 }
 
 /// The slots that a `SCAN` takes, and how many entries they have.
 pub(super) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>, u64), Failure> {
-    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..])?);
+    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     let (mut slots, mut entries) = (Vec::new(), 0);
     // Across groups each step of a scan costs two rounds.
     let count = if space.run.is_some() { SCANNED_MAX } else { search.count };

@@ -1,16 +1,17 @@
 //! What is asked of a slot as a whole: of these a front door makes what Redis asks of a whole keyspace.
 
-use sunstar_base::Slot;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
+use sunstar_base::{ClusterVersion, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
-use crate::calls::arguments::is;
+use crate::calls::arguments::{is, omits_values};
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
+use crate::locks::conflicts::has_prepared_writes;
 
 /// Keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const FLUSHED_MAX: usize = 1_024;
@@ -28,10 +29,11 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// `[COUNT n] [MATCH pattern] [TYPE type]`.
-    pub(super) fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
+    pub(super) fn read(words: &[&'a [u8]], rules: ClusterVersion) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {
+            omits_values(word, None, rules)?;
             let given = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
                 b"COUNT" => count = number::integer(given).ok_or(NOT_AN_INTEGER)?,
@@ -107,7 +109,7 @@ impl<'a> Met<'a> {
 
 /// `SCANSLOT cursor [COUNT n] [MATCH pattern] [TYPE type]`.
 pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..])?);
+    let (cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     let mut met = Met::default();
     let cursor = met.scan(space, space.slot, cursor, &search);
     reply.array(2);
@@ -119,7 +121,7 @@ pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// `SCANSLOTS cursor …`: the same, and on through the slots behind it as far as they are served here. Says
 /// in which slot to go on, and at which cursor there.
 pub(crate) fn scan_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (mut cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..])?);
+    let (mut cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     let (tables, mut met) = (space.tables(), Met::default());
     let mut run = served_from(tables, space.slot).peekable();
     let mut next = space.slot.number();
@@ -146,9 +148,11 @@ pub(crate) fn cursor_of(text: &[u8]) -> Result<u32, Failure> {
     cursor.ok_or(fixed("ERR invalid cursor"))
 }
 
-/// A slot and those behind it, as far as all of them are served here.
+/// A slot and those behind it, as far as all of them are served here and no transaction is about to write there.
 pub(crate) fn served_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
-    (first.number()..).map_while(Slot::new).take_while(|&slot| tables.serves_or_is_locked(slot))
+    (first.number()..)
+        .map_while(Slot::new)
+        .take_while(|&slot| tables.serves_or_is_claimed(slot) && !has_prepared_writes(tables, slot))
 }
 
 /// Bytes of keys after which a scan does not go on: one bucket's may come on top.

@@ -18,11 +18,13 @@
 
 use sunstar_base::decimal::{self, Decimal};
 use sunstar_store::effects::{DEL, NEW};
+use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{KeyCursor, SlotTables};
 use sunstar_store::string::Text;
 use sunstar_store::table::{Entry, Located, Name};
 
 use crate::api::command::{Operation, Status};
+use crate::locks::conflicts::is_open;
 use crate::planted::{Mistake, makes};
 
 /// An operation's outcome and the number that goes with it.
@@ -56,7 +58,9 @@ pub(crate) fn execute_at(
     at: Located,
 ) -> Outcome {
     let passes_hold = makes(Mistake::HeldSlotWritten) && tables.owns(at.slot);
-    if !tables.serves(at.slot) && !passes_hold {
+    let is_served =
+        tables.serves(at.slot) && is_open(tables, at, operation.key(), LockMode::Exclusive);
+    if !is_served && !passes_hold {
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) = (tables.recorder().wants_keys(), tables.moment().value_max());

@@ -2,6 +2,7 @@
 
 use sunstar_base::stage::{self, ABORTED, RAW, operations_of};
 use sunstar_meter as meter;
+use sunstar_store::indexes::LockMode;
 
 use super::execute::execute;
 use crate::api::command::Operation;
@@ -19,6 +20,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
         // A limit, so that it undoes those before it.
         let operation = operation_of(fields).ok_or_else(|| limit(MALFORMED.text().to_owned()))?;
         space.check_key(fields.key).map_err(|failure| limit(failure.text().to_owned()))?;
+        space.use_key(fields.key, LockMode::Exclusive)?;
         space.brings_data |= operation.size() > fields.key.len();
         meter::charge_bytes(OPERATION_WORK, fields.key.len() + fields.expected.len());
         let (status, number) = execute(space.tables_mut(), &operation);

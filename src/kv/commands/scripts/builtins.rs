@@ -54,8 +54,11 @@ fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 /// The entry's time, which stands still while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.remote.iter_mut().for_each(|remote| remote.needs_home = true);
-    let millis = space.now_ms().saturating_add_signed(space.date_ahead());
+    space
+        .remote
+        .iter_mut()
+        .for_each(|remote| (remote.needs_home, remote.has_told_time) = (true, true));
+    let millis = space.date();
     reply.array(2);
     reply.bulk((millis / 1_000).to_string().as_bytes());
     reply.bulk((millis % 1_000 * 1_000).to_string().as_bytes());

@@ -80,6 +80,10 @@ impl sunstar_lua::Host for Host<'_, '_> {
         self.space.tables().moment().rules.meters_all_bytes()
     }
 
+    fn follows_redis_7_4(&self) -> bool {
+        self.space.rules().follows_redis_7_4()
+    }
+
     fn logs(&self) -> bool {
         self.space.remote.as_ref().is_none_or(|remote| !remote.has_guessed())
     }
@@ -131,6 +135,7 @@ impl Host<'_, '_> {
 
     fn resolve<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, Uncallable> {
         let named = Command::named(all[0]).filter(|command| self.space.knows(command));
+        let named = named.map(|command| command.narrowed(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))
                 if command.id == Id::SWAPDB && !self.space.tables().moment().rules.has_holds() =>
@@ -147,7 +152,8 @@ impl Host<'_, '_> {
 
     fn check_rights(&self, args: Args<'_>) -> Outcome {
         let Some(grants) = &self.grants else { return Ok(()) };
-        let names = if matches!(args.id(), Id::CALL_MEMORY | Id::CALL_OBJECT) { 2 } else { 1 };
+        let is_nested = matches!(args.id(), Id::CALL_MEMORY | Id::CALL_OBJECT);
+        let names = if is_nested || args.command.is_subcommand() { 2 } else { 1 };
         let name = args[..names].join(&b'|').to_ascii_lowercase();
         let needs: Vec<_> = args.command.needs(args.all).collect();
         sunstar_meter::charge_bytes(0, self.grants_bytes * (1 + needs.len()));

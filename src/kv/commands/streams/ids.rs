@@ -29,7 +29,7 @@ impl NewId {
 
     /// The ID of the entry that follows `last` at this date.
     pub(super) fn after(self, last: StreamId, date_ms: u64) -> Result<StreamId, Failure> {
-        let next = last.0.checked_add(1).map(StreamId).ok_or(fixed(
+        let next = last.next().ok_or(fixed(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
         match self {
@@ -48,6 +48,11 @@ pub(super) fn read(text: &[u8], default_sequence: u64) -> Result<StreamId, Failu
     let mut numbers = text.splitn(2, |&byte| byte == b'-').map(number);
     let ms = numbers.next().ok_or(INVALID)??;
     Ok(StreamId::new(ms, numbers.next().unwrap_or(Ok(default_sequence))?))
+}
+
+/// IDs of single entries.
+pub(super) fn read_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
+    texts.iter().map(|text| read(text, 0)).collect()
 }
 
 /// The first or last ID that a range includes.

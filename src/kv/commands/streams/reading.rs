@@ -1,22 +1,22 @@
-//! The commands that read a stream.
+//! The commands that read a stream's entries without a group.
 
-use sunstar_base::call::arguments_of;
+use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
+use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, Element};
 
-use super::ids;
+use super::query::Query;
+use super::{ids, replies};
 use crate::calls::arguments::{End, integer, is, magnitude};
-use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
+use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait};
-use crate::calls::{Args, Outcome, number};
-use crate::commands::collections::pops::deadline_after;
+use crate::calls::{Args, Outcome};
 
-/// `XREAD` adds no entry to a reply of this size. The largest entry, 1.5 MiB in RESP, still fits behind it.
-const READ_BYTES: usize = 448 << 10;
+/// `XREAD` adds no entry to a reply of this size that must fit a frame. An entry of 1 MiB, 1.5 in RESP, still fits.
+const SHORT_BYTES: usize = 448 << 10;
 
 /// `XLEN`.
 pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -42,22 +42,28 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     } else {
         reply.array(count.min(ranks.len()));
     }
-    stream.walk(ranks, reverse).take(count).try_for_each(|entry| write(entry, reply))
+    stream.walk(ranks, reverse).take(count).try_for_each(|entry| replies::entry(entry, reply))
 }
 
-/// `XREAD`. Its caller goes on from the last ID that it got, so a long reply is cut short rather than refused.
+/// `XREAD`. Its caller goes on from the last ID that it got, so a reply may be cut short rather than refused.
 pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = Query::read(&args[1..], space.now())?;
+    let query = Query::read(space, args)?;
+    let is_short = !space.rules().has_consumer_groups() || reply.room() <= CALL_REPLY_MAX;
     let (mut positions, mut found, mut streams) = (Vec::new(), space.inner_reply(Vec::new()), 0);
     for (at, key) in query.keys.iter().enumerate() {
-        let (stream, position) = query.source(space, at)?;
+        let (stream, position) = source(space, &query, at)?;
         positions.push(position);
         let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
-        let mut newer = stream.range(stream.rank_above(position)..stream.len()).take(query.count);
-        while found.len() + entries.len() < READ_BYTES
+        let mut newer = stream.range(stream.entries_above(position)).take(query.count);
+        let bytes_max = if is_short {
+            SHORT_BYTES.saturating_sub(found.len())
+        } else {
+            query.bytes_max(found.room() / 2)
+        };
+        while entries.len() < bytes_max
             && let Some(entry) = newer.next()
         {
-            write(entry, &mut entries)?;
+            replies::entry(entry, &mut entries)?;
             count += 1;
         }
         if count > 0 {
@@ -65,6 +71,9 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             found.array(count);
             found.encoded(&entries.since(0));
             streams += 1;
+            if !is_short {
+                found.check()?;
+            }
         }
     }
     match (streams, query.deadline, space.attempt) {
@@ -80,75 +89,29 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     reply.check()
 }
 
-fn write(entry: Element<'_>, reply: &mut Reply) -> Outcome {
-    let fields = arguments_of(entry.value).expect("checked when it was stored");
-    reply.array(2);
-    reply.bulk(entry.id().to_string().as_bytes());
-    reply.array(fields.len());
-    fields.into_iter().try_for_each(|text| reply.element(text))
-}
-
-/// The arguments of `XREAD`.
-struct Query<'a> {
-    count: usize,
-    deadline: Option<u64>,
-    keys: &'a [&'a [u8]],
-    ids: &'a [&'a [u8]],
-}
-
-impl<'a> Query<'a> {
-    fn read(mut rest: &'a [&'a [u8]], now: i64) -> Result<Self, Failure> {
-        let (mut count, mut deadline) = (usize::MAX, None);
-        let streams = loop {
-            match *rest {
-                [word, _, ..] if is(word, "STREAMS") => break &rest[1..],
-                [word, given, ..] if is(word, "COUNT") => {
-                    count =
-                        Some(integer(given)?).filter(|&it| it > 0).map_or(usize::MAX, magnitude);
-                }
-                [word, timeout, ..] if is(word, "BLOCK") => {
-                    let millis = number::integer(timeout)
-                        .ok_or(fixed("ERR timeout is not an integer or out of range"))?;
-                    deadline = Some(deadline_after(millis, now)?);
-                }
-                [word, _, _, ..] if is(word, "GROUP") => return Err(needs_group("GROUP")),
-                [word, ..] if is(word, "NOACK") => return Err(needs_group("NOACK")),
-                _ => return Err(SYNTAX),
-            }
-            rest = &rest[2..];
-        };
-        let (keys, ids) = streams.split_at(streams.len() / 2);
-        (keys.len() == ids.len()).then_some(Self { count, deadline, keys, ids }).ok_or(fixed(
-            "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
-        ))
+/// One of the streams, and the ID after which it is read.
+fn source<'s>(
+    space: &'s Keyspace<'_>,
+    query: &Query<'_>,
+    at: usize,
+) -> Result<(Collection<'s>, StreamId), Failure> {
+    if let Some(&position) = space.positions.get(at) {
+        // A client that already waits is not woken by a value of another type.
+        let stream = space.collection(query.keys[at], Stream);
+        return Ok((stream.unwrap_or(Collection::new(Stream)), position));
     }
-
-    /// One of the streams, and the ID after which it is read.
-    fn source<'s>(
-        &self,
-        space: &'s Keyspace<'_>,
-        at: usize,
-    ) -> Result<(Collection<'s>, StreamId), Failure> {
-        if let Some(&position) = space.positions.get(at) {
-            // A client that already waits is not woken by a value of another type.
-            let stream = space.collection(self.keys[at], Stream);
-            return Ok((stream.unwrap_or(Collection::new(Stream)), position));
+    let stream = space.look_up_collection(query.keys[at], Stream)?;
+    let position = match query.ids[at] {
+        b"$" => Ok(stream.header().last),
+        b"+" if space.rules().has_consumer_groups() => {
+            let newest = stream.range(stream.entries()).next_back();
+            Ok(newest.map_or(StreamId::ZERO, |it| StreamId(it.id().0 - 1)))
         }
-        let stream = space.look_up_collection(self.keys[at], Stream)?;
-        let position = match self.ids[at] {
-            b"$" => Ok(stream.header().last),
-            b">" => Err(fixed(
-                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
+        b">" => Err(fixed(
+            "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
                  <consumer> option.",
-            )),
-            id => ids::read(id, 0),
-        };
-        Ok((stream, position?))
-    }
-}
-
-fn needs_group(option: &str) -> Failure {
-    worded(format!(
-        "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
-    ))
+        )),
+        id => ids::read(id, 0),
+    };
+    Ok((stream, position?))
 }

@@ -1,14 +1,21 @@
 //! Whole values and ranges of them.
 
+mod comparison;
+mod increx;
 mod lcs;
 mod numbers;
+mod options;
+pub(super) mod several;
+mod storing;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, StringCommand};
 use sunstar_store::string::Text;
 
+use self::options::{Condition, Options};
+use self::storing::{put_until, store};
 use super::keys::lifetimes::{Until, expiry_of};
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit, wrong_arity};
+use crate::calls::failure::{NOT_AN_INTEGER, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, number};
@@ -20,15 +27,19 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
         | StringCommand::DECRBY
         | StringCommand::INCR
         | StringCommand::INCRBY => numbers::count,
+        StringCommand::DELEX => comparison::delex,
+        StringCommand::DELIFEQ => comparison::delifeq,
+        StringCommand::DIGEST => comparison::digest,
         StringCommand::GET => get,
         StringCommand::GETDEL => getdel,
         StringCommand::GETEX => getex,
         StringCommand::GETRANGE | StringCommand::SUBSTR => getrange,
         StringCommand::GETSET => getset,
         StringCommand::INCRBYFLOAT => numbers::count_decimal,
+        StringCommand::INCREX => increx::increx,
         StringCommand::LCS => lcs::lcs,
         StringCommand::MGET => mget,
-        StringCommand::MSET | StringCommand::MSETNX => mset,
+        StringCommand::MSET | StringCommand::MSETEX | StringCommand::MSETNX => several::set,
         StringCommand::PSETEX | StringCommand::SETEX => setex,
         StringCommand::SET => set,
         StringCommand::SETNX => setnx,
@@ -42,53 +53,17 @@ fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-/// What the words behind `SET key value` and `GETEX key` ask for.
-#[derive(Clone, Copy, Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
-struct Options<'a> {
-    only_absent: bool,
-    only_present: bool,
-    get: bool,
-    keep: bool,
-    persist: bool,
-    until: Option<(Until, &'a [u8])>,
-}
-
-impl<'a> Options<'a> {
-    /// `may_repeat`: whether the same kind of expiry may be named twice; the last one counts.
-    fn read(words: &[&'a [u8]], is_set: bool, may_repeat: bool) -> Result<Self, Failure> {
-        let (mut options, mut words) = (Self::default(), words.iter());
-        while let Some(word) = words.next() {
-            let upper = word.to_ascii_uppercase();
-            let lasts = options.until.is_some() || options.keep || options.persist;
-            match &upper[..] {
-                b"NX" if is_set && !options.only_present => options.only_absent = true,
-                b"XX" if is_set && !options.only_absent => options.only_present = true,
-                b"GET" if is_set => options.get = true,
-                b"KEEPTTL" if is_set && options.until.is_none() => options.keep = true,
-                b"PERSIST" if !is_set && options.until.is_none() => options.persist = true,
-                name if !lasts || may_repeat && options.until.is_some() => {
-                    let until = Until::named(name).ok_or(SYNTAX)?;
-                    if options.until.is_some_and(|(held, _)| held != until) {
-                        return Err(SYNTAX);
-                    }
-                    options.until = Some((until, words.next().ok_or(SYNTAX)?));
-                }
-                _ => return Err(SYNTAX),
-            }
-        }
-        Ok(options)
-    }
-}
-
 fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, value) = (args[1], args[2]);
-    let options = Options::read(&args[3..], true, space.is_amended())?;
-    let until = options.until.map(|(until, number)| expiry_of(space, until, number, b"set"));
-    let until = until.transpose()?;
+    let options = Options::read(space, args, 3)?;
+    let expiry = options.expiry(space, b"set")?;
     space.check_length(value.len())?;
-    let there = space.has(key);
-    let refused = options.only_absent && there || options.only_present && !there;
+    let refused = match options.condition {
+        None => false,
+        Some(Condition::Absent) => space.has(key),
+        Some(Condition::Present) => !space.has(key),
+        Some(Condition::Compares(how)) => !how.holds(space.value(key)?, options.operand)?,
+    };
     if options.get {
         reply.maybe_text(space.look_up_value(key)?);
     } else if refused {
@@ -96,25 +71,10 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     } else {
         reply.ok();
     }
-    if refused {
-        return Ok(());
-    }
-    match until {
-        Some(expiry) => put_until(space, (key, value), expiry),
-        None if options.keep => space.put_keeping(key, value),
-        None => space.put(key, value, 0),
+    if !refused {
+        store(space, (key, value), expiry, options.keep);
     }
     Ok(())
-}
-
-/// Sets a key that may be gone at once.
-fn put_until(space: &mut Keyspace<'_>, (key, value): (&[u8], &[u8]), expiry: u64) {
-    if expiry <= space.now_ms() {
-        space.remove(key);
-        space.unmark(key);
-    } else {
-        space.put(key, value, expiry);
-    }
 }
 
 fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -150,14 +110,13 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let options = Options::read(&args[2..], false, space.is_amended())?;
+    let options = Options::read(space, args, 2)?;
     if space.is_amended() && space.value(args[1])?.is_none() {
         // Whatever its expiry was to be.
         reply.maybe_text(space.look_up_value(args[1])?);
         return Ok(());
     }
-    let until = options.until.map(|(until, number)| expiry_of(space, until, number, b"getex"));
-    let until = until.transpose()?;
+    let until = options.expiry(space, b"getex")?;
     reply.maybe_text(space.look_up_value(args[1])?);
     match until {
         Some(expiry) if expiry <= space.now_ms() => {
@@ -182,28 +141,6 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         if is_long {
             reply.check()?;
         }
-    }
-    Ok(())
-}
-
-fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (pairs, rest) = args[1..].as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(wrong_arity(args[0]));
-    }
-    pairs.iter().try_for_each(|[_, value]| space.check_length(value.len()))?;
-    let only_absent = args.id() == Id::MSETNX;
-    if only_absent && pairs.iter().any(|[key, _]| space.has(key)) {
-        reply.integer(0);
-        return Ok(());
-    }
-    for [key, value] in pairs {
-        space.put(key, value, 0);
-    }
-    if only_absent {
-        reply.integer(1);
-    } else {
-        reply.ok();
     }
     Ok(())
 }

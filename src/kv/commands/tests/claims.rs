@@ -1,4 +1,4 @@
-//! The claims of pipelines, sent by hand to one machine that has all slots.
+//! The claims of pipelines at cluster version 4, sent by hand to one machine that has all slots.
 
 use sunstar_base::locked_key::{LockedKey, bytes_of};
 use sunstar_txn::{Answer as Told, Step};
@@ -20,14 +20,14 @@ impl Host {
         refused
     }
 
-    fn within(&mut self, nonce: u64, key: &str) -> String {
+    pub(super) fn within(&mut self, nonce: u64, key: &str) -> String {
         let call = [Step::Within.of_claim(nonce), call_of(["INCR", key])].concat();
         let answer = self.entry(Operation::Call { slot: stake(key).slot(), call: &call });
         self.check();
         text(&answer.reply.unwrap())
     }
 
-    fn is_served(&mut self, key: &str) -> bool {
+    pub(super) fn is_served(&mut self, key: &str) -> bool {
         let is_read = self.machine.get(key.as_bytes()).is_ok();
         let compare = Operation::Compare { key: key.as_bytes(), expected: None };
         assert_eq!(self.entry(compare).status != Status::WrongSlot, is_read);
@@ -37,7 +37,7 @@ impl Host {
 
 #[test]
 fn a_claim_lets_in_only_its_own_commands_also_after_a_snapshot() {
-    let mut host = Host::new();
+    let mut host = Host::of_version(ClusterVersion::FOURTH);
     assert_eq!(host.claim(1, &["a", "b"]), []);
     let mut host = host.restored();
     assert_eq!(host.claim(2, &["b", "c"]), [stake("b")]);
@@ -53,7 +53,7 @@ fn a_claim_lets_in_only_its_own_commands_also_after_a_snapshot() {
 
 #[test]
 fn a_claim_lapses_only_when_it_is_not_used() {
-    let mut host = Host::new();
+    let mut host = Host::of_version(ClusterVersion::FOURTH);
     host.claim(1, &["a"]);
     for count in 1..=5 {
         host.now_ms += 1_500;
@@ -65,7 +65,7 @@ fn a_claim_lapses_only_when_it_is_not_used() {
 
 #[test]
 fn a_read_that_finds_a_claim_overdue_waits_for_the_log_to_say_so() {
-    let mut host = Host::new();
+    let mut host = Host::of_version(ClusterVersion::FOURTH);
     host.claim(1, &["a"]);
     let read_at =
         |ms: u64| host.machine.read_at(WallTime(ms * 1_000), || host.machine.get(b"a").is_ok());

@@ -83,7 +83,7 @@ impl Leader {
 }
 
 #[test]
-fn a_held_slot_serves_nobody_until_it_has_run_also_after_a_snapshot() {
+fn a_locked_key_serves_nobody_until_it_has_run_also_after_a_snapshot() {
     let (mut host, mut leader) = (Host::new(), Leader::new(5, &["DECR {t}a", "INCR o", "INCR o"]));
     leader.hold(&mut host);
     let mut host = host.restored();
@@ -95,7 +95,7 @@ fn a_held_slot_serves_nobody_until_it_has_run_also_after_a_snapshot() {
     let count = call_of(["ACROSS", "KEYSPACE", "DBSIZE"]);
     for operation in [
         Operation::Call { slot: slot(), call: &count },
-        Operation::Put { key: b"{o}beside", value: b"1" },
+        Operation::Put { key: b"o", value: b"1" },
         Operation::Call { slot: other(), call: &get },
         Operation::Call { slot: slot(), call: &across },
     ] {
@@ -151,7 +151,7 @@ fn each_of_two_transactions_learns_which_is_older() {
     Leader::new(5, &["INCR o"]).hold(&mut host);
     for (since, is_older) in [(4, false), (6, true)] {
         let mut leader = Leader::new(since, &["INCR o"]);
-        assert_eq!(leader.hold(&mut host), Told::Busy(is_older).to_bytes());
+        assert_eq!(Told::read(&leader.hold(&mut host)), Some(Told::Busy(is_older)));
         leader.send(&mut host, Step::Run, other());
     }
     assert!(host.machine.get(b"o").is_err(), "nobody else can end its hold");

@@ -208,3 +208,25 @@ fn a_script_may_go_on_while_it_removes_data_and_no_longer() {
     }
     assert_eq!(run(&mut host, b"", &format!("{drain} return redis.call('dbsize')")), ":0");
 }
+
+#[test]
+fn the_clock_counts_instructions_from_version_5_on() {
+    let wait = "local n = 0 while os.clock() < 0.001 do n = n + 1 end return {n > 100, os.clock() < 0.0011}";
+    let mut host = Host::new();
+    assert_eq!(run(&mut host, b"", wait), "*2 :1 :1");
+    let old = run(&mut Host::of_version(ClusterVersion::FOURTH), b"", wait);
+    assert!(old.contains("nonexistent global variable 'os'"), "{old}");
+
+    // Removing keys earns work, which must not set the clock back.
+    run(&mut host, b"", "for i = 1, 500 do redis.call('set', i, i) end");
+    let drain = "for i = 1, 500 do redis.call('del', i) end return os.clock() * 1e9";
+    assert_eq!(run(&mut host, b"", drain), run(&mut Host::new(), b"", drain));
+}
+
+#[test]
+fn a_bad_log_level_has_the_error_of_its_version() {
+    for (version, error) in [(4, "-ERR Invalid debug level."), (5, "-ERR Invalid log level.")] {
+        let reply = run(&mut Host::of_version(ClusterVersion(version)), b"", "redis.log(9, 'x')");
+        assert!(reply.starts_with(error), "{reply}");
+    }
+}

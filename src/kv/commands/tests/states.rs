@@ -209,7 +209,7 @@ fn disturbed(
         disturbance.begin(&mut groups);
     }
     groups.pass_time();
-    let before = groups.hashes();
+    let (before, keys_before) = (groups.hashes(), groups.keys());
     // Limits and slots that are elsewhere may be told by an error.
     let reply = request.send(&mut groups, route).filter(|reply| {
         reply[0] != b'-' || disturbance.is_none() || lines_of(request, reply) == expected.reply
@@ -217,11 +217,27 @@ fn disturbed(
     if reply.is_none() {
         assert!(disturbance.is_some(), "it is refused without a cause");
         assert_eq!(groups.hashes(), before, "a refusal has changed something");
-    } else if let Some(Disturbance::Obstacle(key, _)) = disturbance {
+    } else if let Some(Disturbance::Obstacle(key, obstacle)) = disturbance {
         // Across groups a command asks only for the keys that it turns out to need.
         let may_pass = route.crosses_groups() && request.key_count() > 1;
-        assert!(may_pass, "it has used a slot that is out of reach");
-        assert_eq!(groups.hashes()[key], before[key], "a slot that is out of reach has changed");
+        if matches!(obstacle, Obstacle::Held | Obstacle::Claimed) {
+            let name = (groups::KEYS[key].to_owned(), 0);
+            let has_no_keys =
+                request.sample.key_count == 0 && !uses_keyspace(request.sample.command);
+            assert!(may_pass || has_no_keys, "it has used a key that is locked");
+            assert_eq!(
+                groups.keys().get(&name),
+                keys_before.get(&name),
+                "a locked key has changed"
+            );
+        } else {
+            assert!(may_pass, "it has used a slot that is out of reach");
+            assert_eq!(
+                groups.hashes()[key],
+                before[key],
+                "a slot that is out of reach has changed"
+            );
+        }
     }
     groups.relieve();
     let reply = reply.or_else(|| request.send(&mut groups, route)).expect("it stays refused");

@@ -37,6 +37,25 @@ fn approximate_trimming_removes_whole_blocks() {
     );
 }
 
+/// The counts of version 5 are those of Redis.
+#[test]
+fn blocks_keep_their_places_and_have_fewer_entries_if_those_are_large() {
+    for (version, counts) in
+        [(ClusterVersion::FOURTH, [":0", ":0"]), (ClusterVersion::FIFTH, [":70", ":16"])]
+    {
+        let mut host = Host::of_version(version);
+        for _ in 0..120 {
+            host.say("XADD {t}s * a 1");
+            host.call(&["XADD", "{t}large", "*", "a", &"x".repeat(1_000)]);
+        }
+        host.say("XTRIM {t}s MAXLEN 90");
+        assert_eq!(
+            [host.say("XTRIM {t}s MAXLEN ~ 5"), host.say("XTRIM {t}large MAXLEN ~ 101")],
+            counts
+        );
+    }
+}
+
 #[test]
 fn every_reader_gets_what_was_added_since_it_began_to_wait() {
     let (mut host, read) = (Host::new(), "XREAD BLOCK 0 STREAMS {t}none {t}s $ $");

@@ -11,13 +11,14 @@
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
 use sunstar_commands::Id;
+use sunstar_store::indexes::LockMode;
 
 use super::watch::{forget, is_unchanged};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number, whole};
+use crate::calls::{Args, Outcome, named_keys, number, whole};
 use crate::commands::cross::elsewhere;
 use crate::planted::{Mistake, makes};
 
@@ -42,6 +43,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             Err(failure) if space.remote.is_none() || failure.is_limit() => return Err(failure),
             Err(_) => elsewhere::is_unchanged(space, key, sign)?,
             Ok(()) => {
+                space.use_key(key, LockMode::Exclusive)?;
                 here.push(pair);
                 is_unchanged(space, key, sign)?
             }
@@ -59,6 +61,13 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let start = reply.len();
         match run_queued(space, call, reply) {
             Ok(()) => {}
+            Err(Failure::Held) if space.remote.is_none() => {
+                // It waits for all its keys at once.
+                for args in queued.iter().filter_map(|call| arguments_of(call)) {
+                    named_keys::of_command(&args, space.usage.keys.get_mut());
+                }
+                return Err(Failure::Held);
+            }
             Err(failure) if failure.is_limit() && space.is_whole() => {
                 return Err(discarded(failure));
             }

@@ -17,7 +17,7 @@
 //!
 //! A command that meets a limit of Sunstar's own is undone, and is not remembered either.
 //!
-//! Across slots a blocking command cannot wait here, so its gateway tries it again and again, with `?` behind the sequence
+//! Across slots a blocking command cannot wait here, so its gateway tries it whenever a key is ready, with `?` behind the sequence
 //! until the timeout. Such a try that finds nothing replies null and is not remembered. The last one remembers the null array.
 //!
 //! A record holds the newest 128 sequences and 64 KiB; what is dropped raises the floor. It goes when its token
@@ -170,6 +170,16 @@ fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
         reply.integer(sequence.cast_signed());
     }
     Ok(())
+}
+
+/// Whether `ONCE` would reply without executing a command under this sequence.
+pub(crate) fn is_settled(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) -> bool {
+    number::natural(sequence).filter(|_| end_of(space, token).is_ok()).is_none_or(|sequence| {
+        let record = Record::of(space, token);
+        record.is_closed
+            || sequence <= record.floor
+            || record.told.iter().any(|(told, _)| *told == sequence)
+    })
 }
 
 /// Whether bytes from outside can be read as a record.

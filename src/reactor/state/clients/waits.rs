@@ -1,4 +1,4 @@
-//! The connections of clients that wait for an element.
+//! The connections of clients that wait for an element or a lock.
 //!
 //! Waiters are part of a group's state. Only the way to their clients is kept here, by the replica that answered their
 //! last call. If it is lost, a client learns its result with its next renewal.
@@ -9,6 +9,7 @@ use sunstar_base::call::arguments_of;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, SessionId, Slot, WallTime};
 use sunstar_kv::{self as kv, Machine};
+use sunstar_txn::locks::LOCKS;
 use sunstar_wire::client::WriteBatch;
 
 use crate::messages::requests::Origin;
@@ -82,5 +83,5 @@ pub(super) fn suspend(machine: &mut Machine, batch: &WriteBatch<'_>) {
 }
 
 fn id_in(call: &[u8]) -> Option<&[u8]> {
-    if let [b"BLOCK", _, id, ..] = arguments_of(call)?[..] { Some(id) } else { None }
+    if let [b"BLOCK" | LOCKS, _, id, ..] = arguments_of(call)?[..] { Some(id) } else { None }
 }

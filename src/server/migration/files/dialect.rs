@@ -39,10 +39,6 @@ pub(super) fn translate(mut words: Words, now_ms: i64) -> Vec<Words> {
             words.drain(at..words.len().min(at + 2));
         }
         b"RESTORE-ASKING" => words[0] = b"RESTORE".into(),
-        // Without consumer groups, its policies do not differ.
-        b"XDELEX" if let Some(ids) = counted(&words, "IDS", 1) => {
-            return vec![plain(b"XDEL", words, ids)];
-        }
         // Redis 8 logs `HINCRBYFLOAT` so. A hash that has lifetimes to keep is lost already.
         b"HSETEX" if let Some(pairs) = pairs_without_lifetime(&words) => {
             return vec![plain(b"HSET", words, pairs)];
@@ -61,14 +57,16 @@ pub(super) fn translate(mut words: Words, now_ms: i64) -> Vec<Words> {
 
 /// The row of a command that groups execute.
 pub(super) fn row(words: &Words) -> Option<&'static Command> {
-    Command::of_call(&words[0]).filter(|command| command.id.is_keyed())
+    Command::of_call(&words[0])
+        .filter(|command| command.id.is_keyed())
+        .map(|it| it.narrowed(words.get(1).map(Vec::as_slice)))
 }
 
 /// Of a command that Sunstar does not know, the first argument is taken for its key.
 pub(super) fn keys(words: &Words) -> Vec<Key<'_>> {
-    let Some(command) = Command::named(&words[0]) else {
-        let name = words.get(if words[0] == b"XGROUP" { 2 } else { 1 });
-        return name
+    let Some(command) = row(words).or_else(|| Command::named(&words[0])) else {
+        return words
+            .get(1)
             .map(|name| Key { name, is_written: true, is_input: true })
             .into_iter()
             .collect();
@@ -88,10 +86,9 @@ pub(super) fn has_patterns(words: &Words) -> bool {
     words[0] == b"SORT" && words.iter().skip(2).any(|word| word.contains(&b'*'))
 }
 
-/// Whether Sunstar lacks it, but it is known to change nothing but the hash or stream that it names.
+/// Whether Sunstar lacks it, but it is known to change nothing but the hash that it names.
 pub(super) fn is_confined(words: &Words) -> bool {
-    const NAMES: &str = "HEXPIRE HEXPIREAT HGETEX HPERSIST HPEXPIRE HPEXPIREAT HSETEX XACK XACKDEL XAUTOCLAIM \
-                         XCLAIM XGROUP XNACK";
+    const NAMES: &str = "HEXPIRE HEXPIREAT HGETEX HPERSIST HPEXPIRE HPEXPIREAT HSETEX";
     NAMES.split(' ').any(|name| name.as_bytes() == words[0])
 }
 
@@ -149,8 +146,7 @@ fn plain(name: &[u8], mut words: Words, items: Range<usize>) -> Words {
     words
 }
 
-/// Redis logs an approximate trim as an exact one, but leaves its `LIMIT`. The other options are newer than Redis 7.2,
-/// and concern consumer groups and producers.
+/// Redis logs an approximate trim as an exact one, but leaves its `LIMIT`. The options of producers are dropped.
 ///
 /// Returns whether it is a producer's repeat, which has no effect. Redis logs that as it came, with `*` for an ID.
 fn drop_stream_options(words: &mut Words) -> bool {
@@ -163,9 +159,8 @@ fn drop_stream_options(words: &mut Words) -> bool {
                 is_approximate = sign.is_some_and(|it| it == b"~");
                 (2 + usize::from(sign.is_some()), true)
             }
-            b"NOMKSTREAM" => (1, true),
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => (1, true),
             b"LIMIT" => (2, is_approximate),
-            b"KEEPREF" | b"DELREF" | b"ACKED" => (1, false),
             b"IDMPAUTO" => (2, false),
             b"IDMP" => (3, false),
             id => return has_producer && id == b"*",

@@ -107,7 +107,7 @@ fn flushes_and_swaps_reach_the_keys_that_no_command_names() {
 #[test]
 fn a_key_that_cannot_be_followed_is_named_wherever_it_ends_up() {
     let log = "HSET h f 1; HPEXPIREAT h 9 FIELDS 1 f; HSET h g 2; RENAME h renamed; \
-               XGROUP CREATE deleted g 0 MKSTREAM; DEL deleted; XGROUP CREATE set g 0; SET set 1; \
+               XGROUP CREATE deleted g 0; DEL deleted; XGROUP CREATE set g 0; SET set 1; \
                XGROUP CREATE due g 0; PEXPIREAT due 9";
     assert_eq!(after(&[], log), "0/set=1; due expired; renamed lost: command HPEXPIREAT");
     let base = [key(0, "s", Value::Unsupported(Kind("new".into())), None)];
@@ -119,6 +119,32 @@ fn a_key_that_cannot_be_followed_is_named_wherever_it_ends_up() {
 }
 
 #[test]
+fn a_large_stream_is_rebuilt_with_all_that_is_pending() {
+    let stream_after = |calls: &mut dyn Iterator<Item = Vec<u8>>| {
+        let (mut machine, mut found) = (super::machine::Machine::new(), None);
+        calls.for_each(|call| _ = machine.call(0, &call).unwrap());
+        machine
+            .for_each(|record| {
+                found = Some(record.value);
+                Ok(())
+            })
+            .unwrap();
+        let Some(Value::Collection(stream)) = found else { panic!("{found:?}") };
+        stream
+    };
+    let rest = "XGROUP CREATE s g 0;XREADGROUP GROUP g c COUNT 4 STREAMS s >;XREADGROUP GROUP g d STREAMS s >;\
+                XCLAIM s g d 0 3;XNACK s g FATAL IDS 2 7 6;XDEL s 4 9;XTRIM s MINID 3;XGROUP CREATE s h $";
+    let additions = (1..10).map(|id| format!("XADD s {id} f {}", "x".repeat(90_000)));
+    let lines = additions.chain(rest.split(';').map(str::to_owned));
+    let stream = stream_after(&mut lines.map(|it| crate::base::call::call_of(it.split(' '))));
+    let calls: Vec<_> = crate::server::migration::collections::calls(b"s", &stream, None).collect();
+    assert!(calls.len() > 2 && stream.stream_state().groups[0].pending.len() == 9);
+    let copy = stream_after(&mut calls.into_iter());
+    assert_eq!(copy.stream_state(), stream.stream_state());
+    assert!(copy.elements().eq(stream.elements()));
+}
+
+#[test]
 fn a_repeated_xadd_adds_and_trims_nothing() {
     let log = "XADD s IDMP p 1 1-1 a 1; XADD s IDMP p 1 * a 1; XADD s IDMPAUTO p 2-1 a 1; \
                XADD s IDMPAUTO p MAXLEN 0 * a 1";
@@ -127,8 +153,11 @@ fn a_repeated_xadd_adds_and_trims_nothing() {
 
 #[test]
 fn a_lost_expiry_is_not_kept_as_none() {
-    let log = "XADD s 1-1 a 1; PEXPIREAT s 2000000; XGROUP CREATE s g 0; SET s v KEEPTTL";
-    assert_eq!(after(&[], log), "s lost: command XGROUP");
+    let log = "XADD s 1-1 a 1; PEXPIREAT s 2000000; XSETID s x; SET s v KEEPTTL";
+    assert_eq!(
+        after(&[], log),
+        "s lost: command XSETID (ERR Invalid stream ID specified as stream command argument)"
+    );
 }
 
 #[test]
@@ -149,10 +178,11 @@ fn newer_spellings_become_commands_that_sunstar_has() {
     for (logged, plain) in [
         ("MSETEX 2 a 1 b 2 NX PXAT 7", "SET a 1 PXAT 7; SET b 2 PXAT 7"),
         ("SET a 1 IFEQ EX KEEPTTL", "SET a 1 KEEPTTL"),
-        ("XADD s ACKED IDMP p i MAXLEN = 5 LIMIT 9 1-1 LIMIT 1", "XADD s MAXLEN = 5 1-1 LIMIT 1"),
-        ("XTRIM s MINID = 3-0 LIMIT 9 DELREF", "XTRIM s MINID = 3-0"),
-        ("XDELEX s KEEPREF IDS 2 1-1 2-1", "XDEL s 1-1 2-1"),
-        ("XDELEX s IDS 1 2-1 DELREF", "XDEL s 2-1"),
+        (
+            "XADD s ACKED IDMP p i MAXLEN = 5 LIMIT 9 1-1 LIMIT 1",
+            "XADD s ACKED MAXLEN = 5 1-1 LIMIT 1",
+        ),
+        ("XTRIM s MINID = 3-0 LIMIT 9 DELREF", "XTRIM s MINID = 3-0 DELREF"),
         ("HSETEX h KEEPTTL FIELDS 1 f 0.5", "HSET h f 0.5"),
         ("HSETEX h fields 2 EX 1 b 2 FNX", "HSET h EX 1 b 2"),
         ("HSETEX h FIELDS 1 a 1 PXAT 7", "HSETEX h FIELDS 1 a 1 PXAT 7"),

@@ -82,13 +82,22 @@ fn change(channel: &[u8], message: &[u8]) -> Option<Notice> {
 /// Commands that change keys and cause no events.
 const SILENT: [&str; 4] = ["flushall", "flushdb", "swapdb", "sflush"];
 
-/// Commands that may load or make keys without events, even if Sunstar knows their names.
-const DOUBTFUL: [&str; 3] = ["debug", "replicaof", "slaveof"];
+/// Commands that may load, make or change keys without events, even if Sunstar knows their names.
+const DOUBTFUL: [&str; 9] = [
+    "debug",
+    "replicaof",
+    "slaveof",
+    "xack",
+    "xackdel",
+    "xautoclaim",
+    "xclaim",
+    "xnack",
+    "xreadgroup",
+];
 
 /// Commands that Sunstar lacks, but which are known to change no key without an event.
 const HARMLESS: &str = "bgrewriteaof bgsave hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
-                        hpexpiretime hpttl hsetex httl module psync replconf save sync waitaof xack xautoclaim xclaim \
-                        xgroup xinfo xpending xreadgroup";
+                        hpexpiretime hpttl hsetex httl module psync replconf save sync waitaof";
 
 /// What must stay the same for events to tell of every write.
 pub(super) struct Coverage {
@@ -218,6 +227,7 @@ mod tests {
             assert!(!after(harmless).is_broken_since(&earlier));
         }
         assert!(after("VADD:calls=1").doubt_since(&earlier).unwrap().contains("VADD"));
+        assert!(after("xack:calls=1").doubt_since(&earlier).unwrap().contains("xack"));
         assert!(at("info:calls=2").doubt_since(&earlier).unwrap().contains("reset"));
         assert!(after("flushdb:calls=1").is_broken_since(&earlier));
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::rules::Line;
+use super::streams;
 use crate::exceptions::{Exception, Verdict};
 use crate::reply::number;
 
@@ -60,7 +61,7 @@ pub(super) fn counterpart(line: &Line, ours: &[u8]) -> Vec<Line> {
         ("HRANDFIELD", 2..) => "HKEYS key",
         ("ZRANDMEMBER", 4) => "ZRANGE key 0 -1 WITHSCORES",
         ("ZRANDMEMBER", 2..) => "ZRANGE key 0 -1",
-        // Redis 7.2 refuses to sort numbers while `errno` still tells of an earlier command's overflow. This clears it.
+        // Redis refuses to sort numbers while `errno` still tells of an earlier command's overflow. This clears it.
         ("SORT" | "SORT_RO", 2..) => return vec![words("ZADD none XX 0.5 x"), line.clone()],
         _ => return vec![line.clone()],
     };
@@ -73,27 +74,16 @@ pub(super) fn counterpart(line: &Line, ours: &[u8]) -> Vec<Line> {
     vec![words(candidates), words("COPY key copy REPLACE"), removal, pop]
 }
 
-/// Sunstar has all of Redis 7.2's commands on hashes, and one of Redis 8.0.
-fn judge_hash_commands(ours: &[u8], theirs: &[u8]) -> Verdict {
-    let mut expected = Parts::of(theirs);
-    expected.values.push(b"hgetdel");
-    if ours[0] == theirs[0] && Parts::of(ours).sorted(1) == expected.sorted(1) {
-        Verdict::Excused(Exception::CommandList)
-    } else {
-        Verdict::Different
-    }
-}
-
 /// Judges the node's reply by Redis' replies to the [`counterpart`].
 pub(super) fn judge(line: &Line, ours: &[u8], replies: &[Vec<u8>]) -> Verdict {
     let theirs = &replies[replies.len() - 1];
     if ours == theirs {
         return Verdict::Same;
     }
-    if line[..] == ["ACL", "CAT", "hash"] {
-        return judge_hash_commands(ours, theirs);
-    }
     let name = line[0].as_str();
+    if matches!(name, "XINFO" | "XPENDING" | "XREADGROUP") && streams::are_alike(ours, theirs) {
+        return Verdict::Excused(Exception::StreamInfo);
+    }
     let has_scores = name.starts_with('Z') || name.starts_with("BZ") || name == "EXEC";
     let parts = |reply| match Parts::of(reply) {
         parts if has_scores => parts.without_negative_zero(),
@@ -106,7 +96,10 @@ pub(super) fn judge(line: &Line, ours: &[u8], replies: &[Vec<u8>]) -> Verdict {
         "SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER" => {
             (is_sample(line, &ours, &parts(&replies[0])), Exception::RandomChoice)
         }
-        "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SSCAN" | "ACL" => {
+        "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SSCAN" => {
+            (ours.sorted(1) == theirs.sorted(1), Exception::Order)
+        }
+        "HSCAN" | "ZSCAN" if line.iter().any(|word| word == "NOVALUES" || word == "NOSCORES") => {
             (ours.sorted(1) == theirs.sorted(1), Exception::Order)
         }
         "HGETALL" | "HSCAN" => (ours.sorted(2) == theirs.sorted(2), Exception::Order),

@@ -15,9 +15,11 @@ pub(super) fn exception(name: &str, word: &str, case: &Case<'_>) -> Option<Excep
     }
     let (applies, exception) = match (name, word, line.len()) {
         ("hello", ..) => (differ_in_version_and_id(ours, theirs), Exception::Hello),
-        ("acl" | "function" | "module" | "pubsub" | "script", "help", 2) => {
-            (explain_the_same_subcommands(name, case), Exception::Help)
-        }
+        (
+            "acl" | "client" | "function" | "module" | "pubsub" | "script" | "xgroup" | "xinfo",
+            "help",
+            2,
+        ) => (explain_the_same_subcommands(name, case), Exception::Help),
         ("command", "count", 2) => {
             let commands = catalogue.ours.iter().filter(|name| !name.contains('|'));
             (integer(ours) == commands.count().try_into().ok(), Exception::CommandList)
@@ -57,7 +59,7 @@ fn differ_in_version_and_id(ours: &[u8], theirs: &[u8]) -> bool {
         && elements(ours).chunks(2).zip(elements(theirs).chunks(2)).all(is_alike)
 }
 
-/// The first line is the same, and so are the subcommands that are served. Their explanations are indented.
+/// The first line is the same, and so are the subcommands that both have. Their explanations are indented.
 fn explain_the_same_subcommands(name: &str, case: &Case<'_>) -> bool {
     let (ours, theirs) = (elements(case.ours), elements(case.theirs));
     let subcommands = |lines: &[&[u8]]| -> BTreeSet<String> {
@@ -69,7 +71,8 @@ fn explain_the_same_subcommands(name: &str, case: &Case<'_>) -> bool {
     };
     !ours.is_empty()
         && ours.first() == theirs.first()
-        && subcommands(&ours) == &subcommands(&theirs) & &case.catalogue.ours
+        && &subcommands(&ours) & &case.catalogue.theirs
+            == &subcommands(&theirs) & &case.catalogue.ours
 }
 
 /// Redis finds no key in `PFMERGE key`, and may take another `STORE` than the last for the one that counts.
@@ -153,7 +156,12 @@ impl Catalogue {
             2 => {
                 name == b"wait"
                     && elements(ours) == [b"+noscript\r\n"]
-                    && &head(theirs)[1..] == b"0"
+                    && elements(theirs) == [b"+blocking\r\n"]
+            }
+            6 if name == b"wait" => {
+                let mut categories = BTreeSet::from_iter(elements(ours));
+                categories.insert(b"+@blocking\r\n")
+                    && categories == BTreeSet::from_iter(elements(theirs))
             }
             7 if WITHOUT_TIPS.contains(&name) => &head(ours)[1..] == b"0",
             // Categories and tips are sets.

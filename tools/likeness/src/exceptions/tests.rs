@@ -90,10 +90,6 @@ fn a_refusal_needs_its_cause() {
     fails("FLUSHALL", ["+QUEUED", ""], &queued);
     fails("GET k", ["+QUEUED", ""], &queued);
     fails("CLIENT REPLY ON", ["+QUEUED", ""], &queued);
-    let syntax = "-ERR·syntax·error";
-    excuses_only(Exception::BitcountUnit, "BITCOUNT k -1 -5 x", [":0", ""], &[syntax, ":1"]);
-    fails("BITCOUNT k -1 -5 BIT", [":0", ""], syntax);
-    fails("BITCOUNT k 0 5 x", [":0", ""], syntax);
 }
 
 #[test]
@@ -167,7 +163,7 @@ fn a_description_differs_only_in_the_named_fields() {
         format!("*10 {name} :1 {flags} :0 :0 :0 *0 {tips} *0 {rest}")
     };
     let one = |name, flags, tips| format!("*1 {}", row(name, flags, tips, "*0"));
-    let (wait, save) = (one("wait", "*0", "*0"), one("acl|save", "*0", "*1 tip"));
+    let (wait, save) = (one("wait", "*1 +blocking", "*0"), one("acl|save", "*0", "*1 tip"));
     info("COMMAND INFO nosuch", "*1 $-1", &["*1 *-1", "*0"]);
     info(
         "COMMAND INFO wait",
@@ -201,7 +197,7 @@ fn lists_differ_by_the_commands_that_one_server_lacks() {
         help,
         &["*2 +MODULE +LIST", "*1 +MODULE", "*2 +X +LIST", "-ERR"],
     );
-    let hello = ["*6 version 7.2.11 id :3 proto :2", ""];
+    let hello = ["*6 version 7.4.7 id :3 proto :2", ""];
     let planted =
         ["*6 version 7.4.0 id :9 proto :2", "*6 version 7.4.0 id :9 proto :3", "*2 version 7.4.0"];
     excuses_only(Exception::Hello, "HELLO 2", hello, &planted);
@@ -223,4 +219,12 @@ fn keys_of_a_command_differ_only_where_redis_names_the_wrong_ones() {
     fails("COMMAND GETKEYS ZUNIONSTORE d 0 a", [invalid, ""], "*1 d");
     fails("COMMAND GETKEYS ZUNION 01 a", ["*1 a", ""], invalid);
     fails("COMMAND GETKEYSANDFLAGS GET a", ["*1 *2 a *2 +RO +access", ""], "*1 *2 a *1 +RO");
+}
+
+#[test]
+fn a_payload_differs_only_in_its_version_and_checksum() {
+    let ours = "\0\x05v1045\x0b\x002~j\x0e?&'9";
+    let theirs = ["\0\x05v1045\x0c\0checksum", "v1045"];
+    let planted = [ours, &ours.replace('v', "w"), &ours.replace('j', "k"), "$-1"];
+    excuses_only(Exception::DumpVersion, "DUMP k", theirs, &planted);
 }

@@ -6,14 +6,15 @@ use std::sync::LazyLock;
 use fastrand::Rng;
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
-use sunstar_base::locked_key::{self, LockedKey};
 use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 use sunstar_commands::generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
+use sunstar_txn::locks::TAKEN;
 use sunstar_txn::{Answer, Step, Transaction};
 
+use crate::commands::tests::locks::take;
 use crate::state::transactions::unfinished;
 use crate::{Allowance, Command, Limits, Machine, Operation, Place, SlotState, Status};
 
@@ -170,9 +171,7 @@ impl Groups {
     }
 
     pub(super) fn maybe_claim(&mut self, nonce: u64, key: usize) -> bool {
-        let stakes = locked_key::bytes_of(&[LockedKey::of_key(SLOTS[key], KEYS[key].as_bytes())]);
-        let call = [Step::Claim.of_claim(nonce), call_of([stakes])].concat();
-        self.write(SLOTS[key], &call) == Some(Answer::Claimed(Vec::new()).to_bytes())
+        self.write(SLOTS[key], &take(nonce, &[KEYS[key]])).as_deref() == Some(TAKEN)
     }
 
     /// Applies a step that nothing may refuse, also if the memory has filled up meanwhile.
@@ -240,7 +239,10 @@ impl Groups {
             let tables = self.machine(slot).tables();
             let hashes = tables.slot_entries(slot, 0).map(Entry::recomputed_content_hash);
             assert_eq!(hashes.fold(0, u64::wrapping_add), tables.slot_content_hash(slot));
-            assert!(tables.serves(slot) && unfinished(tables).next().is_none(), "slot {slot}");
+            assert!(
+                tables.serves(slot) && !tables.has_locks() && unfinished(tables).next().is_none(),
+                "slot {slot}"
+            );
         }
     }
 

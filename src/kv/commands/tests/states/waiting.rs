@@ -2,8 +2,8 @@
 
 use fastrand::Rng;
 use sunstar_base::call::call_of;
-use sunstar_commands::Flags;
 use sunstar_commands::generator::KEYS_MAX;
+use sunstar_commands::{Flags, Id};
 
 use super::gateway::{Form, Request, Route, block};
 use super::groups::{Fill, Groups, KEYS, SLOTS};
@@ -30,18 +30,33 @@ fn meet_states(request: &Request, random: &mut Rng) {
     }
 }
 
+/// Keys with nothing to take. A consumer waits only in a group, and is created even by a wait that is cancelled.
+fn prepare(request: &Request) -> Groups {
+    let mut groups = request.prepare(Route::Direct, [Fill::Absent; KEYS_MAX]);
+    if let (Id::XREADGROUP, [_, _, group, consumer, ..]) =
+        (request.sample.command.id, &request.sample.words[..])
+    {
+        groups.pass_time();
+        for (key, &slot) in KEYS.iter().zip(&*SLOTS).take(request.key_count()) {
+            groups.write(slot, &call_of(["XGROUP", "CREATE", key, group, "0", "MKSTREAM"]));
+            groups.write(slot, &call_of(["XGROUP", "CREATECONSUMER", key, group, consumer]));
+        }
+    }
+    groups
+}
+
 /// `key` gets the elements. The disturbance begins before that if it `is_early`, and otherwise before the `step`.
 fn meet(request: &Request, key: usize, (disturbance, is_early): (Disturbance, bool), step: &str) {
     let _named = Named((key, disturbance, is_early, step));
-    let [mut groups, mut undisturbed] =
-        [(); 2].map(|()| request.prepare(Route::Direct, [Fill::Absent; KEYS_MAX]));
+    let [mut groups, mut undisturbed] = [(); 2].map(|()| prepare(request));
     let call = request.call(&groups, 0);
     let is_waiting = |reply: &[u8]| Notice::read(reply).is_some();
     if !is_waiting(&block(&mut groups, "START", &call).unwrap()) {
-        // `XREAD` without `BLOCK`.
-        return assert!(request.sample.command.reads());
+        // A reader of streams without `BLOCK`, or of its history.
+        return assert!(matches!(request.sample.command.id, Id::Stream(_)));
     }
-    let commands = request.sample.content.commands(KEYS[key], key);
+    let mut commands = request.sample.content.commands(KEYS[key], key);
+    commands.retain(|words| !words[0].ends_with("GROUP"));
     let push = [call_of(["EXEC", "0"]), call_of(commands.iter().map(call_of))].concat();
     let maybe_push = |it: &mut Groups| it.write(SLOTS[key], &push).is_some_and(|it| it[0] != b'-');
     if is_early {

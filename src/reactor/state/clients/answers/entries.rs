@@ -8,7 +8,8 @@ use sunstar_base::{GroupId, WallTime};
 use sunstar_kv::{self as kv, Machine, Place, Progress, SessionError, Sliced, Suspended};
 use sunstar_raft as raft;
 use sunstar_wire::client::{
-    Answer, OperationKind, Outcome, ReplyHead, Request, Status, WriteBatch, parse_request,
+    APART, Answer, FOLLOWS, OperationKind, Outcome, ReplyHead, Request, Status, WriteBatch,
+    parse_request,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 
@@ -260,7 +261,7 @@ impl Answers {
         let &Recipient { origin, group, signpost, time } = recipient;
         let (mut row, reply) = (convert::row_of(answer), answer.reply.as_deref());
         match answer.status {
-            // The slot is here, and a transaction holds it.
+            // The slot is here, and a key is locked.
             kv::Status::WrongSlot if answer.number == 1 => row.number = group.0.into(),
             kv::Status::WrongSlot => {
                 row.number = whom_to_ask(signpost, group, command.map(|it| it.operation.slot()));
@@ -337,9 +338,12 @@ fn execute<'b>(
     if batch.session == SUSPENDING {
         waits::suspend(machine, batch);
     }
-    let follows = |place: Place| batch.follows((place.position - first.position) as usize);
+    let has =
+        |flag| move |place: Place| batch.has_flag((place.position - first.position) as usize, flag);
+    let (follows, is_apart) = (has(FOLLOWS), has(APART));
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
     session.set_chains(&follows);
+    session.set_streams(&is_apart);
     session.set_owner(owner_of(terms));
     if let Some(bytes) = string_max_of(terms) {
         session.limit_strings(bytes);

@@ -76,7 +76,7 @@ impl Answers {
             self.counters.reads += self.builder.len() as u64;
             self.builder.renumber(Status::WrongSlot, |slot| {
                 match u16::try_from(slot).ok().and_then(Slot::new) {
-                    // A transaction holds it, or another slot that the call needs.
+                    // A key is locked.
                     Some(slot) if machine.slot_state(slot) == kv::SlotState::Served => {
                         context.group.0.into()
                     }
@@ -151,15 +151,18 @@ fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilde
 fn call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let owner = owner_of(operation.expected);
-    match operation.slot().map(|slot| machine.call_for(owner, slot, operation.value)) {
-        Some(Ok((kv::Status::WindowExceeded, _))) => {
+    match operation.slot().map(|slot| machine.answer_call(owner, slot, operation.value)) {
+        Some((kv::Status::WindowExceeded, _)) => {
             builder.push(answer(Status::ReplyFull, sources::MISSING, applied), None);
         }
-        Some(Ok((status, reply))) => {
+        Some((kv::Status::WrongSlot, wanted)) => {
+            builder.push(wrong_slot(operation, applied), Some(&wanted));
+        }
+        Some((status, reply)) => {
             let looked_up = machine.take_lookups().number();
             builder.push(answer(convert::status_of(status), looked_up, applied), Some(&reply));
         }
-        Some(Err(kv::WrongSlot)) => builder.push(wrong_slot(operation, applied), None),
+
         None => builder.push(answer(Status::UnknownCommand, 0, applied), None),
     }
 }
@@ -177,7 +180,8 @@ fn get_all<'a>(
         match value {
             _ if is_cut => builder.push(answer(Status::ReplyFull, 0, applied), None),
             Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
-            Err(kv::Status::WrongSlot) => builder.push(wrong_slot(&operation, applied), None),
+            Err(kv::Status::WrongSlot) => builder
+                .push(wrong_slot(&operation, applied), Some(&machine.wanted_to_get(operation.key))),
             Err(status) => {
                 is_cut = status == kv::Status::ValueTooLarge;
                 builder.push(answer(convert::status_of(status), 0, applied), None);

@@ -1,0 +1,139 @@
+//! Holds the keys of a call against the lock table. A call that meets a lock is undone, and tells what it waits for.
+
+use sunstar_commands::Id;
+use sunstar_store::indexes::{KeyLock, LockMode};
+use sunstar_store::table::{Located, Name};
+
+use super::arguments::Args;
+use super::failure::{Failure, Outcome};
+use super::keyspace::Keyspace;
+use super::usage::{Role, Usage};
+use crate::locks::conflicts::{Conflict, Locker, needed};
+use crate::locks::queue::Wanted;
+use crate::planted::{Mistake, makes};
+
+impl Keyspace<'_> {
+    #[inline]
+    fn heeds_locks(&self) -> bool {
+        match self.usage.role {
+            Role::Command => self.tables().has_locks(),
+            role => role == Role::Transaction,
+        }
+    }
+
+    /// Fails if a key of the command is locked. Its keys are in scope.
+    #[inline]
+    pub(crate) fn use_keys(&self, args: Args<'_>) -> Outcome {
+        if self.heeds_locks() { self.use_each_key(args) } else { Ok(()) }
+    }
+
+    #[inline(never)]
+    fn use_each_key(&self, args: Args<'_>) -> Outcome {
+        let mode = LockMode::of(args.command.reads());
+        match args.id() {
+            Id::CALL_COUNTSLOT
+            | Id::CALL_COUNTSLOTS
+            | Id::CALL_FLUSHSLOT
+            | Id::CALL_KEYSSLOT
+            | Id::CALL_LOADSLOT
+            | Id::CALL_RANDOMSLOT
+            | Id::CALL_SCANSLOT
+            | Id::CALL_SCANSLOTS
+            | Id::CALL_SLOTHASH => self.use_all(KeyLock::of_slot(self.slot, mode)),
+            Id::CALL_SWAPSLOTS => self.use_all(KeyLock::of_all(mode)),
+            // It goes on behind a lock, so that it waits for all its keys at once.
+            _ => {
+                args.keys().map(|key| self.use_key(key, mode)).reduce(Result::and).unwrap_or(Ok(()))
+            }
+        }
+    }
+
+    /// The same of one key.
+    pub(crate) fn use_key(&self, key: &[u8], mode: LockMode) -> Outcome {
+        if !self.heeds_locks() {
+            return Ok(());
+        }
+        let (tables, slot, name) = (self.tables(), self.slot_of(key), Name::of_key(key));
+        if makes(Mistake::HeldNeighbourUsed) && slot != self.slot
+            || makes(Mistake::HeldSlotRead) && self.is_read()
+            || makes(Mistake::AbsentKeyUnlocked) && !self.has(key)
+        {
+            return Ok(());
+        }
+        let (at, name) =
+            (Located { slot, hash: name.hash() }, Name { database: self.scope.database, ..name });
+        if self.usage.role == Role::Transaction
+            && let Some(deadline) = tables.first_deadline(slot, name)
+        {
+            let (date, is_due) = (
+                deadline.saturating_add_signed(tables.date_ahead_ms(slot)),
+                deadline <= tables.now_ms(slot),
+            );
+            self.usage.expiries.update(|(last, next)| {
+                if is_due { (last.max(date), next) } else { (last, next.min(date)) }
+            });
+        }
+        self.use_all(needed(tables, at, name, mode))
+    }
+
+    /// The same of all keys that a lock would cover.
+    pub(crate) fn use_all(&self, key: KeyLock) -> Outcome {
+        if !self.heeds_locks() {
+            return Ok(());
+        }
+        let mut keys = self.usage.keys.borrow_mut();
+        if keys.len() >= 2 * KeyLock::LIST_MAX {
+            KeyLock::normalize(&mut keys);
+        }
+        keys.push(key);
+        self.blocker_of(key).map_or(Ok(()), |conflict| Err(self.meet(conflict)))
+    }
+
+    pub(crate) fn blocker_of(&self, key: KeyLock) -> Option<Conflict> {
+        let Usage { locker, ref owned, .. } = self.usage;
+        let conflict = locker.blocker(self.tables(), key)?;
+        if key.is_within(owned) {
+            Locker { seniority: Some(0), ..locker }.blocker(self.tables(), key)
+        } else {
+            Some(conflict)
+        }
+    }
+
+    /// Fails unless every key of the database is in scope, and may be read.
+    pub(crate) fn check_all_slots(&self) -> Outcome {
+        let (tables, key) = (self.tables(), KeyLock::of_all(LockMode::Shared));
+        if !(self.scope.is_across && tables.has_all_slots()) || self.remote.is_some() {
+            return Err(Failure::Elsewhere);
+        }
+        match tables.has_holds() {
+            _ if makes(Mistake::KeyspaceIgnoresHolds) => Ok(()),
+            true => Err(self.meet(Conflict { key, owner: 0, since: 0 })),
+            false => self.use_all(key),
+        }
+    }
+
+    /// Runs `work` with another usage, which is returned too.
+    pub(crate) fn using<T>(
+        &mut self,
+        usage: Usage,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> (T, Usage) {
+        let before = std::mem::replace(&mut self.usage, usage);
+        let result = work(self);
+        (result, std::mem::replace(&mut self.usage, before))
+    }
+
+    /// What the client of a call that has met a lock is to wait for; empty if it can only ask again.
+    #[cold]
+    pub(crate) fn wanted(&self) -> Vec<u8> {
+        let Some(conflict) = self.usage.conflict.get() else { return Vec::new() };
+        let mut keys = self.usage.keys.take();
+        // With a key reserved it would wait for itself. Without any keys it waits for one lock in particular.
+        if self.usage.locker.seniority.is_some() {
+            keys.clear();
+        }
+        let behind = if keys.is_empty() { conflict.owner } else { 0 };
+        keys.push(conflict.key);
+        Wanted { behind, keys }.into_bytes(self.tables())
+    }
+}

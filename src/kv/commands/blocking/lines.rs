@@ -1,0 +1,103 @@
+//! The line of waiters at each key, in the order of their arrival.
+
+use sunstar_base::Slot;
+use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::table::Name;
+
+use super::records::{KEPT_MS, place_of};
+use crate::calls::Outcome;
+use crate::calls::failure::fixed;
+use crate::calls::keyspace::Keyspace;
+use crate::planted::{Mistake, makes};
+use crate::state::waiters::Waiter;
+
+/// How often a waiter is to be renewed, and how long its lease lasts. In milliseconds.
+const RENEWAL_MS: u64 = 1_000;
+const LEASE_MS: u64 = 3_000;
+
+/// Waiters for one key, at most: one entry may serve them all.
+const LINE_MAX: usize = 65_536;
+
+/// Fails if one of the lines has no room for a new waiter.
+pub(super) fn make_room(space: &mut Keyspace<'_>, lines: &[u64]) -> Outcome {
+    for &line in lines {
+        // Waiters whose clients died must not pile up at a key that nobody pushes to.
+        for _ in 0..2 {
+            if let Some((slot, first, None)) = waiter_at(space, line, 0) {
+                space.within(slot, space.scope, |space| leave(space, &first, &[line]));
+            }
+        }
+        if line_in(space, line).is_some_and(|line| line.len() >= LINE_MAX) {
+            return Err(fixed("ERR too many clients wait for this key"));
+        }
+    }
+    Ok(())
+}
+
+/// Gives the waiter a lease, and a place in each of its lines where it has none.
+pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
+    let (now, member) = (space.now_ms(), &member_of(space.slot, name));
+    waiter.lease = (now + LEASE_MS).min(waiter.deadline);
+    waiter.leadership = space.tables().moment().leadership;
+    space.put_record(name, &waiter.encode(), now + KEPT_MS);
+    for (slot, line) in waiter.lines.iter().copied().map(place_of) {
+        let expiry = space.tables().now_ms(slot) + KEPT_MS;
+        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
+        cursor.edit(Kind::SortedSet, |line| {
+            if !line.contains(member) {
+                let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
+                let is_first = makes(Mistake::NewestWaiterFirst) && !line.is_empty();
+                line.set_score(
+                    member,
+                    if is_first { line.at(0).score() - 1.0 } else { last + 1.0 },
+                );
+            }
+        });
+        cursor.set_expiry(expiry);
+    }
+}
+
+/// All waiters come back at the same moments, so that their renewals share log entries.
+pub(super) const fn next_renewal(now: u64) -> u64 {
+    (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS)
+}
+
+pub(super) fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
+    leave(space, name, &waiter.lines);
+    space.record_cursor(name).remove();
+}
+
+pub(super) fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
+    let (member, tables) = (member_of(space.slot, name), space.tables_mut());
+    for (slot, line) in lines.iter().copied().map(place_of) {
+        if tables.serves(slot) {
+            let mut cursor = tables.live_cursor(slot, Name::of_record(&line));
+            cursor.edit(Kind::SortedSet, |line| line.remove(&member));
+        }
+    }
+}
+
+/// The slot and name at a place in a line, and its waiter if that still waits there.
+pub(super) fn waiter_at(
+    space: &Keyspace<'_>,
+    line: u64,
+    rank: usize,
+) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
+    let members = line_in(space, line)?;
+    let (slot, name) = members.range(rank..rank + 1).next()?.name.split_first_chunk()?;
+    let (slot, tables) = (Slot::new(u16::from_le_bytes(*slot))?, space.tables());
+    let waiter =
+        Waiter::find(tables, slot, name).filter(|it| tables.owns(slot) && it.lines.contains(&line));
+    Some((slot, name.to_vec(), waiter))
+}
+
+/// What stands for a waiter in a line.
+fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
+    [&slot.number().to_le_bytes(), name].concat()
+}
+
+fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
+    let (slot, name) = place_of(line);
+    let record = space.tables().live(slot, Name::of_record(&name))?;
+    record.collection().filter(|line| line.kind() == Kind::SortedSet)
+}

@@ -1,0 +1,82 @@
+//! Keys that are locked for a blocked client which cannot be served within the entry that has filled them.
+//!
+//! Its command needs other groups, or another key that is locked. No later command takes the element meanwhile, and those
+//! behind it in the line wait until the key is released.
+
+use sunstar_base::Slot;
+use sunstar_base::scope::Scope;
+use sunstar_store::collection::Kind;
+use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
+use sunstar_store::table::{Entry, Located};
+
+use crate::calls::keyspace::Keyspace;
+use crate::calls::named_keys::of_command;
+use crate::locks::conflicts::find;
+use crate::locks::leases::{self, LEASE_MS};
+use crate::state::waiters::token_of;
+
+/// The rank of a waiter that does not say since when it waits.
+pub(super) const YOUNGEST: u64 = u64::MAX;
+
+/// Locks a key of a database for the waiter of this name and rank.
+pub(super) fn reserve(
+    space: &mut Keyspace<'_>,
+    (name, rank): (&[u8], u64),
+    (database, key): (u8, &[u8]),
+    mode: LockMode,
+) {
+    let at = Located::of_key(key);
+    let record = LockKind::Reserved.name(owner_of(name), rank, &[KeyLock::of_key(at, mode)]);
+    leases::put(space.tables_mut(), at.slot, &record, &[&[database], key].concat(), LEASE_MS);
+}
+
+/// Whether a waiter has the key to itself.
+pub(super) fn is_taken(space: &Keyspace<'_>, key: &[u8]) -> bool {
+    let (tables, lock) =
+        (space.tables(), || KeyLock::of_key(Located::of_key(key), LockMode::Shared));
+    tables.has_locks() && find(tables, lock(), |it| it.kind == LockKind::Reserved).is_some()
+}
+
+/// Opens to a waiter's command what is reserved for it, and returns the slots of that.
+pub(super) fn enter(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]]) -> Vec<Slot> {
+    let mut keys = Vec::new();
+    if space.tables().has_locks() {
+        of_command(command, &mut keys);
+    }
+    let own = |key: KeyLock| {
+        leases::owned(space.tables(), key.slot()?, LockKind::Reserved, owner_of(name))
+    };
+    let (slots, ranks): (Vec<_>, Vec<_>) =
+        keys.into_iter().filter_map(own).map(|it| (it.keeper, it.rank)).unzip();
+    space.usage.locker.seniority = ranks.first().copied();
+    slots
+}
+
+/// Passes what is reserved for a waiter in these slots on to the next ones.
+pub(super) fn release(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    slots: impl IntoIterator<Item = Slot>,
+) {
+    for slot in slots {
+        while let Some(lock) =
+            leases::owned(space.tables(), slot, LockKind::Reserved, owner_of(name))
+        {
+            let value =
+                space.tables().record_of(lock).map(|it| it.value().to_vec()).unwrap_or_default();
+            let record = lock.name.clone();
+            leases::remove(space.tables_mut(), slot, &record);
+            let Some((&database, key)) = value.split_first() else { continue };
+            space.within(slot, Scope::of(database), |space| {
+                // Only a stream has waiters to tell that it is gone.
+                let kind = space.entry(key).and_then(Entry::kind).unwrap_or(Kind::Stream);
+                space.note_created(key, kind);
+            });
+        }
+    }
+}
+
+/// The IDs of one client's watchers, and of the pop that follows, differ only behind a slash.
+fn owner_of(name: &[u8]) -> u64 {
+    token_of(name.split(|&byte| byte == b'/').next().unwrap_or(name))
+}

@@ -1,0 +1,111 @@
+//! Keeps the order of a pipeline whose commands run in several groups at once.
+//!
+//! Its gateway first locks all their keys, and only then sends the commands. So whoever sees the effect of one command cannot
+//! find the key of another as it was before. That is two-phase locking without a commit: each command stands by itself, and
+//! a lock that is left behind just lapses.
+
+use sunstar_store::indexes::{KeyLock, Lock, LockKind};
+use sunstar_txn::encoding::take_word;
+use sunstar_txn::locks::TAKEN;
+use sunstar_txn::{Answer, CROSS, WITHIN};
+
+use crate::calls::Outcome;
+use crate::calls::failure::{Failure, MALFORMED, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::locks::conflicts::{Conflict, Locker, find};
+use crate::locks::leases::{self, LEASE_MS};
+use crate::locks::queue::{self, Turn};
+use crate::planted::{Mistake, makes};
+
+const LAPSED: Failure = fixed(
+    "TRYAGAIN it has reached its group too late to keep its place in the pipeline. Nothing was executed",
+);
+
+/// `LOCKS TAKE`. It waits for nobody, so anybody may wait for it.
+pub(crate) fn take(
+    space: &mut Keyspace<'_>,
+    (nonce, ticket): (u64, u64),
+    mut keys: Vec<KeyLock>,
+    reply: &mut Reply,
+) {
+    let (keeper, tables) = (space.slot, space.tables_mut());
+    let (turn, can_keep) = (Turn::of(tables, keeper, ticket), !queue::is_leaving(tables, keeper));
+    let is_free = |key: KeyLock| {
+        can_keep
+            && key.slot().is_some_and(|slot| tables.serves(slot))
+            && find(tables, key, |it| it.kind.is_granted() || turn.follows(it)).is_none()
+    };
+    let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
+    queue::leave(tables, keeper, ticket);
+    if !keys.is_empty() {
+        leases::put(tables, keeper, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
+    }
+    let mut answer = TAKEN.to_vec();
+    KeyLock::write_list(&refused, &mut answer);
+    reply.encoded(&answer);
+}
+
+/// `RELEASE`.
+pub(super) fn release(space: &mut Keyspace<'_>, mut nonce: &[u8], reply: &mut Reply) -> Outcome {
+    let (nonce, tables) = (take_word(&mut nonce).ok_or(MALFORMED)?, space.tables());
+    let lock = leases::owned(tables, space.slot, LockKind::Pipeline, nonce);
+    if let Some(name) =
+        lock.map(|it| it.name.clone()).or_else(|| tables.name_of_claim(nonce, space.slot))
+    {
+        space.record_cursor(&name).remove();
+    }
+    reply.ok();
+    Ok(())
+}
+
+/// If the call begins with `IN`: opens its keys to it, and returns the rest. The caller leaves the slot afterwards.
+#[inline]
+pub(crate) fn enter<'a, 'b>(
+    space: &mut Keyspace<'_>,
+    args: &'a [&'b [u8]],
+) -> Result<&'a [&'b [u8]], Failure> {
+    match *args {
+        [CROSS, WITHIN, mut nonce, _, ..] if space.rules().has_holds() => {
+            let is_in = enter_lock(space, take_word(&mut nonce).ok_or(MALFORMED)?);
+            if is_in || makes(Mistake::LapsedClaimEntered) { Ok(&args[3..]) } else { Err(LAPSED) }
+        }
+        _ => Ok(args),
+    }
+}
+
+/// A lock that entries use does not lapse, however long its commands take together.
+fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
+    let (slot, tables) = (space.slot, space.tables());
+    let Some(lock) = leases::owned(tables, slot, LockKind::Pipeline, nonce) else {
+        let is_claimed = tables.enter_claim(nonce, slot);
+        if is_claimed && space.is_in_entry() {
+            space.tables_mut().renew_claim((nonce, slot), LEASE_MS);
+        }
+        return is_claimed;
+    };
+    tables.enter_slot(slot);
+    if tables.lease_left(lock) < LEASE_MS / 2 && space.is_in_entry() {
+        let (keeper, name) = (lock.keeper, lock.name.clone());
+        leases::put(space.tables_mut(), keeper, &name, &[], LEASE_MS);
+    }
+    // A client that one of its commands wakes has its turn after the others.
+    space.usage.locker = Locker { owner: Some(nonce), seniority: Some(0) };
+    true
+}
+
+/// `PAST`: a read of many slots waits for the pipelines that it has found at first. It would starve if it waited for later ones
+/// too. Returns them, if this is that first time and there are any.
+pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+    let tables = space.tables();
+    let locks =
+        tables.locks().filter(|it| it.kind == LockKind::Pipeline).map(|it| (it.owner, Some(it)));
+    let mut all = locks.chain(tables.claim_nonces().map(|nonce| (nonce, None)));
+    if known.is_empty() {
+        let found: Vec<_> = all.flat_map(|(nonce, _)| nonce.to_le_bytes()).collect();
+        return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));
+    }
+    let wait_for = |lock: &Lock| space.meet(Conflict::of((lock, lock.keys[0].exclusive())));
+    let earlier = all.find(|(nonce, _)| known.as_chunks().0.contains(&nonce.to_le_bytes()));
+    earlier.map_or(Ok(None), |(_, lock)| Err(lock.map_or(Failure::Held, wait_for)))
+}

@@ -1,0 +1,155 @@
+//! A transaction as `TRY` and `HOLD` name it, and what follows for its locks and its date in one slot.
+
+use sunstar_store::indexes::{KeyLock, LockMode};
+use sunstar_txn::dating::{Terms, Timing, Validity};
+use sunstar_txn::locks::ticket_of;
+use sunstar_txn::{Answer, Transaction};
+
+use super::answers::{refuse, tell};
+use super::hold::Hold;
+use crate::calls::Outcome;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::usage::{Role, Usage};
+use crate::locks::conflicts::{Conflict, Locker};
+use crate::locks::queue::Turn;
+use crate::planted::{Mistake, makes};
+
+#[derive(Clone, Copy)]
+pub(super) struct Proposal {
+    pub(super) transaction: Transaction,
+    /// `None` before cluster version 5, and from the Rust clients of that time.
+    pub(super) terms: Option<Terms>,
+}
+
+/// Why a step cannot go on now.
+#[derive(Clone, Copy)]
+pub(super) enum Refusal {
+    Locked(Conflict),
+    /// This group's clock has yet to reach a date of expiry that the transaction has passed.
+    Premature,
+}
+
+impl Proposal {
+    pub(super) fn read(space: &Keyspace<'_>, mut bytes: &[u8]) -> Option<Self> {
+        let transaction = Transaction::take(&mut bytes)?;
+        Some(Self {
+            transaction,
+            terms: Terms::take(&mut bytes).filter(|_| space.rules().locks_keys()),
+        })
+    }
+
+    pub(super) fn is_woken(&self) -> bool {
+        self.terms.is_some_and(|terms| terms.is_woken)
+    }
+
+    pub(super) fn turn(&self, space: &Keyspace<'_>) -> Turn {
+        let Transaction { since, nonce, .. } = self.transaction;
+        Turn::of(
+            space.tables(),
+            space.slot,
+            self.terms.map_or(ticket_of(since, nonce), |it| it.ticket),
+        )
+    }
+
+    /// What its commands begin with. The hold of a range has waited for the locks in it, but not for later reservations.
+    pub(super) fn usage(&self, hold: &Hold) -> Usage {
+        let seniority = (self.is_woken() || hold.last.is_some()).then_some(self.transaction.since);
+        let locker = Locker { owner: Some(self.transaction.nonce), seniority };
+        let whole = || {
+            hold.is_renewed.then_some(KeyLock::of_all(LockMode::Exclusive)).into_iter().collect()
+        };
+        Usage {
+            locker,
+            owned: hold.keys.clone().unwrap_or_else(whole),
+            ..Usage::new(Role::Transaction)
+        }
+    }
+
+    /// Gives the hold the proposed date, unless this group's clock is too far from it. Returns whether it has that date.
+    pub(super) fn date(&self, space: &Keyspace<'_>, hold: &mut Hold) -> bool {
+        let Some(terms) = self.terms.filter(|_| !makes(Mistake::OwnDates)) else { return false };
+        if terms.suits(space.date()) || terms.is_confirmed && self.transaction.home == space.slot {
+            hold.circumstances.set_date(terms.date);
+        }
+        hold.circumstances.date() == terms.date
+    }
+
+    /// Whether what its commands have found cannot stand. If it can and it `locks`, the hold gets their keys.
+    pub(super) fn judge(
+        &self,
+        space: &Keyspace<'_>,
+        hold: &mut Hold,
+        usage: Usage,
+        locks: bool,
+    ) -> Option<Refusal> {
+        match usage.conflict.get().filter(|it| it.owner != 0) {
+            Some(conflict) => Some(Refusal::Locked(conflict)),
+            None if self.terms.is_some() && hold.circumstances.is_premature(space, &usage) => {
+                Some(Refusal::Premature)
+            }
+            None if locks => self.lock(space, hold, usage).err().map(Refusal::Locked),
+            None => None,
+        }
+    }
+
+    /// Fails if it is somebody else's turn.
+    fn lock(&self, space: &Keyspace<'_>, hold: &mut Hold, usage: Usage) -> Result<(), Conflict> {
+        let Some(locked) = &mut hold.keys else { return Ok(()) };
+        locked.extend(usage.keys.into_inner());
+        KeyLock::normalize(locked);
+        let (tables, turn) = (space.tables(), self.turn(space));
+        for &key in &*locked {
+            // Too many keys have become the whole slot.
+            let is_whole = key.exclusive() == KeyLock::of_slot(space.slot, LockMode::Exclusive);
+            let holder = is_whole
+                .then(|| Locker { seniority: Some(0), ..usage.locker }.blocker(tables, key));
+            let waiter = (!self.is_woken() && !key.is_within(&usage.owned))
+                .then(|| turn.blocker(tables, key));
+            holder.flatten().or(waiter.flatten()).map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn refuse(
+        &self,
+        space: &Keyspace<'_>,
+        refusal: Refusal,
+        reply: &mut Reply,
+    ) -> Outcome {
+        reply.truncate(0);
+        match refusal {
+            Refusal::Locked(it) => {
+                refuse(space, &Answer::Busy(it.since <= self.transaction.since), it, reply)
+            }
+            Refusal::Premature => tell(reply, &Answer::Busy(false)),
+        }
+    }
+
+    /// Begins `Needs` or a receipt, which [`Self::end_answer`] must end.
+    pub(super) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
+        let mut bytes = answer.to_bytes();
+        bytes[0] |= self.terms.map_or(0, |_| Timing::MARK);
+        reply.encoded(&bytes);
+    }
+
+    pub(super) fn end_answer(
+        &self,
+        space: &Keyspace<'_>,
+        (hold, validity): (&Hold, Validity),
+        reply: &mut Reply,
+    ) {
+        if self.terms.is_some() {
+            reply.encoded(
+                &Timing { now: space.date(), date: hold.circumstances.date(), validity }.to_bytes(),
+            );
+        }
+    }
+}
+
+/// How the replies of commands with this usage depend on the date.
+pub(super) fn validity_of(space: &Keyspace<'_>, usage: &Usage) -> Validity {
+    let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned));
+    let locked_at = if has_new_keys { space.date() } else { 0 };
+    Validity { locked_at, expiry: usage.expiries.get().1, is_dated: usage.has_read_clock.get() }
+}

@@ -1,0 +1,41 @@
+//! `CLAIM`: a pipeline's lock, which closes whole slots to everybody but pipelines on other keys.
+
+use sunstar_base::locked_key::{LockedKey, locked_keys_of};
+use sunstar_store::table::records::claim_name;
+use sunstar_txn::encoding::take_word;
+use sunstar_txn::{Answer, CLAIMED_MAX};
+
+use crate::calls::Outcome;
+use crate::calls::failure::MALFORMED;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::commands::cross::answers::tell;
+use crate::locks::leases::LEASE_MS;
+
+/// `CLAIM`.
+pub(crate) fn claim(
+    space: &mut Keyspace<'_>,
+    mut nonce: &[u8],
+    stakes: &[u8],
+    reply: &mut Reply,
+) -> Outcome {
+    let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
+    let stakes = locked_keys_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
+    let tables = space.tables();
+    // The holder of a run may remove all records of its slots.
+    let can_keep = tables.held_range(space.slot..=space.slot).is_none();
+    let is_free = |it: &LockedKey| {
+        can_keep && tables.serves_or_is_claimed(it.slot()) && !tables.is_key_claimed(*it)
+    };
+    let (mut granted, refused): (Vec<_>, _) = stakes.into_iter().partition(is_free);
+    // The second claim in a slot shuts out a third. Claims that overlap without end would never let other clients in.
+    for stake in granted.iter_mut().filter(|it| tables.is_claimed(it.slot())) {
+        *stake = LockedKey::whole(stake.slot());
+    }
+    granted.dedup();
+    if !granted.is_empty() {
+        let expiry = space.now_ms() + LEASE_MS;
+        space.put_record(&claim_name(nonce, &granted), &[], expiry);
+    }
+    tell(reply, &Answer::Claimed(refused))
+}

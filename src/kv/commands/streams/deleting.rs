@@ -1,0 +1,113 @@
+//! The commands that remove single entries.
+
+use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, Header};
+
+use super::ids;
+use super::lookup::announce;
+use super::options::Policy;
+use super::references::References;
+use crate::calls::arguments::{at_least, is};
+use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, work};
+
+/// What `XDELEX` and `XACKDEL` reply for an ID.
+const NOT_FOUND: i64 = -1;
+const DELETED: i64 = 1;
+const STILL_NEEDED: i64 = 2;
+
+/// `XDEL key id …`.
+pub(super) fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let counts = space.rules().has_consumer_groups();
+    space.edit(args[1], Stream, |stream| {
+        let mut ids = ids::read_all(if stream.is_empty() { &[] } else { &args[2..] })?;
+        ids.retain(|&id| stream.remove_entry(id));
+        note_deleted(stream, &ids, counts);
+        reply.count(ids.len());
+        Ok(())
+    })?
+}
+
+/// `XDELEX key [policy] IDS count id …`.
+pub(super) fn delete_by_policy(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    delete_each(space, (args[1], None), &args[2..], reply)
+}
+
+/// `XACKDEL key group [policy] IDS count id …`.
+pub(super) fn acknowledge_and_delete(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    delete_each(space, (args[1], Some(args[2])), &args[3..], reply)
+}
+
+/// With the name of a group, only the IDs that are pending there count as found.
+fn delete_each(
+    space: &mut Keyspace<'_>,
+    (key, name): (&[u8], Option<&[u8]>),
+    options: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let mut deleted = Vec::new();
+    space.edit(key, Stream, |stream| -> Outcome {
+        let ((policy, texts), own) = (read_options(options)?, name.and_then(|it| stream.group(it)));
+        reply.array(texts.len());
+        if stream.is_empty() || name.is_some() && own.is_none() {
+            (0..texts.len()).for_each(|_| reply.integer(NOT_FOUND));
+            return Ok(());
+        }
+        let references = References::of(stream, policy);
+        for id in ids::read_all(texts)? {
+            work::check(0)?;
+            reply.integer(if own.is_some_and(|group| group.acknowledge(stream, &[id]) == 0) {
+                NOT_FOUND
+            } else if references.protect(stream, id) {
+                STILL_NEEDED
+            } else {
+                references.forget(stream, &[id])?;
+                let was_there = stream.remove_entry(id);
+                deleted.extend(was_there.then_some(id));
+                if was_there || own.is_some() { DELETED } else { NOT_FOUND }
+            });
+        }
+        note_deleted(stream, &deleted, true);
+        Ok(())
+    })??;
+    if !deleted.is_empty() {
+        announce(space, key, "xdel");
+    }
+    Ok(())
+}
+
+fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(Policy, &'a [&'a [u8]]), Failure> {
+    const MISCOUNTED: Failure =
+        fixed("ERR The `numids` parameter must match the number of arguments");
+    let (mut policy, mut ids) = (None, None);
+    while let Some(word) = rest.split_off_first() {
+        if is(word, "IDS")
+            && let Some(count) = rest.split_off_first()
+        {
+            let count = at_least(1, count, "ERR Number of IDs must be a positive integer")?;
+            ids = Some(rest.split_off(..count).ok_or(MISCOUNTED)?);
+        } else {
+            policy = Some(Policy::named(word).filter(|_| policy.is_none()).ok_or(SYNTAX)?);
+        }
+    }
+    Ok((policy.unwrap_or_default(), ids.ok_or(fixed("ERR IDS option is required"))?))
+}
+
+/// `counts`: whether the rules count removed entries.
+fn note_deleted(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
+    let Some(&highest) = ids.iter().max() else { return };
+    let Header { last, deleted, removed } = stream.header();
+    let removed = removed.saturating_add(if counts { ids.len() as u64 } else { 0 });
+    stream.set_header(Header { last, deleted: deleted.max(highest), removed });
+}

@@ -1,0 +1,166 @@
+//! `XGROUP`. Each subcommand names a key and a group.
+
+use sunstar_commands::Id;
+use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, Header};
+
+use super::lookup::{bad_subcommand, check_name, date_ms, group_of_subcommand};
+use super::{ids, replies};
+use crate::calls::arguments::{integer, is};
+use crate::calls::failure::{Failure, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, work};
+
+const NEEDS_KEY: Failure = fixed(
+    "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
+     to create an empty stream automatically.",
+);
+
+/// So many IDs of a consumer that is deleted are held at a time.
+const BATCH: usize = 4_096;
+
+/// `CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
+pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let options = Options::read(args)?;
+    space.edit(args[2], Stream, |stream| {
+        if stream.is_empty() && !options.makes_stream {
+            return Err(NEEDS_KEY);
+        }
+        let (last, entries_read) = options.position(stream, args)?;
+        if stream.group(args[3]).is_some() {
+            return Err(fixed("BUSYGROUP Consumer Group name already exists"));
+        }
+        check_name(args[3])?;
+        if stream.is_empty() {
+            stream.set_header(Header::default());
+        }
+        stream.add_group(args[3], last, entries_read);
+        reply.ok();
+        Ok(())
+    })?
+}
+
+/// `SETID key group id [ENTRIESREAD count]`.
+pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let options = Options::read(args)?;
+    edit(space, args, &mut |stream| {
+        let mut group = group_of_subcommand(stream, args)?;
+        (group.last, group.entries_read) = options.position(stream, args)?;
+        stream.put_group(args[3], &group);
+        reply.ok();
+        Ok(())
+    })
+}
+
+/// `DESTROY key group`.
+pub(super) fn destroy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    edit(space, args, &mut |stream| {
+        let group = stream.group(args[3]).inspect(|group| stream.remove_group(args[3], group));
+        reply.integer(group.is_some().into());
+        Ok(())
+    })
+}
+
+/// `CREATECONSUMER key group consumer`.
+pub(super) fn create_consumer(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let date = date_ms(space);
+    edit(space, args, &mut |stream| {
+        let mut group = group_of_subcommand(stream, args)?;
+        check_name(args[4])?;
+        let is_new = group.consumer(stream, args[4]).is_none();
+        if is_new {
+            group.add_consumer(stream, args[4], date);
+            stream.put_group(args[3], &group);
+        }
+        reply.integer(is_new.into());
+        Ok(())
+    })
+}
+
+/// `DELCONSUMER key group consumer`.
+pub(super) fn delete_consumer(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    edit(space, args, &mut |stream| {
+        let group = group_of_subcommand(stream, args)?;
+        let Some(consumer) = group.consumer(stream, args[4]) else {
+            reply.integer(0);
+            return Ok(());
+        };
+        replies::number(group.owned_count(stream, consumer.id), reply);
+        let mut next = Some(StreamId::ZERO);
+        while let Some(first) = next {
+            work::check(0)?;
+            let ids: Vec<_> = group.owned_from(stream, consumer.id, first).take(BATCH).collect();
+            group.acknowledge(stream, &ids);
+            next = ids.last().and_then(|id| id.next());
+        }
+        group.remove_consumer(stream, args[4], consumer.id);
+        Ok(())
+    })
+}
+
+/// Changes a stream that has to exist. Its waiters then try again: their group may be gone, or further back.
+fn edit(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    change: &mut dyn FnMut(&mut Collection<'_>) -> Outcome,
+) -> Outcome {
+    space.edit(args[2], Stream, |it| if it.is_empty() { Err(NEEDS_KEY) } else { change(it) })??;
+    space.note_created(args[2], Stream);
+    Ok(())
+}
+
+/// Those of `CREATE` and `SETID`.
+#[derive(Default)]
+struct Options {
+    makes_stream: bool,
+    entries_read: Option<u64>,
+}
+
+impl Options {
+    fn read(args: Args<'_>) -> Result<Self, Failure> {
+        let (mut options, mut rest) = (Self::default(), &args[5..]);
+        while let Some(word) = rest.split_off_first() {
+            if is(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
+                options.makes_stream = true;
+            } else if is(word, "ENTRIESREAD")
+                && let Some(count) = rest.split_off_first()
+            {
+                options.entries_read = match integer(count)? {
+                    ..-1 => return Err(fixed("ERR value for ENTRIESREAD must be positive or -1")),
+                    count => count.try_into().ok(),
+                };
+            } else {
+                return Err(bad_subcommand(args));
+            }
+        }
+        Ok(options)
+    }
+
+    /// The group's last ID, and how many entries it has read.
+    fn position(
+        &self,
+        stream: &Collection<'_>,
+        args: Args<'_>,
+    ) -> Result<(StreamId, Option<u64>), Failure> {
+        let counters = stream.counters();
+        let last = match (args[4], args.id()) {
+            // Only repeated options make so many.
+            _ if args.len() > 8 => return Err(bad_subcommand(args)),
+            (b"$", _) => counters.header.last,
+            (b"-", Id::XGROUP_SETID) => StreamId::ZERO,
+            (b"+", Id::XGROUP_SETID) => StreamId::MAX,
+            (id, _) => ids::read(id, 0)?,
+        };
+        Ok((last, self.entries_read.map(|it| it.min(counters.added()))))
+    }
+}

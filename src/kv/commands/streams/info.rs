@@ -1,0 +1,173 @@
+//! `XINFO`, with the fields of Redis 7.4.
+
+use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, Consumer, ConsumerId, Counters, Group};
+
+use super::lookup::{NO_KEY, bad_subcommand, date_ms, group_of_subcommand};
+use super::{replies, trimming};
+use crate::calls::arguments::{integer, is, magnitude};
+use crate::calls::failure::Failure;
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, work};
+
+/// How many entries each list of `FULL` has by default.
+const DEFAULT_COUNT: usize = 10;
+
+/// `CONSUMERS key group`.
+pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (stream, date) = (existing(space, args)?, date_ms(space));
+    let group = group_of_subcommand(&stream, args)?;
+    let since = |time_ms| date.saturating_sub(time_ms).cast_signed();
+    reply.array(group.consumer_count(&stream));
+    for (name, consumer) in group.consumers(&stream) {
+        reply.map(4);
+        field("name", reply).element(name)?;
+        replies::number(group.owned_count(&stream, consumer.id), field("pending", reply));
+        field("idle", reply).integer(since(consumer.seen_ms));
+        field("inactive", reply).integer(consumer.active_ms.map_or(-1, since));
+    }
+    Ok(())
+}
+
+/// `GROUPS key`.
+pub(super) fn groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let stream = existing(space, args)?;
+    let counters = stream.counters();
+    reply.array(stream.group_count());
+    for (name, group) in stream.groups() {
+        reply.map(6);
+        field("name", reply).element(name)?;
+        field("consumers", reply).count(group.consumer_count(&stream));
+        replies::number(group.pending_count(&stream), field("pending", reply));
+        write_position(&counters, &group, reply);
+    }
+    Ok(())
+}
+
+/// `STREAM key [FULL [COUNT count]]`.
+pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let stream = existing(space, args)?;
+    let count = match args[3..] {
+        [] => None,
+        [full] if is(full, "FULL") => Some(DEFAULT_COUNT),
+        [full, word, count] if is(full, "FULL") && is(word, "COUNT") => {
+            Some(match integer(count)? {
+                ..0 => DEFAULT_COUNT,
+                0 => usize::MAX,
+                count => magnitude(count),
+            })
+        }
+        _ => return Err(bad_subcommand(args)),
+    };
+    let (counters, blocks) = (stream.counters(), trimming::block_count(&stream));
+    reply.map(if count.is_some() { 9 } else { 10 });
+    replies::number(counters.length, field("length", reply));
+    field("radix-tree-keys", reply).count(blocks);
+    field("radix-tree-nodes", reply).count(blocks + 1);
+    replies::id(counters.header.last, field("last-generated-id", reply));
+    replies::id(counters.header.deleted, field("max-deleted-entry-id", reply));
+    replies::number(counters.added(), field("entries-added", reply));
+    replies::id(counters.first, field("recorded-first-entry-id", reply));
+    if let Some(count) = count {
+        return Full { stream: &stream, counters, count }.write(reply);
+    }
+    field("groups", reply).count(stream.group_count());
+    for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
+        match stream.walk(stream.entries(), reverse).next() {
+            Some(entry) => replies::entry(entry, field(name, reply))?,
+            None => field(name, reply).null(),
+        }
+    }
+    Ok(())
+}
+
+/// What `FULL` adds.
+struct Full<'a> {
+    stream: &'a Collection<'a>,
+    counters: Counters,
+    /// Entries in each list, at most.
+    count: usize,
+}
+
+impl Full<'_> {
+    fn write(&self, reply: &mut Reply) -> Outcome {
+        let (stream, ranks) = (self.stream, self.stream.entries());
+        field("entries", reply).array(ranks.len().min(self.count));
+        stream.range(ranks).take(self.count).try_for_each(|entry| replies::entry(entry, reply))?;
+        field("groups", reply).array(stream.group_count());
+        stream.groups().try_for_each(|(name, group)| self.write_group(name, &group, reply))
+    }
+
+    fn write_group(&self, name: &[u8], group: &Group, reply: &mut Reply) -> Outcome {
+        let stream = self.stream;
+        // Redis 8.8 brought this field with `XNACK`. Only those who use that see it.
+        let released = group.owned_count(stream, ConsumerId::NOBODY);
+        reply.map(7 + usize::from(released > 0));
+        field("name", reply).element(name)?;
+        write_position(&self.counters, group, reply);
+        replies::number(group.pending_count(stream), field("pel-count", reply));
+        if released > 0 {
+            replies::number(released, field("nacked-count", reply));
+        }
+        let pending = || group.pending_from(stream, StreamId::ZERO).take(self.count);
+        field("pending", reply).array(pending().count());
+        for (id, delivery) in pending() {
+            reply.array(4);
+            replies::id(id, reply);
+            reply.element(group.name_of(stream, delivery.owner))?;
+            replies::number(delivery.time_ms, reply);
+            replies::number(delivery.count, reply);
+            work::check(0)?;
+        }
+        field("consumers", reply).array(group.consumer_count(stream));
+        group.consumers(stream).try_for_each(|named| self.write_consumer(group, named, reply))
+    }
+
+    fn write_consumer(
+        &self,
+        group: &Group,
+        (name, consumer): (&[u8], Consumer),
+        reply: &mut Reply,
+    ) -> Outcome {
+        let stream = self.stream;
+        reply.map(5);
+        field("name", reply).element(name)?;
+        replies::number(consumer.seen_ms, field("seen-time", reply));
+        field("active-time", reply).integer(consumer.active_ms.map_or(-1, u64::cast_signed));
+        replies::number(group.owned_count(stream, consumer.id), field("pel-count", reply));
+        let owned = || group.owned_from(stream, consumer.id, StreamId::ZERO).take(self.count);
+        field("pending", reply).array(owned().count());
+        owned().try_for_each(|id| {
+            let (time_ms, count) =
+                group.delivery(stream, id).map_or((0, 0), |it| (it.time_ms, it.count));
+            reply.array(3);
+            replies::id(id, reply);
+            replies::number(time_ms, reply);
+            replies::number(count, reply);
+            reply.check().and_then(|()| work::check(0))
+        })
+    }
+}
+
+fn existing<'s>(space: &'s Keyspace<'_>, args: Args<'_>) -> Result<Collection<'s>, Failure> {
+    Some(space.look_up_collection(args[2], Stream)?).filter(|it| !it.is_empty()).ok_or(NO_KEY)
+}
+
+fn write_position(counters: &Counters, group: &Group, reply: &mut Reply) {
+    replies::id(group.last, field("last-delivered-id", reply));
+    let read = group.entries_read.map(u64::cast_signed);
+    for (name, number) in [("entries-read", read), ("lag", counters.lag(group))] {
+        match number {
+            Some(number) => field(name, reply).integer(number),
+            None => field(name, reply).null(),
+        }
+    }
+}
+
+/// Writes the name of a field, whose value is to follow.
+fn field<'r>(name: &str, reply: &'r mut Reply) -> &'r mut Reply {
+    reply.bulk(name.as_bytes());
+    reply
+}

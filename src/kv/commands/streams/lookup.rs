@@ -1,0 +1,65 @@
+//! What commands on streams ask of the keyspace, and what they say if it is not there.
+
+use std::borrow::Cow;
+
+use sunstar_store::collection::{Collection, Group};
+
+use crate::calls::failure::{Failure, fixed, fixed_limit, worded};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::{Args, Outcome};
+
+pub(super) const NO_KEY: Failure = fixed("ERR no such key");
+
+/// Bytes of an argument that an error repeats, at most.
+const SHOWN_MAX: usize = 1_024;
+
+/// The date in milliseconds. Deliveries are dated like IDs, so they mean the same in any slot, backup or payload.
+pub(super) fn date_ms(space: &Keyspace<'_>) -> u64 {
+    space.now_ms().saturating_add_signed(space.date_ahead())
+}
+
+/// Records a keyspace event that does not follow from whether the key has changed.
+pub(super) fn announce(space: &mut Keyspace<'_>, key: &[u8], event: &'static str) {
+    let database = space.scope.database;
+    space.tables_mut().recorder_mut().add_key((b't', event), database, key);
+}
+
+/// The group of `COMMAND key group …`.
+pub(super) fn group(stream: &Collection<'_>, args: Args<'_>) -> Result<Group, Failure> {
+    stream.group(args[2]).ok_or_else(|| no_group([args[1], args[2]], ""))
+}
+
+/// The group of `CONTAINER SUBCOMMAND key group …`.
+pub(super) fn group_of_subcommand(
+    stream: &Collection<'_>,
+    args: Args<'_>,
+) -> Result<Group, Failure> {
+    stream.group(args[3]).ok_or_else(|| {
+        let [key, group] = [args[2], args[3]].map(shown);
+        worded(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
+    })
+}
+
+pub(super) fn no_group(names: [&[u8]; 2], context: &str) -> Failure {
+    let [key, group] = names.map(shown);
+    worded(format!("NOGROUP No such key '{key}' or consumer group '{group}'{context}"))
+}
+
+/// Refuses the name for a new group or consumer if it is too long.
+pub(super) const fn check_name(name: &[u8]) -> Outcome {
+    if name.len() > Group::NAME_MAX {
+        return Err(fixed_limit("ERR the name of a consumer or its group exceeds 64 KiB"));
+    }
+    Ok(())
+}
+
+pub(super) fn bad_subcommand(args: Args<'_>) -> Failure {
+    let (container, own) = (shown(args[0]).to_ascii_uppercase(), shown(args[1]));
+    worded(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{own}'. Try {container} HELP."
+    ))
+}
+
+pub(super) fn shown(text: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&text[..text.len().min(SHOWN_MAX)])
+}

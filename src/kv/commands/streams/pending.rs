@@ -1,0 +1,104 @@
+//! `XPENDING`.
+
+use sunstar_base::decimal::Decimal;
+use sunstar_rdb::StreamId;
+use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{Collection, ConsumerId, Delivery, Group};
+
+use super::lookup::{self, date_ms};
+use super::member::is_idle;
+use super::{ids, replies};
+use crate::calls::arguments::{End, integer, is, magnitude};
+use crate::calls::failure::{Failure, SYNTAX};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, work};
+
+/// `[IDLE ms] start end count [consumer]`.
+struct Filter<'a> {
+    idle_ms: i64,
+    first: StreamId,
+    last: StreamId,
+    count: usize,
+    consumer: Option<&'a [u8]>,
+}
+
+/// `XPENDING key group [filter]`.
+pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let filter = (args.len() > 3).then(|| Filter::read(&args.all[3..])).transpose()?;
+    let stream = space.look_up_collection(args[1], Stream)?;
+    let group = lookup::group(&stream, args)?;
+    let Some(filter) = filter else { return summarise(&stream, &group, reply) };
+    let (date, mut rows, mut count) = (date_ms(space), space.inner_reply(Vec::new()), 0);
+    let mut candidates = filter.candidates(&stream, group).take_while(|it| it.0 <= filter.last);
+    while count < filter.count
+        && let Some((id, delivery)) = candidates.next()
+    {
+        work::check(0)?;
+        if is_idle(delivery, filter.idle_ms, date) {
+            let Delivery { owner, time_ms, .. } = delivery;
+            rows.array(4);
+            replies::id(id, &mut rows);
+            rows.element(group.name_of(&stream, owner))?;
+            let idle_ms = date.saturating_sub(time_ms).cast_signed();
+            rows.integer(if owner == ConsumerId::NOBODY { -1 } else { idle_ms });
+            replies::number(delivery.count, &mut rows);
+            count += 1;
+        }
+    }
+    reply.array(count);
+    reply.encoded(&rows.since(0));
+    reply.check()
+}
+
+fn summarise(stream: &Collection<'_>, group: &Group, reply: &mut Reply) -> Outcome {
+    reply.array(4);
+    replies::number(group.pending_count(stream), reply);
+    let first = group.pending_from(stream, StreamId::ZERO).next();
+    let Some(((first, _), last)) = first.zip(group.last_pending(stream)) else {
+        reply.null();
+        reply.null();
+        reply.null_array();
+        return Ok(());
+    };
+    replies::id(first, reply);
+    replies::id(last, reply);
+    let counts = group.consumers(stream).map(|(name, it)| (name, group.owned_count(stream, it.id)));
+    let owners: Vec<_> = counts.filter(|it| it.1 > 0).collect();
+    reply.array(owners.len());
+    owners.into_iter().try_for_each(|(name, count)| {
+        reply.array(2);
+        reply.bulk(name);
+        reply.element(Decimal::new(count.cast_signed()).as_slice())
+    })
+}
+
+impl<'a> Filter<'a> {
+    fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
+        let (idle_ms, rest) = match words {
+            _ if !(3..=6).contains(&words.len()) => return Err(SYNTAX),
+            [word, idle, rest @ ..] if is(word, "IDLE") => (integer(idle)?, rest),
+            _ => (0, words),
+        };
+        let [first, last, count, rest @ ..] = rest else { return Err(SYNTAX) };
+        let count = magnitude(integer(count)?.max(0));
+        let (first, last) = (ids::bound(first, End::First)?, ids::bound(last, End::Last)?);
+        Ok(Self { idle_ms, first, last, count, consumer: rest.first().copied() })
+    }
+
+    /// The group's or the consumer's pending entries, from the first ID on.
+    fn candidates<'s>(
+        &self,
+        stream: &'s Collection<'s>,
+        group: Group,
+    ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 's> {
+        match self.consumer.map(|name| group.consumer(stream, name)) {
+            None => Box::new(group.pending_from(stream, self.first)),
+            Some(None) => Box::new(std::iter::empty()),
+            Some(Some(consumer)) => {
+                let owned = group.owned_from(stream, consumer.id, self.first);
+                Box::new(owned.filter_map(move |id| Some((id, group.delivery(stream, id)?))))
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Compares a string with a value or a digest that the client knows: `DIGEST`, `DELEX`, `DELIFEQ`, and `SET`'s conditions.
+
+use std::hash::Hasher as _;
+
+use sunstar_meter as meter;
+use sunstar_store::string::Text;
+use twox_hash::XxHash3_64;
+
+use crate::calls::failure::{Failure, fixed, wrong_arity};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, work};
+
+/// Hexadecimal digits of a digest.
+const DIGITS: usize = 16;
+
+/// Bytes that are hashed in the time of one instruction.
+const BYTES_PER_INSTRUCTION: u64 = 32;
+
+/// `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Comparison {
+    by_digest: bool,
+    wants_equal: bool,
+}
+
+impl Comparison {
+    /// `name` is in upper case.
+    pub(super) const fn named(name: &[u8]) -> Option<Self> {
+        Some(match name {
+            b"IFEQ" => Self { by_digest: false, wants_equal: true },
+            b"IFNE" => Self { by_digest: false, wants_equal: false },
+            b"IFDEQ" => Self { by_digest: true, wants_equal: true },
+            b"IFDNE" => Self { by_digest: true, wants_equal: false },
+            _ => return None,
+        })
+    }
+
+    /// A missing value equals nothing. As in Redis, only a digest's length is checked, and only if there is a value.
+    pub(super) fn holds(self, value: Option<Text<'_>>, operand: &[u8]) -> Result<bool, Failure> {
+        let is_equal = match value {
+            None => false,
+            Some(value) if !self.by_digest => value.is(operand),
+            Some(value) if operand.len() == DIGITS => {
+                operand.eq_ignore_ascii_case(digest_of(value)?.as_bytes())
+            }
+            Some(_) => return Err(fixed("ERR must be exactly 16 hexadecimal characters")),
+        };
+        Ok(is_equal == self.wants_equal)
+    }
+}
+
+pub(super) fn digest(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let digest = space.look_up_value(args[1])?.map(digest_of).transpose()?;
+    reply.maybe_bulk(digest.as_ref().map(String::as_bytes));
+    Ok(())
+}
+
+/// Redis reports a missing key first, then its type, and only then a bad condition.
+pub(super) fn delex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let holds = match (&args[2..], space.entry(args[1])) {
+        ([], _) => true,
+        ([_, _], None) => false,
+        ([name, operand], Some(entry)) => {
+            let value = entry
+                .text()
+                .ok_or(fixed("ERR Key should be of string type if conditions are specified"))?;
+            Comparison::named(&name.to_ascii_uppercase())
+                .ok_or(fixed("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?
+                .holds(Some(value), operand)?
+        }
+        _ => return Err(wrong_arity(args[0])),
+    };
+    reply.integer((holds && space.remove(args[1])).into());
+    Ok(())
+}
+
+pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let is_equal = space.value(args[1])?.is_some_and(|value| value.is(args[2]));
+    reply.integer((is_equal && space.remove(args[1])).into());
+    Ok(())
+}
+
+/// XXH3 of 64 bits without a seed, which clients can compute too.
+fn digest_of(value: Text<'_>) -> Result<String, Failure> {
+    let mut hasher = XxHash3_64::new();
+    for block in value.blocks(0..value.len()) {
+        meter::charge(block.len() as u64 / BYTES_PER_INSTRUCTION);
+        work::check(0)?;
+        hasher.write(block);
+    }
+    Ok(format!("{:0DIGITS$x}", hasher.finish()))
+}

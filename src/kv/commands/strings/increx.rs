@@ -1,0 +1,146 @@
+//! `INCREX`: a counter with bounds and a lifetime. Arguments are checked in the order in which Redis 8.8 reports errors.
+
+use std::mem;
+use std::ops::RangeInclusive;
+
+use sunstar_store::string::Text;
+
+use super::storing::store;
+use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::number::{self, Decimal};
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::keys::lifetimes::{Until, expiry_of};
+
+/// Beyond all decimals, and beyond their default bounds.
+const INFINITY: i128 = i128::MAX;
+
+/// What is counted. Both kinds are computed as `i128`: a decimal by its [`Decimal::units`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Integer,
+    Decimal,
+}
+
+#[derive(Default)]
+struct Options<'a> {
+    increment: Option<(Kind, i128)>,
+    lower: Option<&'a [u8]>,
+    upper: Option<&'a [u8]>,
+    /// A sum beyond a bound becomes that bound. Otherwise it changes nothing.
+    saturates: bool,
+    until: Option<(Until, &'a [u8])>,
+    persists: bool,
+    /// `ENX`: a key that has an expiry keeps it.
+    keeps_expiry: bool,
+}
+
+pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (key, options) = (args[1], Options::read(&args[2..])?);
+    let (kind, increment) = options.increment.unwrap_or((Kind::Integer, 1));
+    let bounds = options.bounds(kind)?;
+    let expiry = options.expiry(space, key)?;
+    // A long string is no number, and neither is an empty one.
+    let held = space.value(key)?.map_or(Some(&b"0"[..]), Text::short).unwrap_or_default();
+    let held = finite(kind.read(held, "value")?, "value")?;
+    let sum = held.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
+    let is_applied = options.saturates || bounds.contains(&sum);
+    let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { held };
+    let texts = [kind.text(result)?, kind.text(result.saturating_sub(held))?];
+    if is_applied {
+        store(space, (key, texts[0].as_bytes()), expiry, !options.persists);
+    }
+    reply.array(texts.len());
+    for text in texts {
+        let marker = if kind == Kind::Integer { ':' } else { ',' };
+        reply.encoded(format!("{marker}{text}\r\n").as_bytes());
+    }
+    Ok(())
+}
+
+impl<'a> Options<'a> {
+    fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
+        let (mut options, mut words) = (Self::default(), words.iter().copied());
+        while let Some(word) = words.next() {
+            let mut operand = || words.next().ok_or(SYNTAX);
+            let is_repeated = match &word.to_ascii_uppercase()[..] {
+                name @ (b"BYINT" | b"BYFLOAT") if options.increment.is_none() => {
+                    let kind = if name == b"BYINT" { Kind::Integer } else { Kind::Decimal };
+                    let by = finite(kind.read(operand()?, "Increment")?, "BYFLOAT increment")?;
+                    options.increment.replace((kind, by)).is_some()
+                }
+                b"LBOUND" => options.lower.replace(operand()?).is_some(),
+                b"UBOUND" => options.upper.replace(operand()?).is_some(),
+                b"SATURATE" => mem::replace(&mut options.saturates, true),
+                b"PERSIST" => mem::replace(&mut options.persists, true),
+                b"ENX" => mem::replace(&mut options.keeps_expiry, true),
+                name => {
+                    let until = Until::named(name).ok_or(SYNTAX)?;
+                    options.until.replace((until, operand()?)).is_some()
+                }
+            };
+            if is_repeated || options.persists && (options.until.is_some() || options.keeps_expiry)
+            {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(options)
+    }
+
+    fn bounds(&self, kind: Kind) -> Result<RangeInclusive<i128>, Failure> {
+        let (least, greatest) = match kind {
+            Kind::Integer => (i64::MIN.into(), i64::MAX.into()),
+            Kind::Decimal => (1 - INFINITY, INFINITY - 1),
+        };
+        let lower = self.lower.map_or(Ok(least), |text| kind.read(text, "LBOUND"))?;
+        let upper = self.upper.map_or(Ok(greatest), |text| kind.read(text, "UBOUND"))?;
+        if lower > upper {
+            return Err(fixed("ERR LBOUND can't be greater than UBOUND"));
+        }
+        Ok(lower..=upper)
+    }
+
+    /// The key's new expiry, if it is to get one.
+    fn expiry(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Option<u64>, Failure> {
+        match self.until {
+            None if self.keeps_expiry => Err(fixed("ERR ENX flag requires an expiration")),
+            None => Ok(None),
+            Some((until, number)) => {
+                let expiry = expiry_of(space, until, number, b"increx")?;
+                Ok((!self.keeps_expiry || space.expiry(key) == 0).then_some(expiry))
+            }
+        }
+    }
+}
+
+impl Kind {
+    /// `role`: what an error calls the number.
+    fn read(self, text: &[u8], role: &str) -> Result<i128, Failure> {
+        let (number, expected) = match self {
+            Self::Integer => (number::integer(text).map(i128::from), "an integer or out of range"),
+            Self::Decimal if number::is_infinite(text) => {
+                return Ok(if text[0] == b'-' { -INFINITY } else { INFINITY });
+            }
+            Self::Decimal => (Decimal::read(text).map(Decimal::units), "a valid float"),
+        };
+        number.ok_or_else(|| worded(format!("ERR {role} is not {expected}")))
+    }
+
+    fn text(self, number: i128) -> Result<String, Failure> {
+        match self {
+            Self::Integer if i64::try_from(number).is_ok() => Ok(number.to_string()),
+            Self::Integer => Err(fixed("ERR applied increment would overflow")),
+            Self::Decimal => Decimal::of_units(number)
+                .map(Decimal::text)
+                .ok_or(fixed("ERR applied increment would be Infinity")),
+        }
+    }
+}
+
+fn finite(number: i128, role: &str) -> Result<i128, Failure> {
+    if number.abs() == INFINITY {
+        return Err(worded(format!("ERR {role} cannot be Infinity")));
+    }
+    Ok(number)
+}

@@ -1,0 +1,193 @@
+//! Consumer groups in the machine: what takes time, waiting, limits or another replica. `tools/likeness` compares their
+//! replies with Redis'.
+
+use sunstar_store::effects::Event;
+
+use super::*;
+use crate::Limits;
+
+const READ: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS {t}s >";
+const FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
+
+/// A stream with the IDs from 1 to `count`, and a group `g` that has read none.
+fn queue(count: u32) -> Host {
+    let mut host = Host::new();
+    host.say("XGROUP CREATE {t}s g 0 MKSTREAM");
+    for id in 1..=count {
+        host.say(&format!("XADD {{t}}s {id} f v"));
+    }
+    host
+}
+
+/// One with pending entries of every sort.
+fn busy() -> Host {
+    let mut host = queue(300);
+    for round in 0..40 {
+        host.now_ms += 1;
+        host.say(&format!("XREADGROUP GROUP g c{} COUNT 7 STREAMS {{t}}s >", round % 3));
+    }
+    host.script(
+        "XACK {t}s g 9 100 => :2
+         XDEL {t}s 50 => :1
+         XTRIM {t}s MINID 3 => :2
+         XGROUP CREATE {t}s h $ => +OK
+         XGROUP CREATECONSUMER {t}s h idle => :1",
+    );
+    host
+}
+
+fn payload_of(host: &Host) -> Vec<u8> {
+    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
+    reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
+}
+
+fn served(host: &mut Host) -> Vec<String> {
+    host.machine.take_served().iter().map(|it| text(&it.1)).collect()
+}
+
+#[test]
+fn an_entry_is_claimed_once_it_has_been_idle() {
+    let mut host = queue(3);
+    host.say("XREADGROUP GROUP g c STREAMS {t}s >");
+    host.now_ms += 100;
+    host.script(
+        "XCLAIM {t}s g d 101 1 => *0
+         XCLAIM {t}s g d 100 1 1 => *1 *2 $3 1-0 *2 $1 f $1 v
+         XPENDING {t}s g - 2 9 => *2 *4 $3 1-0 $1 d :0 :2 *4 $3 2-0 $1 c :100 :1
+         XDEL {t}s 2 => :1
+         XAUTOCLAIM {t}s g d 100 - COUNT 1 => *3 $3 3-0 *0 *1 $3 2-0
+         XREADGROUP GROUP g e CLAIM 100 STREAMS {t}s > => %+1 $4 {t}s *1 *4 $3 3-0 *2 $1 f $1 v :100 :1
+         XNACK {t}s g SILENT IDS 1 3 => :1
+         XPENDING {t}s g IDLE 1 - + 9 => *1 *4 $3 3-0 $0  :-1 :1
+         XPENDING {t}s g => *4 :2 $3 1-0 $3 3-0 *1 *2 $1 d $1 1",
+    );
+}
+
+#[test]
+fn an_error_in_a_later_stream_or_id_changes_nothing() {
+    let mut host = busy();
+    let before = host.say(FULL);
+    for command in [
+        "XREADGROUP GROUP g new STREAMS {t}s {t}none > >",
+        "XREADGROUP GROUP g new STREAMS {t}s {t}s > $",
+        "XACK {t}s g 5 x",
+        "XACKDEL {t}s g IDS 2 5 x",
+        "XNACK {t}s g FAIL IDS 2 5 x",
+        "XCLAIM {t}s g new 0 5 LASTID 999 x",
+        "XGROUP CREATE {t}none g x MKSTREAM",
+        &format!("XGROUP CREATECONSUMER {{t}}s g {}", "c".repeat(65_537)),
+    ] {
+        assert!(host.say(command).starts_with('-'), "{command}");
+    }
+    assert_eq!([host.say(FULL), host.say("EXISTS {t}none")], [&before, ":0"]);
+}
+
+#[test]
+fn a_command_that_runs_out_of_work_is_undone() {
+    for command in [
+        "XREADGROUP GROUP g new CLAIM 0 STREAMS {t}s >",
+        "XAUTOCLAIM {t}s g new 0 -",
+        "XGROUP DELCONSUMER {t}s g c1",
+        "XGROUP DESTROY {t}s g",
+        "XTRIM {t}s MAXLEN 1 DELREF",
+    ] {
+        let mut host = busy();
+        let before = host.say(FULL);
+        let mut limits = (8..20).map(|power| Limits { work_max: 1 << power, ..Limits::STANDARD });
+        let refusals = limits.position(|limits| {
+            host.machine.set_limits(limits);
+            let is_done = !host.say(command).starts_with("-ERR too much work");
+            host.machine.set_limits(Limits::STANDARD);
+            assert_eq!(host.say(FULL) != before, is_done, "{command}");
+            host.check();
+            is_done
+        });
+        assert!(refusals > Some(1), "{command}");
+    }
+}
+
+#[test]
+fn snapshots_payloads_and_copies_have_all_of_the_groups() {
+    let mut host = busy();
+    for release in ["XLEN {t}s", "XNACK {t}s g FAIL IDS 2 30 20"] {
+        host.say(release);
+        let (all, mut other) = (host.say(FULL), Host::new());
+        assert_eq!(host.restored().say(FULL), all);
+        assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &payload_of(&host)]), "+OK");
+        assert_eq!((other.say(FULL), payload_of(&other)), (all.clone(), payload_of(&host)));
+        host.script(
+            "COPY {t}s {t}copy => :1\nXGROUP DESTROY {t}s g => :1\nRENAME {t}copy {t}s => +OK",
+        );
+        assert_eq!(host.say(FULL), all);
+    }
+}
+
+#[test]
+fn each_group_serves_its_longest_waiter() {
+    let mut host = queue(0);
+    host.say("XGROUP CREATE {t}s h 0");
+    for (id, reader) in ["g c", "g d", "h c"].iter().enumerate() {
+        host.say(&format!("BLOCK START {id} {}", READ.replace("g c", reader)));
+    }
+    host.say("XADD {t}s 1 f v");
+    assert_eq!(served(&mut host), ["%+1 $4 {t}s *1 *2 $3 1-0 *2 $1 f $1 v"; 2]);
+    host.script("XPENDING {t}s g - + 9 => *1 *4 $3 1-0 $1 c :0 :1\nXGROUP DESTROY {t}s g => :1");
+    assert!(matches!(&served(&mut host)[..], [reply] if reply.starts_with("-NOGROUP")));
+}
+
+#[test]
+fn a_waiter_that_claims_comes_back_when_an_entry_is_idle() {
+    let (mut host, read) = (queue(1), READ.replace("BLOCK", "CLAIM 70 BLOCK"));
+    host.say(READ);
+    host.now_ms += 20;
+    assert!(host.say(&format!("BLOCK START 0 {read}")).ends_with(" 50"));
+    host.now_ms += 50;
+    assert!(host.say(&format!("BLOCK RENEW 0 {read}")).ends_with(":70 :1"));
+}
+
+#[test]
+fn events_tell_of_groups_and_consumers_but_not_of_deliveries() {
+    let mut host = queue(3);
+    host.machine.record_events(Some(u128::MAX));
+    for (command, expected) in [
+        ("XGROUP CREATE {t}new g 0 MKSTREAM", "new xgroup-create"),
+        (READ, "xgroup-createconsumer"),
+        ("XCLAIM {t}s g c 0 1", ""),
+        ("XGROUP CREATECONSUMER {t}s g c", ""),
+        ("XDELEX {t}s ACKED IDS 1 1", ""),
+        ("XACKDEL {t}s g IDS 1 1", "xdel"),
+        ("XADD {t}s ACKED MAXLEN 0 4 f v", "xadd"),
+        ("XADD {t}s DELREF MAXLEN 0 5 f v", "xadd xtrim"),
+        ("XGROUP SETID {t}s g 3", "xgroup-setid"),
+        ("XGROUP DELCONSUMER {t}s g c", "xgroup-delconsumer"),
+        ("XGROUP DESTROY {t}s g", "xgroup-destroy"),
+        ("XGROUP DESTROY {t}s g", ""),
+    ] {
+        host.say(command);
+        let name = |event| if let Event::Key { name, .. } = event { name } else { "other" };
+        let names: Vec<_> = host.machine.take_events().into_iter().map(name).collect();
+        assert_eq!(names.join(" "), expected, "{command}");
+    }
+}
+
+#[test]
+fn the_fourth_version_knows_nothing_of_groups() {
+    let mut host = Host::of_version(ClusterVersion::FOURTH);
+    host.script(
+        "XADD {t}s 1 f v => $3 1-0
+         XGROUP DESTROY {t}s g => -ERR unknown command 'XGROUP', with args beginning with: 'DESTROY' '{t}s' 'g'
+         XREAD STREAMS {t}s + => -ERR Invalid stream ID specified as stream command argument
+         XREAD CLAIM 1 STREAMS {t}s 0 => -ERR syntax error
+         XTRIM {t}s MAXLEN 0 ACKED => -ERR syntax error
+         XDEL {t}s 1 => :1",
+    );
+    assert_eq!(payload_of(&host)[..6], [15, 0, 0, 1, 0, 0]);
+    let reply = host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload_of(&busy())]);
+    assert_eq!(reply, "-ERR the type stream with consumer groups is not supported");
+    let (image, mut newest) = (busy().machine.image(), Host::new());
+    let piece = image.pieces(slot(), None).next_piece(1 << 20).unwrap();
+    let load = [&b"LOADSLOT"[..], b"0", &piece];
+    assert!(host.call(&load).starts_with("-ERR bad piece: it has format 5"));
+    newest.call(&load);
+    assert_eq!(newest.say(FULL), busy().say(FULL));
+}

@@ -1,0 +1,30 @@
+//! Locks that lapse if their holder dies: those of pipelines, and keys that are reserved for blocked clients.
+
+use sunstar_base::Slot;
+use sunstar_store::indexes::{Lock, LockKind};
+use sunstar_store::slots::SlotTables;
+use sunstar_store::table::Name;
+
+/// Milliseconds of log time: longer than an election, and shorter than clients wait.
+pub(crate) const LEASE_MS: u64 = 2_000;
+
+/// Stores the record of a lock, or renews it.
+pub(crate) fn put(tables: &mut SlotTables, keeper: Slot, name: &[u8], value: &[u8], lease_ms: u64) {
+    let expiry = tables.now_ms(keeper) + lease_ms;
+    tables.live_cursor(keeper, Name::of_record(name)).put_until(value, expiry);
+}
+
+pub(crate) fn remove(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
+    tables.live_cursor(keeper, Name::of_record(name)).remove();
+}
+
+/// A lock of this kind and owner that has keys in the slot, or its record.
+#[inline]
+pub(crate) fn owned(tables: &SlotTables, slot: Slot, kind: LockKind, owner: u64) -> Option<&Lock> {
+    tables.locks_on(slot).find(|lock| lock.owner == owner && lock.kind == kind)
+}
+
+/// Whether the slot cannot leave: the lock of pipelines is one record for many slots, and would stay behind.
+pub(crate) fn binds(tables: &SlotTables, slot: Slot) -> bool {
+    tables.locks_on(slot).any(|lock| lock.kind == LockKind::Pipeline)
+}

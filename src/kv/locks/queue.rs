@@ -1,0 +1,204 @@
+//! The queue of those who wait for locks.
+//!
+//! Commands go in the order of their arrival, before all locks that are asked for later. Those who want locks go by their
+//! tickets, which all groups order alike. By arrival, two of them could each be first in one group for ever.
+
+use sunstar_base::Slot;
+use sunstar_store::encoding::content_hash;
+use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
+use sunstar_store::slots::SlotTables;
+use sunstar_store::table::records::hold_name;
+use sunstar_store::table::{Located, Name};
+use sunstar_txn::encoding::take_word;
+use sunstar_txn::locks::{FREE, OVERDUE, WAITING};
+
+use super::conflicts::{Conflict, find, needed};
+use super::leases;
+use crate::planted::{Mistake, makes};
+use crate::state::transactions::is_overdue;
+
+/// How often a place is to be renewed, and how long it lasts, in milliseconds.
+const RENEWAL_MS: u64 = 500;
+const LEASE_MS: u64 = 1_500;
+
+/// The ticket of a slot that waits to leave its group.
+const LEAVING: u64 = u64::MAX;
+
+/// What somebody waits for. A refusal tells it, and the client sends it back.
+#[derive(Debug, Default)]
+pub(crate) struct Wanted {
+    /// The owner of the one lock that is to go, or 0 for all.
+    pub(crate) behind: u64,
+    pub(crate) keys: Vec<KeyLock>,
+}
+
+/// The standing of somebody who wants to lock keys.
+#[derive(Clone, Copy)]
+pub(crate) struct Turn {
+    ticket: u64,
+    /// The rank of its place, if it has one.
+    pub(crate) arrival: Option<u64>,
+}
+
+impl Wanted {
+    /// That of native operations.
+    pub(crate) fn of_keys<'k>(
+        tables: &SlotTables,
+        keys: impl Iterator<Item = &'k [u8]>,
+        mode: LockMode,
+    ) -> Self {
+        let keys = keys.map(|key| needed(tables, Located::of_key(key), Name::of_key(key), mode));
+        Self { behind: 0, keys: keys.collect() }
+    }
+
+    /// Its encoding; empty under rules that have no queue.
+    pub(crate) fn into_bytes(mut self, tables: &SlotTables) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        if tables.moment().rules.locks_keys() {
+            KeyLock::normalize(&mut self.keys);
+            bytes.extend(self.behind.to_le_bytes());
+            KeyLock::write_list(&self.keys, &mut bytes);
+        }
+        bytes
+    }
+
+    pub(crate) fn read(mut bytes: &[u8]) -> Option<Self> {
+        Some(Self { behind: take_word(&mut bytes)?, keys: KeyLock::read_list(bytes)? })
+    }
+}
+
+impl Turn {
+    /// That of the ticket, whose calls go to `keeper`.
+    pub(crate) fn of(tables: &SlotTables, keeper: Slot, ticket: u64) -> Self {
+        Self { ticket, arrival: place_of(tables, keeper, ticket).map(|place| place.rank) }
+    }
+
+    /// Whether this is a place in the queue that goes first.
+    pub(crate) fn follows(self, place: &Lock) -> bool {
+        match place.kind {
+            _ if makes(Mistake::LockPassesQueue) => false,
+            LockKind::QueuedCommand => self.arrival.is_none_or(|own| place.rank <= own),
+            LockKind::QueuedLock => place.owner < self.ticket,
+            _ => false,
+        }
+    }
+
+    /// The place that keeps it from locking a key.
+    pub(crate) fn blocker(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
+        tables
+            .has_queue()
+            .then(|| find(tables, key, |place| self.follows(place)))?
+            .map(Conflict::of)
+    }
+}
+
+/// Gives the ticket a place, or renews it. Returns the answer to its client.
+///
+/// Commands that are renewed keep only the keys that are still locked. Otherwise a lock that lasts would, through them,
+/// stop the transactions on all their other keys.
+pub(crate) fn enter(
+    tables: &mut SlotTables,
+    (keeper, kind): (Slot, LockKind),
+    (ticket, arrival): (u64, u64),
+    mut wanted: Wanted,
+) -> Vec<u8> {
+    let earlier = place_of(tables, keeper, ticket).filter(|place| place.kind == kind);
+    let arrival = earlier.map_or(arrival, |place| place.rank);
+    match earlier {
+        Some(place) if kind == LockKind::QueuedCommand => {
+            wanted.keys = obstacles(tables, place).map(|it| it.0).collect();
+        }
+        Some(place) => wanted.keys.extend(&place.keys),
+        None => {}
+    }
+    KeyLock::normalize(&mut wanted.keys);
+    leave(tables, keeper, ticket);
+    leases::put(
+        tables,
+        keeper,
+        &kind.name(ticket, arrival, &wanted.keys),
+        &wanted.behind.to_le_bytes(),
+        LEASE_MS,
+    );
+    let place = place_of(tables, keeper, ticket).expect("it was just stored");
+    let Some(is_overdue) = obstacles(tables, place).map(|it| it.1).max() else {
+        return FREE.to_vec();
+    };
+    let rest = format!("{} {RENEWAL_MS}\r\n", token_of(place));
+    [if is_overdue { OVERDUE } else { WAITING }, rest.as_bytes()].concat()
+}
+
+pub(crate) fn leave(tables: &mut SlotTables, keeper: Slot, ticket: u64) {
+    if let Some(name) = place_of(tables, keeper, ticket).map(|place| place.name.clone()) {
+        leases::remove(tables, keeper, &name);
+    }
+}
+
+/// The tokens of those whose turn it is, if that may have changed. Those of a slot that leaves are to follow it.
+pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
+    if !(tables.has_queue() && tables.take_lock_changes()) {
+        return Vec::new();
+    }
+    let is_due =
+        |place: &&Lock| !tables.owns(place.keeper) || obstacles(tables, place).next().is_none();
+    tables.queue().filter(is_due).map(token_of).collect()
+}
+
+/// Keeps new locks off a slot that cannot leave yet. Locks that overlap for ever would never let it go.
+pub(crate) fn announce_leaving(tables: &mut SlotTables, slot: Slot) {
+    if tables.moment().rules.locks_keys() && !makes(Mistake::MoveStarves) {
+        let name = LockKind::QueuedCommand.name(
+            LEAVING,
+            0,
+            &[KeyLock::of_slot(slot, LockMode::Exclusive)],
+        );
+        leases::put(tables, slot, &name, &[], LEASE_MS);
+    }
+}
+
+pub(crate) fn is_leaving(tables: &SlotTables, slot: Slot) -> bool {
+    place_of(tables, slot, LEAVING).is_some()
+}
+
+pub(crate) fn end_leaving(tables: &mut SlotTables, slot: Slot) {
+    leave(tables, slot, LEAVING);
+}
+
+fn place_of(tables: &SlotTables, keeper: Slot, ticket: u64) -> Option<&Lock> {
+    let is_own = |it: &&Lock| !it.kind.is_granted() && (it.keeper, it.owner) == (keeper, ticket);
+    tables.has_queue().then(|| tables.locks_on(keeper).find(is_own))?
+}
+
+fn token_of(place: &Lock) -> u64 {
+    content_hash::of_words(place.owner, &[place.keeper.number().into()])
+}
+
+/// The keys that a place still waits for, each with whether its lock is overdue.
+fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item = (KeyLock, bool)> {
+    let behind = tables.record_of(place).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
+    let turn = Turn { ticket: place.owner, arrival: Some(place.rank) };
+    place.keys.iter().filter_map(move |&key| {
+        if let Some((lock, part)) =
+            find(tables, key, |it| it.kind.is_granted() && [0, it.owner].contains(&behind))
+        {
+            let record = tables.record_of(lock).filter(|_| lock.kind == LockKind::Prepared);
+            return Some((part, record.is_some_and(|it| is_overdue(tables, lock.keeper, it))));
+        }
+        if behind != 0 {
+            return None;
+        }
+        if key.slot().map_or(tables.has_holds(), |slot| tables.is_held(slot)) {
+            return Some((key, !is_in_live_range(tables, key.slot().unwrap_or(place.keeper))));
+        }
+        (place.kind == LockKind::QueuedLock)
+            .then(|| turn.blocker(tables, key))?
+            .map(|it| (it.key, false))
+    })
+}
+
+fn is_in_live_range(tables: &SlotTables, slot: Slot) -> bool {
+    tables.held_range(slot..=slot).is_some_and(|range| {
+        let record = tables.live(*range.start(), Name::of_record(&hold_name(Some(*range.end()))));
+        record.is_some_and(|it| !is_overdue(tables, *range.start(), it))
+    })
+}

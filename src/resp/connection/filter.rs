@@ -1,0 +1,191 @@
+//! Which connections `CLIENT LIST` and `CLIENT KILL` mean.
+//!
+//! The filters are those of Valkey 9, which include Redis'. Where their errors differ, these are Redis'.
+
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+use std::net::{IpAddr, SocketAddr};
+
+use sunstar_acl::Users;
+use sunstar_base::Time;
+use sunstar_base::decimal::read as integer;
+use sunstar_base::limits::DATABASES;
+use sunstar_commands::Id;
+
+use super::listing::flags_of;
+use super::state::Connection;
+use crate::protocol::{Args, SYNTAX};
+
+/// The letters of `FLAGS`, including those that no connection has here.
+const FLAGS: &str = "ABEIMNOPRSTUbcdeirtux";
+
+/// The one letter of `CAPA`.
+const REDIRECT: &str = "r";
+
+/// The clients that meet all of some criteria.
+#[derive(Clone, Debug)]
+pub(crate) struct Filter {
+    /// Each with whether it must hold or, after `NOT-`, must not. A later one replaces one of its kind, so they are few.
+    criteria: Vec<(Criterion, bool)>,
+    /// The client that asks, if `SKIPME` applies.
+    skipped: Option<u64>,
+}
+
+/// `None` stands for what no client has: a malformed address, or the type of a replica.
+#[derive(Clone, Debug)]
+enum Criterion {
+    Ids(BTreeSet<u64>),
+    IsSubscriber(Option<bool>),
+    Address(Option<SocketAddr>),
+    LocalAddress(Option<SocketAddr>),
+    Ip(Option<IpAddr>),
+    User(Vec<u8>),
+    Name(Vec<u8>),
+    Library(Vec<u8>),
+    LibraryVersion(Vec<u8>),
+    Database(u8),
+    Flags(String),
+    Capabilities(String),
+    AgeSecondsMin(u64),
+    IdleSecondsMin(u64),
+}
+
+impl Filter {
+    /// That of `CLIENT KILL address`.
+    pub(crate) fn of_address(text: &str) -> Self {
+        Self { criteria: vec![(Criterion::Address(text.parse().ok()), true)], skipped: None }
+    }
+
+    /// What follows `command`, which the client `me` has sent.
+    pub(crate) fn read(
+        command: Id,
+        args: Args<'_>,
+        me: u64,
+        users: &Users,
+    ) -> Result<Self, String> {
+        let kills = command == Id::CLIENT_KILL;
+        let (mut filter, mut rest) =
+            (Self { criteria: Vec::new(), skipped: kills.then_some(me) }, args.within(2));
+        while rest.len() >= 2 {
+            let (option, mut length) = (rest.text(0).to_ascii_uppercase(), 2);
+            let must_hold = !option.starts_with("NOT-");
+            match option.as_str() {
+                "SKIPME" if rest.is(1, "yes") => filter.skipped = Some(me),
+                "SKIPME" if rest.is(1, "no") => filter.skipped = None,
+                "ID" | "NOT-ID" => {
+                    let ids = read_ids(rest.within(1), kills || !must_hold)?;
+                    length = 1 + ids.len();
+                    filter.require(Criterion::Ids(ids.into_iter().collect()), must_hold);
+                }
+                _ => filter.require(Criterion::read(&option, rest.at(1), users)?, must_hold),
+            }
+            rest = rest.within(length);
+        }
+        if rest.len() == 0 { Ok(filter) } else { Err(SYNTAX.to_owned()) }
+    }
+
+    fn require(&mut self, criterion: Criterion, must_hold: bool) {
+        self.criteria
+            .retain(|old| (discriminant(&old.0), old.1) != (discriminant(&criterion), must_hold));
+        self.criteria.push((criterion, must_hold));
+    }
+
+    pub(crate) fn takes(&self, connection: &Connection, now: Time) -> bool {
+        !connection.is_gone
+            && self.skipped != Some(connection.client.id)
+            && self.criteria.iter().all(|(it, must_hold)| it.holds(connection, now) == *must_hold)
+    }
+}
+
+impl Criterion {
+    /// `option` is in upper case, and may begin with `NOT-`.
+    fn read(option: &str, value: &[u8], users: &Users) -> Result<Self, String> {
+        let (name, text) =
+            (option.strip_prefix("NOT-").unwrap_or(option), String::from_utf8_lossy(value));
+        let letters = |known: &str| {
+            if text.chars().all(|letter| known.contains(letter)) {
+                return Ok(known.chars().filter(|&letter| text.contains(letter)).collect());
+            }
+            let (what, which) =
+                (name.to_lowercase(), if name == option { "provided" } else { option });
+            Err(format!("ERR Unknown {what} found in the {which} filter: {text}"))
+        };
+        Ok(match name {
+            "TYPE" => Self::IsSubscriber(match text.to_ascii_lowercase().as_str() {
+                "normal" => Some(false),
+                "pubsub" => Some(true),
+                "master" | "primary" | "replica" | "slave" => None,
+                _ => return Err(format!("ERR Unknown client type '{text}'")),
+            }),
+            "ADDR" => Self::Address(text.parse().ok()),
+            "LADDR" => Self::LocalAddress(text.parse().ok()),
+            "IP" => Self::Ip(text.parse().ok()),
+            "USER" if users.get(value).is_some() => Self::User(value.to_vec()),
+            "USER" => return Err(format!("ERR No such user '{text}'")),
+            "NAME" => Self::Name(value.to_vec()),
+            "LIB-NAME" => Self::Library(value.to_vec()),
+            "LIB-VER" => Self::LibraryVersion(value.to_vec()),
+            "DB" => match u8::try_from(read_number(option, value)?) {
+                Ok(database @ ..DATABASES) => Self::Database(database),
+                _ => {
+                    return Err(format!(
+                        "ERR {option} number should be between 0 and {}",
+                        DATABASES - 1
+                    ));
+                }
+            },
+            "FLAGS" => Self::Flags(letters(FLAGS)?),
+            "CAPA" => Self::Capabilities(letters(REDIRECT)?),
+            "MAXAGE" if name == option => Self::AgeSecondsMin(read_seconds("maxage", value)?),
+            "IDLE" if name == option => Self::IdleSecondsMin(read_seconds("idle", value)?),
+            _ => return Err(SYNTAX.to_owned()),
+        })
+    }
+
+    fn holds(&self, connection: &Connection, now: Time) -> bool {
+        let client = &connection.client;
+        // A client without a name does not have the empty one.
+        let is_called = |own: &[u8], name: &[u8]| !own.is_empty() && own == name;
+        match self {
+            Self::Ids(ids) => ids.contains(&client.id),
+            Self::IsSubscriber(wanted) => *wanted == Some(connection.subscriber.is_some()),
+            Self::Address(address) => *address == Some(client.address),
+            Self::LocalAddress(address) => *address == Some(client.local),
+            Self::Ip(ip) => {
+                ip.is_some_and(|ip| ip.to_canonical() == client.address.ip().to_canonical())
+            }
+            Self::User(name) => name == connection.user_name(),
+            Self::Name(name) => is_called(&client.name, name),
+            Self::Library(name) => is_called(&client.library, name),
+            Self::LibraryVersion(name) => is_called(&client.library_version, name),
+            Self::Database(database) => *database == connection.modes.database,
+            Self::Flags(letters) => letters.chars().all(|it| flags_of(connection).contains(it)),
+            Self::Capabilities(letters) => letters != REDIRECT || client.takes_redirects,
+            Self::AgeSecondsMin(seconds) => connection.age(now) >= *seconds,
+            Self::IdleSecondsMin(seconds) => connection.idle_time(now) >= *seconds,
+        }
+    }
+}
+
+/// The numbers that `words` begin with. Unless it `is_strict`, one that no client can have is no error.
+fn read_ids(words: Args<'_>, is_strict: bool) -> Result<Vec<u64>, &'static str> {
+    let ids: Vec<u64> =
+        words.from(0).map_while(integer).map(|id| id.try_into().unwrap_or(0)).collect();
+    if is_strict && (ids.is_empty() || ids.contains(&0)) {
+        Err("ERR client-id should be greater than 0")
+    } else if !is_strict && (ids.is_empty() || ids.len() + 1 == words.len()) {
+        // A single last word cannot be another filter.
+        Err("ERR Invalid client ID")
+    } else {
+        Ok(ids)
+    }
+}
+
+fn read_number(name: &str, value: &[u8]) -> Result<i64, String> {
+    integer(value).ok_or_else(|| format!("ERR {name} is not an integer or out of range"))
+}
+
+fn read_seconds(name: &str, value: &[u8]) -> Result<u64, String> {
+    let seconds = u64::try_from(read_number(name, value)?).ok().filter(|&seconds| seconds > 0);
+    seconds.ok_or_else(|| format!("ERR {name} should be greater than 0"))
+}

@@ -1,0 +1,49 @@
+//! What becomes of a blocking command that has run without waiting.
+
+use sunstar_commands::Id;
+
+use super::state::Connection;
+use super::wait_across::WaitPhase;
+use crate::plan::ABORTED;
+use crate::protocol::{Shared, UNCERTAIN, is_outage};
+
+/// The reply of a command that has timed out.
+pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
+
+impl Connection {
+    /// Notes the outcome of work that `is_try`. Returns whether that is the command's reply.
+    pub(crate) fn ends_wait(&mut self, outcome: Option<&Result<Shared, String>>) -> bool {
+        let (called, phase) = (self.called(), self.waiting.across.as_ref().map(|it| it.phase));
+        let prefetch = self.prefetch.get_or_insert_default();
+        if let Some(popped) = &mut prefetch.popped {
+            match outcome {
+                Some(Ok(reply)) if **reply == *ABORTED => popped.reply = NOTHING.to_vec().into(),
+                Some(Ok(reply)) => popped.reply = reply.clone(),
+                Some(Err(error)) if error == UNCERTAIN => {}
+                _ => prefetch.popped = None,
+            }
+        }
+        if prefetch.popped.is_some() {
+            return false;
+        }
+        let is_resolving = phase == Some(WaitPhase::Resolving);
+        // Under `ONCE`, the null array is a timeout that is remembered.
+        let may_go_on = called.id != Id::ONCE && phase != Some(WaitPhase::Concluding);
+        prefetch.outcome = match outcome {
+            Some(Ok(reply))
+                if is_resolving || **reply == *ABORTED || **reply == *NOTHING && may_go_on =>
+            {
+                Some(Ok(reply.to_vec()))
+            }
+            // What may have been executed is for the client to repeat.
+            Some(Err(error))
+                if is_outage(error) || error == UNCERTAIN && (is_resolving || called.reads()) =>
+            {
+                Some(Err(error.clone()))
+            }
+            _ => None,
+        };
+        prefetch.is_answered = prefetch.outcome.is_none();
+        prefetch.is_answered
+    }
+}

@@ -1,0 +1,211 @@
+//! The arguments of a blocking command, and the calls that stand for it on some of its keys.
+
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::scope::Scope;
+use sunstar_base::{Micros, Slot, decimal};
+use sunstar_commands::{Command, Flags, Id};
+use sunstar_wire::resp::elements_of;
+
+use crate::connection::Connection;
+use crate::plan::Work;
+use crate::protocol::{Args, INNER, keys};
+
+/// A timeout, in seconds.
+const SHORTEST: &[u8] = b"0.001";
+
+/// So many seconds from now overflow a date in milliseconds.
+const ENDLESS: f64 = 9.223_37e15;
+
+/// A command that may wait.
+pub(crate) struct BlockingCommand<'a> {
+    pub(super) command: &'static Command,
+    pub(super) args: Args<'a>,
+    pub(super) keys: Vec<&'a [u8]>,
+    /// The key, token and sequence of the `ONCE` around it.
+    pub(super) once: Option<[&'a [u8]; 3]>,
+    /// Zero is for ever.
+    pub(super) timeout: Result<Micros, &'static str>,
+    scope: Scope,
+}
+
+impl<'a> BlockingCommand<'a> {
+    /// `None` if the command does not wait.
+    pub(super) fn of(
+        state: &Connection,
+        command: &'static Command,
+        args: Args<'a>,
+    ) -> Option<Self> {
+        let timeout = match command.id {
+            _ if !command.has(Flags::BLOCKING) => return None,
+            Id::Stream(_) => Ok(block_option(args)?),
+            Id::BLMPOP | Id::BZMPOP => seconds_in(&args.text(1)),
+            _ => seconds_in(&args.text(args.len() - 1)),
+        };
+        let (keys, scope) = (keys::of(command, args).collect(), Scope::of(state.modes.database));
+        Some(Self { command, args, keys, once: None, timeout, scope })
+    }
+
+    /// The same of the command `inner` in the arguments of `ONCE`.
+    pub(crate) fn once(
+        state: &Connection,
+        inner: &'static Command,
+        args: Args<'a>,
+    ) -> Option<Self> {
+        let inner = Self::of(state, inner, args.within(INNER))?;
+        Some(Self { once: Some([1, 2, 3].map(|at| args.at(at))), ..inner })
+    }
+
+    /// Whether it has nothing but keys and a timeout, which the gateway can check by itself.
+    pub(super) const fn is_plain(&self) -> bool {
+        self.once.is_none()
+            && matches!(self.command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX)
+    }
+
+    pub(super) const fn moves(&self) -> bool {
+        matches!(self.command.id, Id::BLMOVE | Id::BRPOPLPUSH)
+    }
+
+    pub(super) const fn reads_streams(&self) -> bool {
+        matches!(self.command.id, Id::Stream(_))
+    }
+
+    /// Whether it needs no key behind the first that has an element.
+    pub(super) const fn pops(&self) -> bool {
+        !self.moves() && !self.reads_streams()
+    }
+
+    /// The keys that it waits for.
+    pub(super) fn sources(&self) -> &[&'a [u8]] {
+        if self.moves() { &self.keys[..1] } else { &self.keys }
+    }
+
+    /// Its call as the client has sent it, with each `$` resolved.
+    pub(super) fn whole(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
+        if self.reads_streams() && !last_ids.is_empty() {
+            return self.on_streams(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
+        }
+        self.call(self.args.from(1))
+    }
+
+    /// The call of a pop on these of its keys, with the shortest of timeouts.
+    pub(super) fn pop_from(&self, keys: &[&[u8]]) -> Vec<u8> {
+        if !matches!(self.command.id, Id::BLMPOP | Id::BZMPOP) {
+            return self.call([keys, &[SHORTEST]].concat());
+        }
+        let options: Vec<_> = self.args.from(3 + self.keys.len()).collect();
+        self.call([&[SHORTEST, keys.len().to_string().as_bytes()], keys, &options].concat())
+    }
+
+    /// What a watcher of the keys at these positions waits for. Without any, that is a copy of the command which `ONCE` has
+    /// answered meanwhile.
+    pub(super) fn watched(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
+        match self.once {
+            Some([_, token, sequence]) if positions.is_empty() => {
+                call_of([b"ONCE", token, sequence])
+            }
+            _ if self.reads_streams() => self.on_streams(positions, last_ids),
+            _ if self.moves() => self.scope.around(&call_of([b"BLPOP", self.keys[0], SHORTEST])),
+            _ => self.pop_from(&positions.iter().map(|&at| self.keys[at]).collect::<Vec<_>>()),
+        }
+    }
+
+    /// A transaction that reads the last entry of each stream that has `$`. They are read at one moment, or a reply could have
+    /// one half of a transaction and never the other.
+    pub(super) fn last_entries(&self) -> Option<Work> {
+        let (mut calls, mut work) = (Vec::new(), Work { is_transaction: true, ..Work::default() });
+        for (key, _) in self
+            .keys
+            .iter()
+            .zip(self.ids())
+            .filter(|it| self.command.id == Id::XREAD && it.1 == b"$")
+        {
+            push_argument(
+                &mut calls,
+                &self.scope.around(&call_of([b"XREVRANGE", *key, b"+", b"-", b"COUNT", b"1"])),
+            );
+            work.slots.push(Slot::of_key(key));
+            work.key_counts.push(1);
+        }
+        (!calls.is_empty()).then(|| Work { calls: calls.into(), ..work })
+    }
+
+    /// For each key that it waits for, a read that shows whether something is there.
+    pub(super) fn looks(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        if !self.reads_streams() {
+            return self
+                .sources()
+                .iter()
+                .map(|&key| self.scope.around(&call_of([b"EXISTS", key])))
+                .collect();
+        }
+        let look = |(&key, id): (&&[u8], &[u8])| {
+            self.call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())
+        };
+        self.keys.iter().zip(self.resolved_ids(last_ids)).map(look).collect()
+    }
+
+    fn on_streams(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
+        let (ids, mut words) = (self.resolved_ids(last_ids), self.options());
+        words.push(b"STREAMS");
+        words.extend(positions.iter().map(|&at| self.keys[at]));
+        words.extend(positions.iter().map(|&at| ids[at]));
+        self.call(words)
+    }
+
+    /// Those before `STREAMS`.
+    fn options(&self) -> Vec<&[u8]> {
+        self.args.from(1).take(self.args.len() - 2 - 2 * self.keys.len()).collect()
+    }
+
+    fn resolved_ids<'s>(&'s self, last_ids: &'s [Vec<u8>]) -> Vec<&'s [u8]> {
+        let mut last_ids = last_ids.iter();
+        self.ids()
+            .map(|id| (id == b"$").then(|| last_ids.next()).flatten().map_or(id, Vec::as_slice))
+            .collect()
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.args.from(self.args.len() - self.keys.len())
+    }
+
+    fn call<'w>(&self, words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
+        self.scope
+            .around(&[call_of([self.command.name.to_ascii_uppercase()]), call_of(words)].concat())
+    }
+}
+
+/// The IDs in the reply to [`BlockingCommand::last_entries`]. A wrong type is left to `XREAD` itself, which may have another
+/// error to tell first.
+pub(super) fn last_ids_in(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let id_in = |entries: &[u8]| {
+        entries
+            .split(|&byte| byte == b'\n')
+            .nth(3)
+            .map_or(&b"0-0"[..], <[u8]>::trim_ascii_end)
+            .to_vec()
+    };
+    Some(elements_of(reply)?.into_iter().map(id_in).collect())
+}
+
+/// The timeout of a read of streams. If it is malformed, the first try says so.
+fn block_option(args: Args<'_>) -> Option<Micros> {
+    let (mut at, mut given) = (1, None);
+    while at < args.len() && !args.is(at, "STREAMS") {
+        given = args.get(at + 1).filter(|_| args.is(at, "BLOCK")).or(given);
+        at += 2 + usize::from(args.is(at, "GROUP")) - usize::from(args.is(at, "NOACK"));
+    }
+    let millis = decimal::read(given?).and_then(|it| u64::try_from(it).ok());
+    Some(Micros(millis.map_or(1, |it| it.saturating_mul(1_000))))
+}
+
+fn seconds_in(text: &str) -> Result<Micros, &'static str> {
+    match text.parse::<f64>() {
+        Ok(seconds) if seconds < 0.0 => Err("ERR timeout is negative"),
+        Ok(seconds) if seconds.is_finite() && seconds >= ENDLESS => {
+            Err("ERR timeout is out of range")
+        }
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
+        Ok(seconds) if seconds.is_finite() => Ok(Micros((seconds * 1e6).ceil() as u64)),
+        _ => Err("ERR timeout is not a float or out of range"),
+    }
+}

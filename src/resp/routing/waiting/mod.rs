@@ -1,0 +1,19 @@
+//! Blocking commands on keys of several groups, which is how workers listen to their queues.
+//!
+//! ```text
+//! a look, or a try ── something is there ──▶ a try: the command without waiting ──▶ the reply
+//!        │ nothing                              ▲                  │ nothing
+//!        ▼                                      │                  ▼
+//! a watcher in each group's lines ── a write reserves its key      the watchers have kept their places
+//! ```
+//!
+//! Only a try makes a reply, so that is atomic and takes the keys in the order named. Under `ONCE` the same commit remembers
+//! it. The command stays in its connection's input, and is looked at again whenever something has happened.
+
+mod command;
+mod phases;
+mod tries;
+mod watchers;
+
+pub(crate) use command::BlockingCommand;
+pub(crate) use watchers::{end_wait_across, note_watcher};

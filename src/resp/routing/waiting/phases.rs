@@ -1,0 +1,196 @@
+//! What a wait across groups does next.
+
+use sunstar_base::{Micros, Slot, Time};
+use sunstar_commands::Command;
+
+use super::command::{BlockingCommand, last_ids_in};
+use super::tries::wait_in;
+use super::watchers::{self, News};
+use crate::blocking::new_name;
+use crate::connection::{
+    Connection, Ending, NOTHING, OUTAGE_MAX, SHORT_MAX, WaitAcross, WaitPhase,
+};
+use crate::context::Context;
+use crate::plan::{Way, Work};
+use crate::protocol::{
+    Args, CROSS_SLOT, NO_MAJORITY, UNCERTAIN, UNREADABLE, Verdict, is_outage, write_encoded,
+};
+use crate::routing::state::Router;
+
+impl Router {
+    /// A command that may block, on keys of several groups. `work` is the command as it is.
+    pub(crate) fn wait_across(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        (command, args): (&'static Command, Args<'_>),
+        work: Work,
+    ) -> Verdict {
+        match BlockingCommand::of(state, command, args) {
+            None => self.spread(cx, state, command, work),
+            Some(it) if self.is_strict || !it.is_plain() && !self.is_atomic(state.mode()) => {
+                cx.reject(state, command, CROSS_SLOT)
+            }
+            Some(it) => self.advance_wait(cx, state, &it),
+        }
+    }
+
+    /// Takes the command one step further.
+    pub(crate) fn advance_wait(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+    ) -> Verdict {
+        match command.timeout {
+            _ if !state.takes(Way::Node) => return Verdict::Wait,
+            // The first try of the others says what is wrong, in the order in which Redis looks.
+            Err(error) if command.is_plain() => return state.fail(error),
+            _ if command.args.size() > SHORT_MAX => {
+                return cx.reject(
+                    state,
+                    state.called().container(),
+                    "ERR the keys to wait for exceed 256 KiB",
+                );
+            }
+            _ => state.client.heard = cx.now,
+        }
+        let outcome = state.prefetch.get_or_insert_default().outcome.take();
+        let wait = state
+            .waiting
+            .across
+            .get_or_insert_with(|| Box::new(WaitAcross { began: cx.now, ..WaitAcross::default() }));
+        if let Some(ending) = wait.ending {
+            return end(state, ending);
+        }
+        match (wait.phase, outcome) {
+            (_, Some(Err(error))) if is_outage(&error) || error == UNCERTAIN => {
+                outwait(cx, state, command)
+            }
+            (_, Some(Err(error))) => state.fail(&error),
+            (WaitPhase::Resolving, Some(Ok(reply))) => {
+                let Some(ids) = last_ids_in(&reply) else { return state.fail(UNREADABLE) };
+                for watcher in &mut wait.watchers {
+                    watcher.command = command.watched(&watcher.positions, &ids);
+                }
+                wait.last_ids = Some(ids);
+                self.watch(cx, state, command)
+            }
+            (WaitPhase::Looking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
+                self.try_up_to(cx, state, command, u32::from_le_bytes(position) as usize)
+            }
+            (WaitPhase::Looking | WaitPhase::Trying { is_whole: true }, _) => {
+                self.watch(cx, state, command)
+            }
+            _ if wait.has_waited && cx.version.locks_keys() => self.watch(cx, state, command),
+            _ => self.begin_wait(cx, state, command),
+        }
+    }
+
+    /// Finds out whether the command has to wait.
+    fn begin_wait(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+    ) -> Verdict {
+        let last = state.waiting.last_source.take().filter(|_| self.is_atomic(state.mode()));
+        let wait = wait_in(state);
+
+        if command.command.reads() && command.once.is_none() {
+            return self.look(cx, state, command);
+        }
+        // Only running it shows whether it is malformed, or has been answered before.
+        if !command.is_plain() && wait.phase == WaitPhase::New
+            || command.reads_streams()
+            || command.once.is_some()
+        {
+            return self.try_whole(cx, state, command);
+        }
+        // Busy workers share their rounds in this way. A look would wait for the locks of the last pop.
+        match command.keys.iter().position(|key| Some(Slot::of_key(key)) == last) {
+            Some(position @ 1..) => self.try_up_to(cx, state, command, position),
+            _ => self.look(cx, state, command),
+        }
+    }
+
+    /// The command has found nothing, or its watchers have something to tell.
+    fn watch(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+    ) -> Verdict {
+        if state.input.has_ended {
+            state.is_closing = true;
+            return Verdict::Wait;
+        }
+        if wait_in(state).name.is_none() {
+            wait_in(state).name =
+                Some((new_name(cx, state), self.coordination.next_since(cx.now, cx.wall_time())));
+        }
+        let (connection, is_tracked) =
+            (state.id, state.tracking.is_some() && command.command.reads());
+        let wait = wait_in(state);
+        let left = time_left(cx, wait, command, Micros(0));
+        wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));
+        watchers::arrange(cx, wait, command);
+        if wait.last_ids.is_none()
+            && let Some(work) = command.last_entries()
+        {
+            // They go first, so that the first entry behind those which it reads finds them in line.
+            watchers::renew(cx, connection, wait);
+            return self.run_try(cx, state, WaitPhase::Resolving, work);
+        }
+        (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
+        match (watchers::take_news(cx, wait, command), left) {
+            (News::Ready(position), _) => self.try_up_to(cx, state, command, position),
+            (News::Failed(error), _) => state.fail(&error),
+            // Only a try is remembered, or tracked for a client that keeps copies.
+            (_, None) if command.once.is_some() || is_tracked => self.conclude(cx, state, command),
+            (_, None) => end(state, Ending::Timeout),
+            (News::Nothing, Some(_)) if !wait.watchers.is_empty() => {
+                watchers::renew(cx, connection, wait);
+                Verdict::Wait
+            }
+            _ => rest(cx, state),
+        }
+    }
+}
+
+/// Workers exit on errors that they do not know, so a wait outlasts an outage. Its keys are released meanwhile.
+fn outwait(cx: &mut Context, state: &mut Connection, command: &BlockingCommand<'_>) -> Verdict {
+    watchers::dismiss_all(cx, wait_in(state));
+    state.is_closing |= state.input.has_ended;
+    if time_left(cx, wait_in(state), command, OUTAGE_MAX).is_some() {
+        rest(cx, state)
+    } else {
+        state.fail(NO_MAJORITY)
+    }
+}
+
+fn rest(cx: &mut Context, state: &mut Connection) -> Verdict {
+    wait_in(state).phase = WaitPhase::Resting;
+    cx.try_later(state)
+}
+
+fn end(state: &mut Connection, ending: Ending) -> Verdict {
+    match ending.error() {
+        Some(error) => state.fail(error),
+        None => state.reply(|writer| write_encoded(NOTHING, writer)),
+    }
+}
+
+/// Until so long after its timeout; `None` if that has passed.
+fn time_left(
+    cx: &Context,
+    wait: &WaitAcross,
+    command: &BlockingCommand<'_>,
+    grace: Micros,
+) -> Option<Micros> {
+    let timeout = match command.timeout.unwrap_or(Micros(1)) {
+        Micros(0) => u64::MAX,
+        timeout => timeout.0.saturating_add(grace.0),
+    };
+    Some(Micros(timeout.saturating_sub(cx.now.since(wait.began).0))).filter(|left| left.0 > 0)
+}

@@ -1,0 +1,174 @@
+//! Runs a blocking command without waiting, or only looks at its keys.
+
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+
+use super::command::BlockingCommand;
+use crate::blocking::{block, wait_of};
+use crate::connection::{Connection, NOTHING, Popped, WaitAcross, WaitPhase};
+use crate::context::Context;
+use crate::plan::{Step, Steps, Way, Work};
+use crate::protocol::{Shared, Verdict, is_outage};
+use crate::routing::state::{EncodedMultiStep, Router};
+
+/// One look at all keys.
+#[derive(Debug, Default)]
+struct Look {
+    has_waited: bool,
+    /// The position of the first key that has something, or an error for a try to tell.
+    present: Option<u32>,
+    /// Why a key could not be looked at.
+    error: Option<String>,
+}
+
+impl Router {
+    pub(super) fn look(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+    ) -> Verdict {
+        let wait = wait_in(state);
+        wait.phase = WaitPhase::Looking;
+        let (calls, has_waited) =
+            (command.looks(wait.last_ids.as_deref().unwrap_or_default()), wait.has_waited);
+        self.begin_steps(cx, state, Way::Node, Look { has_waited, ..Look::default() }, |steps| {
+            for ((key, call), part) in command.keys.iter().zip(calls).zip(0..) {
+                steps.send(Step { slot: Slot::of_key(key), part }, call, true);
+            }
+        });
+        Verdict::Wait
+    }
+
+    pub(super) fn try_whole(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+    ) -> Verdict {
+        let work = whole(wait_in(state), command);
+        self.try_work(cx, state, (command, WaitPhase::Trying { is_whole: true }), work)
+    }
+
+    /// The last try, whose outcome is the reply.
+    pub(super) fn conclude(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+    ) -> Verdict {
+        let work = whole(wait_in(state), command);
+        self.try_work(cx, state, (command, WaitPhase::Concluding), work)
+    }
+
+    /// The key at `position` has something. A pop takes that, unless an earlier key has been filled too.
+    pub(super) fn try_up_to(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        command: &BlockingCommand<'_>,
+        position: usize,
+    ) -> Verdict {
+        if !command.pops() {
+            return self.try_whole(cx, state, command);
+        }
+        let keys =
+            &command.keys[if self.is_atomic(state.mode()) { 0 } else { position }..=position];
+        let (call, phase) = (command.pop_from(keys).into(), WaitPhase::Trying { is_whole: false });
+        let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
+        if let ([slot], None) = (&slots[..], command.once) {
+            wait_in(state).phase = phase;
+            return looks_again(block(cx, state, command.command, *slot, &call));
+        }
+        // With the element at the primary, every guess is right, and the pops of many workers share their rounds.
+        let home = slots.last().copied();
+        self.try_work(
+            cx,
+            state,
+            (command, phase),
+            Work { home, ..Work::command(call, slots, false) },
+        )
+    }
+
+    fn try_work(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        (command, phase): (&BlockingCommand<'_>, WaitPhase),
+        mut work: Work,
+    ) -> Verdict {
+        if let Some([key, token, sequence]) = command.once {
+            let sequence =
+                [sequence, if phase == WaitPhase::Concluding { b"" } else { b"?" }].concat();
+            let inner = std::mem::replace(
+                &mut work.calls,
+                call_of([b"ONCE", key, token, &sequence]).into(),
+            );
+            work.calls.append(&inner);
+            work.slots.insert(0, Slot::of_key(key));
+            work =
+                Work { home: Some(work.slots[0]), ..Work::command(work.calls, work.slots, false) };
+        } else if !command.moves() && !command.command.reads() {
+            // An element that is moved is safe in its destination.
+            let wait = wait_of(cx, state, work.slots[0], &work.calls);
+            let popped = Popped { wait, reply: Vec::new().into(), is_kept: false };
+            state.prefetch.get_or_insert_default().popped = Some(popped);
+        }
+        self.run_try(cx, state, phase, work)
+    }
+
+    pub(super) fn run_try(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        phase: WaitPhase,
+        work: Work,
+    ) -> Verdict {
+        let wait = wait_in(state);
+        wait.phase = phase;
+        let woken = wait.name.as_ref().filter(|_| cx.version.locks_keys()).map(|&(_, since)| since);
+        looks_again(self.spread(
+            cx,
+            state,
+            state.called().container(),
+            Work { is_try: true, woken, ..work },
+        ))
+    }
+}
+
+pub(super) fn wait_in(state: &mut Connection) -> &mut WaitAcross {
+    state.waiting.across.as_mut().expect("its command is being looked at")
+}
+
+fn whole(wait: &WaitAcross, command: &BlockingCommand<'_>) -> Work {
+    let slots = command.keys.iter().map(|key| Slot::of_key(key)).collect();
+    Work::command(command.whole(wait.last_ids.as_deref().unwrap_or_default()).into(), slots, false)
+}
+
+/// A command whose try has begun is looked at again when that has ended.
+const fn looks_again(verdict: Verdict) -> Verdict {
+    match verdict {
+        Verdict::Rejected => Verdict::Rejected,
+        _ => Verdict::Wait,
+    }
+}
+
+impl EncodedMultiStep for Look {
+    fn take(&mut self, step: Step, outcome: Result<Shared, String>, _: &mut Steps<'_>) {
+        match outcome {
+            Ok(reply) if [b":0\r\n", NOTHING].contains(&&reply[..]) => {}
+            Err(error) if is_outage(&error) => self.error = Some(error),
+            Err(error) if self.has_waited && error.starts_with("WRONGTYPE") => {}
+            _ => self.present = Some(self.present.map_or(step.part, |it| it.min(step.part))),
+        }
+    }
+
+    /// Leaves the position of a key to pop from, or no bytes if there is none.
+    fn finish(&mut self, state: &mut Connection) {
+        state.prefetch.get_or_insert_default().outcome =
+            Some(match (self.present, self.error.take()) {
+                (None, Some(error)) => Err(error),
+                (present, _) => Ok(present.into_iter().flat_map(u32::to_le_bytes).collect()),
+            });
+    }
+}

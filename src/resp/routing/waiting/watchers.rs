@@ -1,0 +1,177 @@
+//! Keeps a blocked client in the lines of its keys, by one watcher in each group.
+//!
+//! The client core holds a watcher's answer back until a key is reserved or it is time to renew, so no timer is needed here.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::scope::SLOT_ELSEWHERE;
+use sunstar_base::{ConnectionId, Slot, decimal};
+use sunstar_client as client;
+use sunstar_txn::locks::{READY, Verb, WAITING};
+
+use super::command::BlockingCommand;
+use crate::connection::{Pending, Shape, WaitAcross, WaitPhase, Watcher};
+use crate::context::Context;
+use crate::plan::Way;
+use crate::protocol::is_unknown_call;
+
+/// What the watchers have told.
+pub(super) enum News {
+    Nothing,
+    /// The key at this position is reserved.
+    Ready(usize),
+    /// A group cannot take a watcher just now.
+    Refused,
+    Failed(String),
+}
+
+/// Gives the wait watchers for the keys that it could be served from. A key that is reserved for a command which needs a
+/// group that is down would only stop others.
+pub(super) fn arrange(cx: &mut Context, wait: &mut WaitAcross, command: &BlockingCommand<'_>) {
+    let has_failures = has_failures(cx);
+    let is_down = |key: &[u8]| has_failures && cx.view.seems_down(Slot::of_key(key));
+    let usable = match command.keys.iter().position(|key| is_down(key)) {
+        _ if !cx.version.locks_keys() || command.once.is_some_and(|[key, ..]| is_down(key)) => 0,
+        Some(position) if command.pops() => position,
+        Some(_) => 0,
+        None => command.sources().len(),
+    };
+    let unwatched = command.sources().len() - usable;
+    if std::mem::replace(&mut wait.unwatched, unwatched) == unwatched && !wait.watchers.is_empty() {
+        return;
+    }
+    dismiss_all(cx, wait);
+
+    add_by(wait, command, 0..usable, |slot| cx.view.group_of(slot).0);
+    if let Some([key, ..]) = command.once.filter(|_| usable > 0) {
+        add(wait, command, Slot::of_key(key), Vec::new());
+    }
+}
+
+pub(super) fn take_news(
+    cx: &mut Context,
+    wait: &mut WaitAcross,
+    command: &BlockingCommand<'_>,
+) -> News {
+    let (mut news, mut ready) = (News::Nothing, None);
+    for mut watcher in std::mem::take(&mut wait.watchers) {
+        match watcher.outcome.take() {
+            Some(Ok(answer)) => {
+                ready = ready.into_iter().chain(position_in(&answer, &watcher)).min();
+            }
+            // Its slots are moving, and each finds its own way.
+            Some(Err(error)) if error == SLOT_ELSEWHERE => {
+                dismiss(cx, &watcher);
+                add_by(wait, command, watcher.positions, |slot| slot.number().into());
+                continue;
+            }
+            Some(Err(error)) if error.starts_with("ERR") && !is_unknown_call(&error) => {
+                news = News::Failed(error);
+            }
+            Some(Err(_)) => news = News::Refused,
+            None => {}
+        }
+        wait.watchers.push(watcher);
+    }
+    ready.map_or(news, News::Ready)
+}
+
+/// Sends the calls of those that have none in flight.
+pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitAcross) {
+    let since = wait.name.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
+    let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000).to_le_bytes();
+    for watcher in wait.watchers.iter_mut().filter(|it| it.ticket.is_none() && it.outcome.is_none())
+    {
+        let (slot, mut call) =
+            (watcher.slot, Verb::Watch.call(&[watcher.id.as_bytes(), &since, &left_ms]));
+        call.extend_from_slice(&watcher.command);
+        let ticket =
+            cx.submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
+        let ticket = *watcher.ticket.insert(ticket.expect("only short commands wait"));
+        cx.put_in_flight(
+            ticket,
+            Pending { connection, shape: Shape::Watcher, ..cx.unawaited(Way::Write.on(slot)) },
+        );
+    }
+}
+
+/// A watcher's call has its outcome. If nothing has happened, it is renewed without a look at the command.
+pub(crate) fn note_watcher(
+    cx: &mut Context,
+    (connection, ticket): (ConnectionId, usize),
+    outcome: Result<Vec<u8>, String>,
+) {
+    cx.calls.core.hurry(ticket as u64, false);
+    let Some(mut state) = cx.connections.take_out(connection) else { return };
+    if let Some(wait) = &mut state.waiting.across
+        && let Some(watcher) = wait.watchers.iter_mut().find(|it| it.ticket == Some(ticket))
+    {
+        let is_calm = wait.phase == WaitPhase::Watching
+            && wait.unwatched == 0
+            && cx.now < wait.deadline
+            && !has_failures(cx);
+        (watcher.ticket, state.client.heard) = (None, cx.now);
+        if is_calm
+            && !state.is_postponed
+            && outcome.as_ref().is_ok_and(|it| it.starts_with(WAITING))
+        {
+            renew(cx, connection, wait);
+        } else {
+            watcher.outcome = Some(outcome);
+            cx.outbox.ready.push_back(connection);
+        }
+    }
+    cx.connections.put_back(state);
+}
+
+fn has_failures(cx: &Context) -> bool {
+    cx.view.nodes.values().any(|node| !node.is_up)
+}
+
+/// The command has its reply, or its client has left.
+pub(crate) fn end_wait_across(cx: &mut Context, wait: Option<Box<WaitAcross>>) {
+    if let Some(mut wait) = wait {
+        dismiss_all(cx, &mut wait);
+    }
+}
+
+pub(super) fn dismiss_all(cx: &mut Context, wait: &mut WaitAcross) {
+    wait.watchers.drain(..).for_each(|watcher| dismiss(cx, &watcher));
+}
+
+fn dismiss(cx: &mut Context, watcher: &Watcher) {
+    if let Some(ticket) = watcher.ticket {
+        cx.calls.core.hurry(ticket as u64, true);
+    }
+    cx.send_unawaited(watcher.slot, &Verb::Unwatch.call(&[watcher.id.as_bytes()]));
+}
+
+/// Adds one watcher for all these keys whose slots have the same `part`.
+fn add_by(
+    wait: &mut WaitAcross,
+    command: &BlockingCommand<'_>,
+    positions: impl IntoIterator<Item = usize>,
+    part: impl Fn(Slot) -> u32,
+) {
+    let mut parts = BTreeMap::new();
+    for position in positions {
+        let slot = Slot::of_key(command.keys[position]);
+        parts.entry(part(slot)).or_insert((slot, Vec::new())).1.push(position);
+    }
+    for (slot, positions) in parts.into_values() {
+        add(wait, command, slot, positions);
+    }
+}
+
+fn add(wait: &mut WaitAcross, command: &BlockingCommand<'_>, slot: Slot, positions: Vec<usize>) {
+    wait.serial += 1;
+    let id = format!("{}/{}", wait.name.as_ref().map_or("", |(name, _)| name), wait.serial);
+    let command = command.watched(&positions, wait.last_ids.as_deref().unwrap_or_default());
+    wait.watchers.push(Watcher { slot, id, positions, command, ticket: None, outcome: None });
+}
+
+/// Among the command's keys.
+fn position_in(answer: &[u8], watcher: &Watcher) -> Option<usize> {
+    let own = usize::try_from(decimal::read(answer.strip_prefix(READY)?.trim_ascii_end())?).ok()?;
+    Some(watcher.positions.get(own).copied().unwrap_or(0))
+}

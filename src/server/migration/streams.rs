@@ -1,0 +1,92 @@
+//! The commands that rebuild a stream which is too large for one `RESTORE`.
+//!
+//! ```text
+//! RESTORE the groups and consumers ─▶ XADD ─▶ XCLAIM and XNACK, forced ─▶ remove the stand-ins ─▶ XSETID
+//! ```
+//!
+//! An ID can be pending after its entry is gone, but only an entry can be claimed. So such an ID gets a *stand-in*.
+
+use std::collections::BTreeSet;
+use std::iter;
+
+use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState, Type, payload};
+
+use crate::base::call::call_of;
+
+/// IDs in one command, at most.
+const IDS_MAX: usize = 1_000;
+
+/// The commands that follow its [`outline`], in order.
+pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+    let command = move |name: &str, words: &str| {
+        [call_of([name.as_bytes(), key]), call_of(words.split(' '))].concat()
+    };
+    let (state, length) = (stream.stream_state(), entries(stream).len() as u64);
+    let last = stream.elements().next().map_or(StreamId::ZERO, |it| StreamId::from_bytes(it[1]));
+    let first = entries(stream).next().map_or(StreamId::MAX, |it| it.0);
+    let stand_ins = stand_ins(stream);
+    // Those in front are trimmed, because `XDEL` would leave a trace that `XSETID` cannot reset.
+    let mut ending: Vec<_> =
+        stand_ins.range(first..).map(|id| command("XDEL", &id.to_string())).collect();
+    let (added, deleted) = (state.removed.saturating_add(length), state.deleted);
+    ending.push(command("XTRIM", &format!("MAXLEN {length}")));
+    ending.push(command("XSETID", &format!("{last} ENTRIESADDED {added} MAXDELETEDID {deleted}")));
+    let (mut real, mut stand_ins) = (entries(stream).peekable(), stand_ins.into_iter().peekable());
+    let additions = iter::from_fn(move || {
+        match stand_ins.next_if(|&id| real.peek().is_none_or(|it| id < it.0)) {
+            Some(id) => Some(command("XADD", &format!("{id} stand in"))),
+            None => {
+                real.next().map(|(id, fields)| [&command("XADD", &id.to_string()), fields].concat())
+            }
+        }
+    });
+    let claims = state.groups.iter().flat_map(move |group| claims(key, group));
+    additions.chain(claims).chain(ending)
+}
+
+fn entries(stream: &Collection) -> impl ExactSizeIterator<Item = (StreamId, &[u8])> {
+    stream.elements().skip(1).map(|[id, fields]| (StreamId::from_bytes(id), fields))
+}
+
+fn stand_ins(stream: &Collection) -> BTreeSet<StreamId> {
+    let ids: Vec<_> = entries(stream).map(|it| it.0).collect();
+    let pending = stream.stream_state().groups.iter().flat_map(|group| &group.pending);
+    pending.map(|it| it.id).filter(|id| ids.binary_search(id).is_err()).collect()
+}
+
+/// Creates the stream with its groups and consumers, and nothing pending.
+pub(super) fn outline(key: &[u8], state: &StreamState) -> Vec<u8> {
+    let bare = |it: &ConsumerGroup| ConsumerGroup {
+        name: it.name.clone(),
+        consumers: it.consumers.clone(),
+        pending: Vec::new(),
+        released: Vec::new(),
+        ..*it
+    };
+    let mut stream = Collection::new(Type::Stream);
+    stream.push(&StreamId::ZERO.to_bytes(), &StreamId::ZERO.to_bytes());
+    stream.set_stream_state(StreamState {
+        groups: state.groups.iter().map(bare).collect(),
+        ..StreamState::default()
+    });
+    call_of([&b"RESTORE"[..], key, b"0", &payload::of_collection(&stream)])
+}
+
+fn claims<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
+    let runs = group.pending.chunk_by(|one, next| *one == PendingEntry { id: one.id, ..*next });
+    let owned = runs.flat_map(|run| run.chunks(IDS_MAX)).filter_map(move |run| {
+        let PendingEntry { owner, time_ms, count, .. } = run[0];
+        let head = call_of([&b"XCLAIM"[..], key, &group.name, &group.consumers[owner?].name, b"0"]);
+        let options = format!("TIME {time_ms} RETRYCOUNT {count} FORCE JUSTID");
+        Some(
+            [head, call_of(run.iter().map(|it| it.id.to_string())), call_of(options.split(' '))]
+                .concat(),
+        )
+    });
+    let released = group.released.iter().filter_map(move |id| {
+        let count = group.pending[group.pending.binary_search_by_key(id, |it| it.id).ok()?].count;
+        let rest = format!("FAIL IDS 1 {id} RETRYCOUNT {count} FORCE");
+        Some([call_of([&b"XNACK"[..], key, &group.name]), call_of(rest.split(' '))].concat())
+    });
+    owned.chain(released)
+}

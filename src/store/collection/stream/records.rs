@@ -1,0 +1,146 @@
+//! The elements of a stream that belong to its groups: how they are named, and the numbers that they hold.
+//!
+//! A restore can load any record. So every value reads as something, and nothing panics on records that disagree.
+
+use std::ops::Range;
+
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_rdb::StreamId;
+
+use crate::collection::element::{Element, Kind};
+use crate::collection::large;
+use crate::collection::value::Collection;
+
+/// The highest ID, behind which records sort; the group's number; the topic.
+const GROUP_AT: usize = 16;
+const TOPIC_AT: usize = GROUP_AT + 8;
+const PREFIX_BYTES: usize = TOPIC_AT + 1;
+
+/// The groups by name. No group has the number 0.
+pub(super) const GROUPS: Section = Section::of(0, Topic::Directory);
+
+/// What a group's records are about.
+#[derive(Clone, Copy)]
+pub(super) enum Topic {
+    /// Consumers by name.
+    Directory = 0,
+    /// Their names by number.
+    Names = 1,
+    /// How many pending entries each has.
+    Counts = 2,
+    /// Pending entries by ID, by consumer and by the time of their delivery.
+    ById = 3,
+    ByConsumer = 4,
+    ByTime = 5,
+}
+
+/// The records of one group and topic, which are neighbours and sorted by their keys.
+#[derive(Clone, Copy)]
+pub(super) struct Section([u8; PREFIX_BYTES]);
+
+impl Section {
+    pub(super) const fn of(group: u64, topic: Topic) -> Self {
+        let mut prefix = [0xFF; PREFIX_BYTES];
+        let (number, last) = prefix.split_at_mut(GROUP_AT).1.split_at_mut(TOPIC_AT - GROUP_AT);
+        number.copy_from_slice(&group.to_be_bytes());
+        last[0] = topic as u8;
+        Self(prefix)
+    }
+
+    pub(super) const fn prefix(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(super) fn get<'a>(self, stream: &'a Collection<'_>, key: &[u8]) -> Option<&'a [u8]> {
+        self.with_name(key, |name| stream.get(name))
+    }
+
+    pub(super) fn put(self, stream: &mut Collection<'_>, key: &[u8], value: &[u8]) {
+        self.with_name(key, |name| stream.put(name, value));
+    }
+
+    pub(super) fn put_numbers(self, stream: &mut Collection<'_>, key: &[u8], numbers: &[u64]) {
+        let mut value = Vec::with_capacity(size_of_val(numbers));
+        for &number in numbers {
+            push_number(&mut value, number);
+        }
+        self.put(stream, key, &value);
+    }
+
+    pub(super) fn remove(self, stream: &mut Collection<'_>, key: &[u8]) {
+        self.with_name(key, |name| stream.remove(name));
+    }
+
+    /// The ranks of all its records.
+    pub(super) fn ranks(self, stream: &Collection<'_>) -> Range<usize> {
+        let mut next = self;
+        next.0[TOPIC_AT] += 1;
+        self.rank(stream, &[])..next.rank(stream, &[])
+    }
+
+    /// Its records from `key` on, each named by its key.
+    pub(super) fn records_from<'a>(
+        self,
+        stream: &'a Collection<'a>,
+        key: &[u8],
+    ) -> impl Iterator<Item = Element<'a>> + use<'a> {
+        let later = stream.range(self.rank(stream, key)..stream.len());
+        later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
+    }
+
+    fn rank(self, stream: &Collection<'_>, key: &[u8]) -> usize {
+        self.with_name(key, |name| stream.rank_of(large::key_of(Kind::Stream, name)))
+    }
+
+    /// Each acknowledgement takes several names, so those of usual length are not allocated.
+    fn with_name<T>(self, key: &[u8], work: impl FnOnce(&[u8]) -> T) -> T {
+        let mut short = [0; 96];
+        let Some(name) = short.get_mut(..PREFIX_BYTES + key.len()) else {
+            // No record has so long a name, so the rest would make no difference.
+            return work(&[&self.0, &key[..key.len().min(VALUE_MAX)]].concat());
+        };
+        name[..PREFIX_BYTES].copy_from_slice(&self.0);
+        name[PREFIX_BYTES..].copy_from_slice(key);
+        work(name)
+    }
+}
+
+pub(super) fn is_name(name: &[u8]) -> bool {
+    (PREFIX_BYTES..=VALUE_MAX).contains(&name.len()) && StreamId::from_bytes(name) == StreamId::MAX
+}
+
+/// The number of the group that an element belongs to; 0 if there is none.
+pub(super) fn group_of(element: Element<'_>) -> u64 {
+    let number = element.name[GROUP_AT..].first_chunk();
+    number.map_or(0, |number| u64::from_be_bytes(*number))
+}
+
+/// LEB128: seven bits a byte, the lowest first.
+#[inline]
+pub(super) fn push_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    out.push(number.to_le_bytes()[0]);
+}
+
+/// 0 if the bytes have ended.
+#[inline]
+pub(super) fn take_number(bytes: &mut &[u8]) -> u64 {
+    let (mut number, mut shift) = (0, 0);
+    while shift < u64::BITS
+        && let Some(&byte) = bytes.split_off_first()
+    {
+        number |= u64::from(byte & 0x7F) << shift;
+        if byte < 0x80 {
+            break;
+        }
+        shift += 7;
+    }
+    number
+}
+
+pub(super) fn numbers_in<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
+    std::array::from_fn(|_| take_number(&mut bytes))
+}

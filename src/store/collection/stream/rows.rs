@@ -1,0 +1,225 @@
+//! A sorted table of numbers, packed into the records of one section.
+//!
+//! An element of the tree takes some sixty bytes, and a pending entry stands in two or three tables. So a record is a
+//! *block* of about thirty rows, each stored as its small differences from the block's *base*:
+//!
+//! ```text
+//! key:    the highest key that the block may hold; all ones for the last block
+//! value:  base  (bytes of the row, row − base)*
+//! ```
+//!
+//! No row depends on its neighbours, so a change is one splice. A block is split when it is full, and goes with its last row.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use sunstar_meter as meter;
+
+use super::records::{Section, push_number, take_number};
+use crate::collection::value::Collection;
+
+/// A block is split beyond so many bytes for each column. That is more than a base and one row can take.
+const COLUMN_BYTES: usize = 48;
+
+/// Instructions to decode or encode a row.
+const ROW_WORK: u64 = 4;
+
+/// Rows of `N` numbers, of which the first `K` are a unique key.
+#[derive(Clone, Copy)]
+pub(super) struct Table<const K: usize, const N: usize>(pub(super) Section);
+
+/// Changes rows. While their keys ascend, each block is read and written once.
+pub(super) struct Cursor<const K: usize, const N: usize> {
+    table: Table<K, N>,
+    block: Option<Block<K, N>>,
+}
+
+/// A copy of a block, and a place in it.
+struct Block<const K: usize, const N: usize> {
+    bound: [u64; K],
+    base: [u64; N],
+    /// Empty while it has no rows.
+    bytes: Vec<u8>,
+    /// Where the first row begins.
+    start: usize,
+    /// The key that was sought last, and the bytes of its row: none if there is no such row. `sought <= bound`.
+    sought: [u64; K],
+    place: Range<usize>,
+    is_changed: bool,
+}
+
+impl<const K: usize, const N: usize> Table<K, N> {
+    /// The rows from this key on.
+    pub(super) fn rows_from<'a>(
+        self,
+        stream: &'a Collection<'a>,
+        key: [u64; K],
+    ) -> impl Iterator<Item = [u64; N]> + use<'a, K, N> {
+        let blocks = self.0.records_from(stream, key.map(u64::to_be_bytes).as_flattened());
+        blocks.flat_map(|block| rows_in::<N>(block.value)).filter(move |row| row[..K] >= key[..])
+    }
+
+    pub(super) fn last(self, stream: &Collection<'_>) -> Option<[u64; N]> {
+        rows_in(stream.range(self.0.ranks(stream)).next_back()?.value).last()
+    }
+
+    pub(super) const fn cursor(self) -> Cursor<K, N> {
+        Cursor { table: self, block: None }
+    }
+
+    fn open(self, stream: &Collection<'_>, key: [u64; K]) -> Block<K, N> {
+        let found = self.0.records_from(stream, key.map(u64::to_be_bytes).as_flattened()).next();
+        let (name, value) = found.map(|it| (it.name, it.value)).unwrap_or_default();
+        let word =
+            |at: usize| name.as_chunks().0.get(at).map_or(u64::MAX, |it| u64::from_be_bytes(*it));
+        let (bound, mut rows) = (std::array::from_fn(word), value);
+        let base = std::array::from_fn(|_| take_number(&mut rows));
+        let (start, mut bytes) =
+            (value.len() - rows.len(), Vec::with_capacity(2 * N * COLUMN_BYTES));
+        bytes.extend_from_slice(value);
+        Block { bound, base, bytes, start, sought: key, place: start..start, is_changed: false }
+    }
+
+    fn store(self, stream: &mut Collection<'_>, bound: [u64; K], bytes: &[u8]) {
+        let key = bound.map(u64::to_be_bytes);
+        if bytes.is_empty() {
+            self.0.remove(stream, key.as_flattened());
+        } else {
+            self.0.put(stream, key.as_flattened(), bytes);
+        }
+    }
+
+    /// A row that was added at the end begins a new block, so that a queue leaves full blocks behind.
+    fn split(self, stream: &mut Collection<'_>, block: &Block<K, N>) {
+        let rows: Vec<[u64; N]> = rows_in(&block.bytes).collect();
+        let is_at_end = block.place.end == block.bytes.len();
+        let (left, right) =
+            rows.split_at(if is_at_end { rows.len().saturating_sub(1) } else { rows.len() / 2 });
+        if let Some(last) = left.last() {
+            self.store(stream, std::array::from_fn(|at| last[at]), &block_of(left));
+        }
+        self.store(stream, block.bound, &block_of(right));
+    }
+}
+
+impl<const K: usize, const N: usize> Cursor<K, N> {
+    /// Goes to a key, and returns its row.
+    pub(super) fn seek(&mut self, stream: &mut Collection<'_>, key: [u64; K]) -> Option<[u64; N]> {
+        if self.block.as_ref().is_some_and(|it| key < it.sought || key > it.bound) {
+            self.close(stream);
+        }
+        self.block.get_or_insert_with(|| self.table.open(stream, key)).seek(key)
+    }
+
+    /// Sets or removes the row of the key that was just sought.
+    pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
+        self.block.as_mut().expect("a key was sought").set(row);
+        let is_full = |it: &mut Block<K, N>| row.is_some() && it.bytes.len() > N * COLUMN_BYTES;
+        if let Some(full) = self.block.take_if(is_full) {
+            self.table.split(stream, &full);
+        }
+    }
+
+    /// Writes what has changed. Until then the stream may lack it.
+    pub(super) fn close(&mut self, stream: &mut Collection<'_>) {
+        if let Some(block) = self.block.take().filter(|it| it.is_changed) {
+            self.table.store(stream, block.bound, &block.bytes);
+        }
+    }
+}
+
+impl<const K: usize, const N: usize> Block<K, N> {
+    fn seek(&mut self, key: [u64; K]) -> Option<[u64; N]> {
+        let (mut at, end) = (self.place.start, self.bytes.len());
+        let mut rest = &self.bytes[at..];
+        let found = loop {
+            let Some(row) = take_row(&mut rest) else { break None };
+            match decoded::<K>(row, &self.base).cmp(&key) {
+                Ordering::Less => at = end - rest.len(),
+                Ordering::Equal => break Some(row),
+                Ordering::Greater => break None,
+            }
+        };
+        meter::charge(ROW_WORK + (at - self.place.start) as u64 / 4);
+        (self.sought, self.place) = (key, at..at + found.map_or(0, |row| 1 + row.len()));
+        found.map(|row| decoded(row, &self.base))
+    }
+
+    fn set(&mut self, row: Option<[u64; N]>) {
+        meter::charge(ROW_WORK);
+        self.is_changed = true;
+        let at = self.place.start;
+        self.bytes.drain(self.place.clone());
+        let end = self.bytes.len();
+        match row {
+            None if end == self.start => {
+                self.bytes.clear();
+                (self.start, self.place) = (0, 0..0);
+            }
+            None => self.place = at..at,
+            Some(row) if end == self.start => {
+                self.bytes.clear();
+                push_base(&mut self.bytes, &row);
+                (self.base, self.start) = (row, self.bytes.len());
+                push_row(&mut self.bytes, &row, &row);
+                self.place = self.start..self.bytes.len();
+            }
+            Some(row) => {
+                push_row(&mut self.bytes, &row, &self.base);
+                self.place = at..at + self.bytes.len() - end;
+                self.bytes[at..].rotate_right(self.place.len());
+            }
+        }
+    }
+}
+
+fn rows_in<const N: usize>(mut block: &[u8]) -> impl Iterator<Item = [u64; N]> {
+    let base: [u64; N] = std::array::from_fn(|_| take_number(&mut block));
+    std::iter::from_fn(move || {
+        meter::charge(ROW_WORK);
+        Some(decoded(take_row(&mut block)?, &base))
+    })
+}
+
+fn block_of<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(N * COLUMN_BYTES);
+    if let Some(base) = rows.first() {
+        push_base(&mut bytes, base);
+    }
+    for row in rows {
+        push_row(&mut bytes, row, &rows[0]);
+    }
+    bytes
+}
+
+fn push_base(out: &mut Vec<u8>, base: &[u64]) {
+    for &number in base {
+        push_number(out, number);
+    }
+}
+
+/// Differences are in zigzag form: the sign is the lowest bit.
+fn push_row(out: &mut Vec<u8>, row: &[u64], base: &[u64]) {
+    let start = out.len();
+    out.push(0);
+    for (number, base) in row.iter().zip(base) {
+        let difference = number.wrapping_sub(*base).cast_signed();
+        push_number(out, (difference << 1 ^ difference >> 63).cast_unsigned());
+    }
+    out[start] = u8::try_from(out.len() - start - 1).expect("a few numbers of ten bytes at most");
+}
+
+#[inline]
+fn take_row<'a>(rows: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = *rows.split_off_first()?;
+    rows.split_off(..usize::from(length))
+}
+
+/// The first `M` numbers of a row.
+#[inline]
+fn decoded<const M: usize>(mut row: &[u8], base: &[u64]) -> [u64; M] {
+    std::array::from_fn(|column| {
+        let zigzag = take_number(&mut row);
+        base[column].wrapping_add(zigzag >> 1 ^ (zigzag & 1).wrapping_neg())
+    })
+}

@@ -1,0 +1,114 @@
+//! A gateway on every node, and clients that wait for their own replies while others stay busy or blocked.
+
+use sunstar::base::resp::Reader;
+use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+use sunstar::resp::{Gateway, Settings, View};
+
+use super::{Door, FIRST, ROUNDS, on_one_line, view};
+use crate::cluster::Cluster;
+
+/// Where the clients of [`Door::connect_to`] begin to be counted: those that tests number are lower.
+const UNNUMBERED: u64 = 1 << 16;
+
+impl Door {
+    /// Each node of a new cluster has a gateway that commits across groups. `seed` decides when links stall.
+    pub(crate) fn on_every_node(cluster: Cluster, seed: u64) -> Self {
+        let mut door = Self::once_ready(cluster, true, ClusterVersion::NEWEST).committing();
+        door.random.seed(seed);
+        for node in door.cluster.ids() {
+            door.start_gateway(node);
+        }
+        door
+    }
+
+    /// A node gets a new gateway, which goes by that node's wall clock.
+    pub(crate) fn start_gateway(&mut self, node: NodeId) {
+        let info = self.cluster.map().nodes.iter().find(|info| info.id == node);
+        let settings = Settings {
+            client_address: info.expect("a node of the cluster").client_address.clone(),
+            seed: self.random.u64(..),
+            wall_offset: self.cluster.wall_offset(node),
+            ..self.settings.clone()
+        };
+        let mut gateway = Gateway::new(settings, View { node, ..view(&self.cluster) });
+        gateway.see_version(ClusterVersion::NEWEST);
+        gateway.enable_barriers();
+        gateway.commit_cross_group();
+        self.cluster.gateways.insert(node, Vec::new());
+        if node == FIRST {
+            self.gateway = gateway;
+        } else {
+            self.others.insert(node, gateway);
+        }
+    }
+
+    /// A gateway dies with its clients, and its reactor goes on. `is_noticed`: the nodes see its connections close.
+    pub(crate) fn kill_gateway(&mut self, node: NodeId, is_noticed: bool) {
+        assert_ne!(node, FIRST, "that one can only restart");
+        self.others.remove(&node);
+        self.cluster.gateways.remove(&node);
+        self.drop_links(node, is_noticed);
+    }
+
+    /// All links of a gateway stall, until [`stalled`](Self::stalled) is cleared.
+    pub(crate) fn stall(&mut self, gateway: NodeId) {
+        self.stalled.extend(self.cluster.ids().into_iter().map(|node| (gateway, node)));
+    }
+
+    /// A new client connects to a node's gateway.
+    pub(crate) fn connect_to(&mut self, node: u64) -> ConnectionId {
+        let number = UNNUMBERED + self.homes.len() as u64;
+        self.homes.insert(ConnectionId(number), NodeId(node));
+        self.connect(number)
+    }
+
+    pub(crate) fn disconnect(&mut self, client: ConnectionId) {
+        self.gateway_of(client).closed(client);
+    }
+
+    /// As [`say`](Self::say), but waits only for a reply to each line.
+    #[track_caller]
+    pub(crate) fn call(&mut self, client: ConnectionId, commands: &str) -> String {
+        self.ask(client, commands);
+        self.await_replies(client, commands.lines().count())
+    }
+
+    #[track_caller]
+    pub(crate) fn await_replies(&mut self, client: ConnectionId, count: usize) -> String {
+        for _ in 0..ROUNDS {
+            if let Some(replies) = self.take_replies(client, count) {
+                return replies;
+            }
+            self.pass(1);
+        }
+        panic!("not {count} replies within {ROUNDS} ms: {}", self.heard(client));
+    }
+
+    /// A client's next replies, if so many have come.
+    pub(crate) fn take_replies(&mut self, client: ConnectionId, count: usize) -> Option<String> {
+        let bytes = self.sent.get_mut(&client)?;
+        let mut reader = Reader::new(bytes);
+        for _ in 0..count {
+            reader.value().ok()?;
+        }
+        let end = reader.position();
+        Some(on_one_line(bytes.drain(..end).as_slice()))
+    }
+
+    pub(crate) const fn now_ms(&self) -> u64 {
+        self.cluster.now.0 / 1_000
+    }
+
+    /// The nodes that have a gateway.
+    pub(super) fn gateways(&self) -> Vec<NodeId> {
+        [FIRST].into_iter().chain(self.others.keys().copied()).collect()
+    }
+
+    pub(super) fn at(&mut self, node: NodeId) -> &mut Gateway {
+        if node == FIRST { &mut self.gateway } else { self.others.get_mut(&node).expect("it runs") }
+    }
+
+    pub(super) fn gateway_of(&mut self, client: ConnectionId) -> &mut Gateway {
+        self.at(self.homes.get(&client).copied().unwrap_or(FIRST))
+    }
+}

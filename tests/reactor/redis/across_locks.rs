@@ -1,0 +1,167 @@
+//! Who waits for a transaction across groups, in which order, and for how long.
+
+use sunstar::base::{GroupId, NodeId};
+
+use super::rivals::{
+    QUIET, Repeater, STEPS, begin_move, cluster, doors, entries, interrupt, multi, repeat, serves,
+    warm_client, warmed,
+};
+use crate::front_door::Door;
+
+#[test]
+fn busy_transactions_let_other_commands_in() {
+    for mut door in doors(3) {
+        let transfer = multi("INCR a; INCR b");
+        let busy = [(1, &transfer[..]); 4].into_iter();
+        let all =
+            busy.chain([(2, "GET a"), (2, "GET b"), (3, "INCR a"), (1, "INCR b"), (3, "MGET a b")]);
+        let mut all: Vec<_> = all.map(|(node, it)| Repeater::start(&mut door, node, it)).collect();
+        repeat(&mut door, &mut all, 400);
+        let waits: Vec<_> = all.iter().map(|it| it.wait_ms_max).collect();
+        assert!(waits.iter().all(|&ms| ms < 100), "{waits:?}");
+    }
+}
+
+#[test]
+fn gateways_take_turns_on_a_hot_pair_of_keys() {
+    for mut door in doors(3) {
+        let transfers = [multi("INCR a; INCR b"), multi("INCR b; INCR a")];
+        let clients = (1..=3).cycle().zip(transfers.iter().cycle()).take(12);
+        let mut all: Vec<_> =
+            clients.map(|(node, it)| Repeater::start(&mut door, node, it)).collect();
+        repeat(&mut door, &mut all, 500);
+        let waits: Vec<_> = all.iter().map(|it| it.wait_ms_max).collect();
+        assert!(waits.iter().all(|&ms| ms < 150), "{waits:?}");
+    }
+}
+
+#[test]
+fn commands_that_meet_a_lock_run_before_a_later_transaction() {
+    for mut door in doors(3) {
+        for step in STEPS {
+            interrupt(&mut door, &multi("INCR a; APPEND b ''; INCR c"), step);
+            let clients = [1, 2, 1, 2, 2].map(|node| door.connect_to(node));
+            let writes = [
+                "APPEND b 1",
+                "APPEND b 2",
+                "APPEND b 3",
+                "APPEND b 4",
+                &multi("INCR d; APPEND b 5"),
+            ];
+            for (client, write) in clients.into_iter().zip(writes) {
+                door.ask(client, write);
+                door.pass(10);
+            }
+            door.pass(QUIET);
+            door.stalled.clear();
+            door.pass(QUIET);
+            let replies = clients.map(|client| door.heard(client));
+            let lengths =
+                replies.each_ref().map(|it| it.rsplit_once(':').map_or("none", |it| it.1));
+            // One release wakes all commands, so those of different gateways race.
+            assert!(
+                lengths[0] < lengths[2] && lengths[1] < lengths[3] && lengths[4] == "5",
+                "step {step}: {lengths:?}"
+            );
+            door.say(clients[0], "DEL b");
+        }
+    }
+}
+
+#[test]
+fn whoever_meets_a_lock_does_not_ask_again_and_again() {
+    for mut door in doors(3) {
+        interrupt(&mut door, "MSET a 1 b 1 c 1", STEPS[1]);
+        for command in ["INCR a", "GET b", "INCR c", "MSET d 1 b 2"] {
+            let client = door.connect_to(1);
+            door.ask(client, command);
+        }
+        door.pass(QUIET);
+        let before = (entries(&door), door.frames.len());
+        door.pass(100);
+        assert_eq!((entries(&door), door.frames.len()), before);
+    }
+}
+
+#[test]
+fn a_dead_gateway_delays_only_the_keys_that_it_has_named() {
+    const WRITES: &str = "INCR {a}#; INCR {b}#; INCR {c}#; INCR {d}#; INCR {f}#";
+    for mut door in doors(3) {
+        let bystander = door.connect_to(1);
+        for step in STEPS {
+            let clients = [warm_client(&mut door, 3), door.connect_to(3)];
+            door.ask(clients[0], &multi(&WRITES.replace('#', &format!("whole{step}"))));
+            door.ask(
+                clients[1],
+                &WRITES.replace('#', &format!("piped{step}")).replace("; ", "\r\n"),
+            );
+            door.pass(step);
+            door.kill_gateway(NodeId(3), step % 2 == 0);
+            door.pass(5);
+            door.ask(bystander, "EXISTS a b c d f\r\nINCR b\r\nMSET a 1 c 1\r\nDEL a b c");
+            door.pass(2 * QUIET);
+            assert_eq!(door.heard(bystander), ":0 :1 +OK :3", "step {step}");
+            door.start_gateway(NodeId(3));
+        }
+        let since = door.now_ms();
+        for step in STEPS {
+            let remove =
+                |name| "DEL {a}# {b}# {c}# {d}# {f}#".replace('#', &format!("{name}{step}"));
+            let [whole, piped] = ["whole", "piped"].map(|name| door.call(bystander, &remove(name)));
+            assert!(
+                [":0", ":5"].contains(&&*whole) && piped.starts_with(':'),
+                "step {step}: {whole}, {piped}"
+            );
+        }
+        assert!(door.now_ms() - since < 3_000, "its own keys took {} ms", door.now_ms() - since);
+    }
+}
+
+#[test]
+fn a_dead_group_delays_only_the_keys_that_its_transactions_have_named() {
+    // The last two nodes are a majority for `c`, but not for `f` or `b`.
+    let mut door = warmed(Door::on_every_node(cluster(5, 5), 0));
+    for number in 0..12 {
+        let client = door.connect_to(1 + number % 3);
+        let write = if number % 2 == 0 { "MSET {c}# 1 {f}# 1" } else { "MSET {b}# 1 {c}# 1" };
+        door.ask(client, &write.replace('#', &number.to_string()));
+        door.pass(1);
+    }
+    door.crash(NodeId(4));
+    door.crash(NodeId(5));
+    door.pass(300);
+    door.update_view();
+    for node in 1..=3 {
+        let client = door.connect_to(node);
+        let replies =
+            door.say_briefly(client, "GET f\r\nINCR b\r\nMSET f 1 b 1\r\nDEL b f\r\nGET c");
+        assert_eq!(replies, "$-1 :1 +OK :2", "node {node}");
+    }
+}
+
+#[test]
+fn a_slot_moves_although_its_locks_overlap_for_ever() {
+    for writes in [
+        &multi("INCR {a}#; INCR {b}#; INCR {c}#"),
+        "INCR {a}#\r\nINCR {b}#\r\nINCR {c}#\r\nINCR {d}#",
+    ] {
+        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        door.delay_max = 4;
+        let start = |own: u64| {
+            Repeater::start(&mut door, 1 + own % 3, &writes.replace('#', &own.to_string()))
+        };
+        let mut all: Vec<_> = (0..9).map(start).collect();
+        begin_move(&mut door, "b", GroupId(2));
+        let has_moved = (0..50).any(|_| {
+            repeat(&mut door, &mut all, 20);
+            serves(&door, GroupId(2), "b")
+        });
+        assert!(has_moved, "{writes}");
+        door.settle();
+        let reader = door.connect_to(1);
+        for (own, repeater) in all.iter().enumerate() {
+            let count = door.call(reader, &format!("INCRBY {{b}}{own} 0"));
+            assert_eq!(count, format!(":{}", repeater.answered + 1), "{writes}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! A transaction has one time and one series of random draws, whenever each group gets to its part.
+
+use sunstar::base::NodeId;
+
+use super::rivals::{cluster, doors, multi, warmed};
+use crate::front_door::Door;
+
+/// Five groups, and some nodes whose clocks are so many milliseconds ahead. Nodes 4 and 5 together set the date for `c`, but
+/// not for `f`.
+fn skewed(nodes: &[u64], ms: u32) -> Door {
+    let mut cluster = cluster(5, 5);
+    cluster.before_the_first_start();
+    cluster.wall_ahead.extend(nodes.iter().map(|&node| (NodeId(node), (1_000 * ms).into())));
+    (1..=5).for_each(|node| cluster.start(NodeId(node)));
+    warmed(Door::on_every_node(cluster, 0))
+}
+
+/// Clusters whose groups hear of a transaction at different times. In the last, one gateway's clock is two minutes ahead.
+fn uneven_doors() -> impl Iterator<Item = Door> {
+    doors(3).chain(std::iter::once_with(|| skewed(&[4], 120_000))).map(|mut door| {
+        door.delay_max = 8;
+        door
+    })
+}
+
+/// Each node, with two keys in either order.
+fn cases(door: &Door) -> Vec<(u64, &'static str, &'static str)> {
+    door.cluster.ids().iter().flat_map(|node| [(node.0, "f", "c"), (node.0, "c", "f")]).collect()
+}
+
+fn integers(replies: &str) -> Vec<i64> {
+    replies.split(' ').filter_map(|word| word.strip_prefix(':')?.parse().ok()).collect()
+}
+
+#[test]
+fn keys_that_get_one_lifetime_get_one_deadline() {
+    for mut door in uneven_doors() {
+        for (node, one, other) in cases(&door) {
+            let client = door.connect_to(node);
+            let since = door.now_ms();
+            let both = format!(
+                "SET {one} 1 PX 9000; SET {other} 1 PX 9000; PEXPIRETIME f; PEXPIRETIME c; PTTL f; PTTL c"
+            );
+            let told = integers(&door.call(client, &multi(&both)));
+            assert_eq!(told, [told[0], told[0], 9_000, 9_000], "node {node}, {one} first");
+            let left = integers(&door.call(client, "PTTL f\r\nPTTL c"));
+            let passed = (door.now_ms() - since).cast_signed();
+            assert!(
+                left.iter().all(|ms| (9_000 - ms).abs() <= passed),
+                "{left:?} after {passed} ms"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_group_whose_date_is_far_off_gives_its_keys_their_lifetimes() {
+    let mut door = skewed(&[4, 5], 120_000);
+    for (node, one, other) in cases(&door) {
+        let client = door.connect_to(node);
+        door.call(client, &multi(&format!("SET {one} 1 PX 9000; SET {other} 1 PX 9000")));
+        let left = integers(&door.call(client, "PTTL f\r\nPTTL c"));
+        assert!(
+            left.len() == 2 && left.iter().all(|ms| (8_900..=9_000).contains(ms)),
+            "node {node}: {left:?}"
+        );
+    }
+}
+
+#[test]
+fn no_read_finds_one_of_them_alone_or_finds_them_again() {
+    for mut door in uneven_doors().chain([skewed(&[4, 5], 80)]) {
+        for (node, one, other) in cases(&door) {
+            let (writer, reader) = (door.connect_to(node), door.connect_to(node % 3 + 1));
+            door.call(writer, &multi(&format!("SET {one} 1 PX 60; SET {other} 1 PX 60")));
+            let end = (0..60).map(|_| door.call(reader, "EXISTS f c")).find(|count| count != ":2");
+            assert_eq!(end.as_deref(), Some(":0"), "node {node}, {one} first");
+            assert_eq!(door.call(writer, "GET f\r\nGET c"), "$-1 $-1", "node {node}, {one} first");
+        }
+    }
+}
+
+#[test]
+fn all_commands_of_a_script_see_the_time_that_it_is_told() {
+    const SCRIPT: &str = "local function now() local t = redis.call('time') return t[1] * 1000 + math.floor(t[2] / 1000) end \
+        local seen = {now()} for _, key in ipairs(KEYS) do redis.call('del', key) \
+        seen[#seen + 1] = tonumber(redis.call('xadd', key, '*', 'f', 'v'):match('%d+')) \
+        redis.call('pexpire', key, 9000) seen[#seen + 1] = redis.call('pexpiretime', key) - 9000 end \
+        seen[#seen + 1] = now() return seen";
+    for mut door in uneven_doors() {
+        for (node, one, other) in cases(&door) {
+            let client = door.connect_to(node);
+            let reply = door.call(client, &format!("EVAL \"{SCRIPT}\" 2 {one} {other}"));
+            let times = integers(&reply);
+            assert!(
+                times.len() == 6 && times == [times[0]; 6],
+                "node {node}, {one} first: {reply}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_times_and_draws_in_a_reply_are_those_that_were_committed() {
+    const DRAW: &str = "local drawn = {} for i, key in ipairs(KEYS) do \
+        local time = redis.call('time') drawn[i] = time[1] .. time[2] .. math.random(1000000) \
+        redis.call('set', key, drawn[i]) end return drawn";
+    for mut door in uneven_doors() {
+        for (node, one, other) in cases(&door) {
+            let client = door.connect_to(node);
+            let drawn = door.call(client, &format!("EVAL \"{DRAW}\" 2 {one} {other}"));
+            assert_eq!(door.call(client, &format!("MGET {one} {other}")), drawn);
+
+            let writes = format!(
+                "DEL {one} {other} {{{other}}}log; SADD {other} 1 2 3 4 5 6 7 8 9; SPOP {other}; XADD {{{other}}}log * f v"
+            );
+            let reply = door.call(client, &multi(&writes));
+            let [.., member, _, id] = reply.split(' ').collect::<Vec<_>>()[..] else {
+                panic!("{reply}")
+            };
+            let checks =
+                format!("SCARD {other}\r\nSISMEMBER {other} {member}\r\nXDEL {{{other}}}log {id}");
+            assert_eq!(door.call(client, &checks), ":8 :0 :1", "{reply}");
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! Clients that are blocked on keys of several groups wait as they do in Redis.
+
+use sunstar::base::{AlignedBuf, ConnectionId, NodeId};
+use sunstar::wire::frame::trusted_frames;
+
+use super::histories::recorder::Recorder;
+use super::rivals::{QUIET, STEPS, doors, entries, multi, warm_client};
+use crate::front_door::Door;
+
+/// A wait for `b` and for a key of another group, a write that serves it, and its reply. All but the last take what
+/// they get. `#` is the timeout in seconds and `%` in milliseconds.
+const WAITS: [(&str, &str, &str); 7] = [
+    ("BLPOP a b #", "RPUSH b x", "*2 $1 b $1 x"),
+    ("BLMPOP # 2 b a RIGHT", "RPUSH b x", "*2 $1 b *1 $1 x"),
+    ("BZPOPMIN a b #", "ZADD b 1 x", "*3 $1 b $1 x $1 1"),
+    ("BZMPOP # 2 b a MAX", "ZADD b 1 x", "*2 $1 b *1 *2 $1 x $1 1"),
+    ("BLMOVE b c LEFT LEFT #", "RPUSH b x", "$1 x"),
+    ("BRPOPLPUSH b c #", "RPUSH b x", "$1 x"),
+    ("XREAD BLOCK % STREAMS a b $ $", "XADD b 1-1 f v", "*1 *2 $1 b *1 *2 $3 1-1 *2 $1 f $1 v"),
+];
+
+/// The client blocks without a timeout.
+#[track_caller]
+fn block(door: &mut Door, client: ConnectionId, wait: &str) {
+    door.ask(client, &wait.replace(['#', '%'], "0"));
+    assert_eq!(soon(door, client), "", "{wait}");
+}
+
+fn soon(door: &mut Door, client: ConnectionId) -> String {
+    door.pass(QUIET);
+    door.heard(client)
+}
+
+/// A wait that has ended takes nothing and delays nobody.
+#[track_caller]
+fn assert_withdrawn(door: &mut Door, client: ConnectionId, write: &str) {
+    door.call(client, write);
+    door.ask(client, "DEL b");
+    assert_eq!(soon(door, client), ":1", "{write}");
+}
+
+#[test]
+fn the_write_serves_a_waiter_before_the_next_command_runs() {
+    for mut door in doors(3) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+        for (wait, write, reply) in WAITS {
+            block(&mut door, worker, wait);
+            door.call(writer, &format!("{write}\r\nDEL b"));
+            assert_eq!(soon(&mut door, worker), reply, "{wait}");
+        }
+    }
+}
+
+#[test]
+fn so_it_does_under_once() {
+    for mut door in doors(1) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(1));
+        let session = door.call(worker, "SESSION OPEN");
+        let token = session.rsplit(' ').next().expect("a token");
+        for (sequence, (wait, write, reply)) in (1..).zip(WAITS) {
+            let once = format!("ONCE c {token} {sequence} {}", wait.replace(['#', '%'], "0"));
+            block(&mut door, worker, &once);
+            door.call(writer, &format!("{write}\r\nDEL b"));
+            assert_eq!(soon(&mut door, worker), reply, "{wait}");
+            assert_eq!(door.call(writer, &once), reply, "a copy of {wait}");
+        }
+    }
+}
+
+#[test]
+fn an_element_has_moved_before_its_source_is_used_again() {
+    for mut door in doors(3) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+        block(&mut door, worker, "BLMOVE a b LEFT LEFT 0");
+        door.call(writer, "RPUSH a x");
+        assert_eq!(door.call(writer, "LLEN a\r\nLLEN b"), ":0 :1");
+    }
+}
+
+#[test]
+fn a_moved_element_serves_the_waiter_of_its_destination() {
+    for mut door in doors(3) {
+        let [first, second, third, writer] = [1, 2, 3, 1].map(|node| door.connect_to(node));
+        block(&mut door, first, "BLMOVE a b LEFT LEFT 0");
+        block(&mut door, second, "BLMOVE b c LEFT LEFT 0");
+        block(&mut door, third, "BLPOP a c 0");
+        assert_eq!(door.call(writer, "RPUSH a x\r\nDEL a b c"), ":1 :0");
+        assert_eq!(
+            [first, second, third].map(|it| soon(&mut door, it)),
+            ["$1 x", "$1 x", "*2 $1 c $1 x"]
+        );
+    }
+}
+
+/// Jobs come one by one to `b`, and then one for each worker at once. A worker waits again after each job.
+fn assert_take_turns(waits: &[&str]) {
+    for mut door in doors(3) {
+        let writer = door.connect_to(1);
+        let workers: Vec<_> =
+            (0..).zip(waits).map(|(at, &wait)| (door.connect_to(1 + at % 3), wait)).collect();
+        for &(worker, wait) in &workers {
+            block(&mut door, worker, wait);
+        }
+        for (job, (worker, wait)) in workers.repeat(2).into_iter().enumerate() {
+            door.call(writer, &format!("RPUSH b job{job}"));
+            assert!(soon(&mut door, worker).ends_with(&format!("job{job}")), "job {job}: {wait}");
+            block(&mut door, worker, wait);
+        }
+        let jobs: Vec<_> = (0..waits.len()).map(|job| format!("job{job}")).collect();
+        door.call(writer, &format!("RPUSH b {}", jobs.join(" ")));
+        for (job, (worker, wait)) in jobs.iter().zip(workers) {
+            assert!(soon(&mut door, worker).ends_with(job), "{job} of one push: {wait}");
+        }
+    }
+}
+
+#[test]
+fn workers_take_turns() {
+    assert_take_turns(&["BLPOP a b 0"; 5]);
+}
+
+#[test]
+fn waiters_of_one_group_and_of_several_stand_in_one_queue() {
+    assert_take_turns(&["BLPOP b a c 0", "BLPOP b 0", "BLMOVE b d LEFT LEFT 0", "BLPOP f b 0"]);
+}
+
+#[test]
+fn one_entry_serves_all_readers_of_a_stream() {
+    let [.., (wait, write, reply)] = WAITS;
+    for mut door in doors(3) {
+        let [writer, readers @ ..] = [1, 1, 2, 2, 3].map(|node| door.connect_to(node));
+        for reader in readers {
+            block(&mut door, reader, wait);
+        }
+        door.call(writer, &format!("{write}\r\nDEL b"));
+        assert_eq!(readers.map(|it| soon(&mut door, it)), [reply; 4]);
+    }
+}
+
+#[test]
+fn a_woken_waiter_takes_the_key_that_it_has_named_first() {
+    for mut door in doors(1) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(1));
+        for (first, second) in [("a", "b"), ("b", "a"), ("c", "b")] {
+            block(&mut door, worker, &format!("BLPOP {first} {second} 0"));
+            door.call(writer, &multi("RPUSH a x; RPUSH b x; RPUSH c x"));
+            assert_eq!(door.call(writer, "DEL a b c"), ":2");
+            assert_eq!(soon(&mut door, worker), format!("*2 $1 {first} $1 x"));
+        }
+    }
+}
+
+#[test]
+fn two_writes_in_two_groups_wake_one_waiter_and_the_next_gets_the_rest() {
+    for mut door in doors(3) {
+        for next in ["BLPOP b a 0.3", "BLPOP b 0.2"] {
+            for lead in [0, 2, 5, 9] {
+                let mut recorder = Recorder::new(&mut door, &[1, 2, 3, 1]);
+                for (worker, wait) in [(0, "BLPOP a b 0.3"), (1, next)] {
+                    recorder.send(worker, wait);
+                    recorder.rest();
+                }
+                for (writer, key) in [(2, "b"), (3, "a")] {
+                    recorder.send(writer, &format!("RPUSH {key} {writer}"));
+                    recorder.send(writer, &format!("LPOP {key}"));
+                    recorder.pass(lead);
+                }
+                recorder.pass(2 * QUIET);
+                assert!(
+                    [0, 2, 3].iter().all(|&it| recorder.is_answered(it)),
+                    "{next}, {lead} ms apart"
+                );
+                recorder.assert_serial(&["EXISTS a b"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn opposed_moves_that_are_woken_together_both_end() {
+    for mut door in doors(3) {
+        let [one, other, writer] = [1, 2, 3].map(|node| door.connect_to(node));
+        block(&mut door, one, "BLMOVE a b LEFT RIGHT 0");
+        block(&mut door, other, "BLMOVE b a LEFT RIGHT 0");
+        door.call(writer, &multi("RPUSH a x; RPUSH b y"));
+        assert_eq!([door.hear(one), door.heard(other)], ["$1 x", "$1 y"]);
+        assert_eq!(door.call(writer, "LPOP a 9\r\nLPOP b 9"), "*1 $1 y *1 $1 x");
+    }
+}
+
+#[test]
+fn client_unblock_ends_a_wait() {
+    for mut door in doors(1) {
+        let (worker, other) = (door.connect_to(1), door.connect_to(1));
+        let unblock = door.call(worker, "CLIENT ID").replace(':', "CLIENT UNBLOCK ");
+        for (wait, write, _) in WAITS {
+            for (how, reply) in
+                [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK")]
+            {
+                block(&mut door, worker, wait);
+                assert_eq!(door.call(other, &format!("{unblock} {how}")), ":1", "{wait}");
+                assert_eq!(soon(&mut door, worker), reply, "{wait}");
+                assert_withdrawn(&mut door, other, write);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_key_that_changes_its_type_ends_no_wait() {
+    for mut door in doors(1) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(1));
+        for (wait, write, reply) in WAITS {
+            block(&mut door, worker, wait);
+            door.call(writer, "SET a text\r\nSADD b member");
+            assert_eq!(door.hear(worker), "", "{wait}");
+            door.call(writer, &format!("FLUSHDB\r\n{write}"));
+            assert_eq!(door.hear(worker), reply, "{wait}");
+        }
+    }
+}
+
+#[test]
+fn a_move_to_another_type_fails_and_leaves_the_element_to_the_next_waiter() {
+    for mut door in doors(1) {
+        let [mover, next, writer] = [1; 3].map(|node| door.connect_to(node));
+        block(&mut door, mover, "BLMOVE a b LEFT LEFT 0");
+        block(&mut door, next, "BLPOP a 0");
+        door.call(writer, "SET b text\r\nRPUSH a x");
+        assert!(soon(&mut door, mover).starts_with("-WRONGTYPE"));
+        assert_eq!(soon(&mut door, next), "*2 $1 a $1 x");
+    }
+}
+
+#[test]
+fn a_wait_times_out_on_time() {
+    for mut door in doors(1) {
+        let worker = door.connect_to(1);
+        for (wait, write, _) in WAITS {
+            let since = door.now_ms();
+            assert_eq!(door.call(worker, &wait.replace('#', "0.11").replace('%', "110")), "*-1");
+            let waited = door.now_ms() - since;
+            assert!((110..135).contains(&waited), "{wait}: {waited} ms");
+            assert_withdrawn(&mut door, worker, write);
+        }
+    }
+}
+
+#[test]
+fn an_element_that_comes_at_the_timeout_is_delivered_or_stays() {
+    for mut door in doors(3) {
+        for wait in ["BLPOP a b 0.05", "BLMOVE b a LEFT RIGHT 0.05"] {
+            for lead in (0..18).step_by(3) {
+                let mut recorder = Recorder::new(&mut door, &[1, 2]);
+                recorder.send(0, wait);
+                recorder.rest();
+                recorder.pass(lead);
+                recorder.send(1, "RPUSH b 1");
+                recorder.assert_serial(&["LPOP a", "LPOP b"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn idle_waiters_cost_each_group_no_more_than_they_cost_the_only_one() {
+    let costs = doors(1).map(|mut door| {
+        for (wait, ..) in WAITS.repeat(3) {
+            let worker = door.connect_to(1);
+            door.ask(worker, &wait.replace(['#', '%'], "0"));
+        }
+        door.pass(500);
+        door.frames.clear();
+        let before = entries(&door);
+        door.pass(3_000);
+        (entries(&door) - before, trusted_frames(&AlignedBuf::copy_of(&door.frames)).count())
+    });
+    let [one, three] = costs.collect::<Vec<_>>()[..] else {
+        unreachable!("there are two clusters")
+    };
+    assert!(
+        three.0 <= 3 * one.0 && three.1 <= 3 * one.1,
+        "entries and frames: {three:?} and {one:?}"
+    );
+}
+
+#[test]
+fn the_element_of_a_worker_that_leaves_at_any_step_goes_to_the_next() {
+    for mut door in doors(3) {
+        let (next, writer) = (door.connect_to(1), door.connect_to(2));
+        for (wait, write, reply) in [WAITS[0], WAITS[2]] {
+            for step in STEPS {
+                let worker = door.connect_to(3);
+                door.stuck.push(worker);
+                block(&mut door, worker, wait);
+                block(&mut door, next, wait);
+                door.ask(writer, write);
+                door.pass(step);
+                door.disconnect(worker);
+                assert_eq!(door.hear(next), reply, "{wait}, step {step}");
+                assert_eq!(door.say(writer, "EXISTS a b"), ":1 :0", "{wait}, step {step}");
+            }
+        }
+    }
+}
+
+/// One group pops for a waiter until it has missed its gateway, so this holds only across groups.
+#[test]
+fn a_worker_whose_gateway_has_died_takes_no_element() {
+    let mut door = doors(3).last().expect("three groups");
+    let [next, writer, dead @ ..] = [1, 2, 3, 3, 3, 3].map(|node| door.connect_to(node));
+    for worker in dead.into_iter().chain([next]) {
+        block(&mut door, worker, "BLPOP a b 0");
+    }
+    door.kill_gateway(NodeId(3), false);
+    assert_eq!(door.call(writer, "RPUSH b x y\r\nLRANGE b -1 -1"), ":2 *1 $1 y");
+    assert_eq!(door.await_replies(next, 1), "*2 $1 b $1 x");
+}
+
+#[test]
+fn a_move_whose_gateway_dies_at_any_step_leaves_its_element_in_one_list() {
+    for mut door in doors(3) {
+        for step in STEPS {
+            let (worker, writer) = (warm_client(&mut door, 3), door.connect_to(1));
+            block(&mut door, worker, &format!("BLMOVE {{a}}{step} {{b}}{step} LEFT LEFT 0"));
+            door.ask(writer, &format!("RPUSH {{a}}{step} x"));
+            door.pass(step + 3);
+            door.kill_gateway(NodeId(3), step % 2 == 0);
+            door.start_gateway(NodeId(3));
+        }
+        let reader = door.connect_to(2);
+        for step in STEPS {
+            assert_eq!(
+                door.call(reader, &format!("DEL {{a}}{step} {{b}}{step}")),
+                ":1",
+                "step {step}"
+            );
+        }
+    }
+}
+
+#[test]
+fn consumers_of_a_group_take_turns_and_learn_of_its_end() {
+    for mut door in doors(3) {
+        let [first, second, writer] = [1, 2, 3].map(|node| door.connect_to(node));
+        door.call(writer, "XGROUP CREATE a g $ MKSTREAM\r\nXGROUP CREATE b g $ MKSTREAM");
+        let wait = |name| format!("XREADGROUP GROUP g {name} COUNT 1 BLOCK 0 STREAMS a b > >");
+        block(&mut door, first, &wait("block"));
+        block(&mut door, second, &wait("streams"));
+        let pending = door
+            .call(writer, &format!("{}\r\nXPENDING b g", multi("XADD b 1-1 f v; XADD b 2-1 f v")));
+        assert!(pending.ends_with("$5 block $1 1 *2 $7 streams $1 1"), "{pending}");
+        for (consumer, id) in [(first, "1-1"), (second, "2-1")] {
+            assert_eq!(soon(&mut door, consumer), format!("*1 *2 $1 b *1 *2 $3 {id} *2 $1 f $1 v"));
+        }
+        for end in ["XGROUP DESTROY b g", "DEL b"] {
+            block(&mut door, first, &wait("last"));
+            door.call(writer, end);
+            assert!(soon(&mut door, first).starts_with("-NOGROUP"), "{end}");
+            door.call(writer, "XGROUP CREATE b g $ MKSTREAM");
+        }
+    }
+}

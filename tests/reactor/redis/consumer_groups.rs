@@ -1,0 +1,111 @@
+//! Consumer groups, through a gateway.
+
+use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use crate::front_door::Door;
+
+const CREATE: &str = "XGROUP CREATE {t}s g 0 MKSTREAM";
+const READ: &str = "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS {t}s >";
+
+fn delivery(id: u8) -> String {
+    format!("*1 *2 $4 {{t}}s *1 *2 $3 {id}-0 *2 $1 f $1 v")
+}
+
+#[test]
+fn neither_a_failover_nor_a_move_forgets_a_delivery() {
+    let (mut door, slot) = (Door::new(3, true), Slot::of_key(b"t"));
+    let (client, producer) = (door.connect(1), door.connect(2));
+    door.say(client, &format!("{CREATE}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
+    assert_eq!([door.say(client, READ), door.say(client, READ)], [delivery(1), delivery(2)]);
+    assert_eq!(door.say(client, "XACK {t}s g 1"), ":1");
+    let leader = door.cluster.leader(door.cluster.map().group_of(slot));
+    door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+    assert_eq!(door.say(client, "XREADGROUP GROUP g c STREAMS {t}s 0"), delivery(2));
+    door.ask(client, READ);
+    assert_eq!(door.hear(client), "");
+    let slots = vec![(slot.number(), slot.number())];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.pass(2_500);
+    assert_eq!(door.cluster.map().group_of(slot), GroupId(1));
+    door.say(producer, "XADD {t}s 3 f v");
+    assert_eq!(door.heard(client), delivery(3));
+    door.script(client, "XPENDING {t}s g => *4 :2 $3 2-0 $3 3-0 *1 *2 $1 c $1 2");
+}
+
+#[test]
+fn a_waiter_hears_at_once_that_its_stream_or_group_is_gone() {
+    let mut door = Door::new(1, true);
+    let (waiter, other) = (door.connect(1), door.connect(2));
+    for (command, error) in [
+        ("DEL {t}s", "-NOGROUP"),
+        ("PEXPIRE {t}s 5", "-NOGROUP"),
+        ("RENAME {t}s {t}other", "-NOGROUP"),
+        ("FLUSHALL", "-NOGROUP"),
+        ("XGROUP DESTROY {t}s g", "-NOGROUP"),
+        ("SET {t}s text", "-WRONGTYPE"),
+    ] {
+        door.say(other, CREATE);
+        door.ask(waiter, READ);
+        assert_eq!(door.hear(waiter), "");
+        door.ask(other, command);
+        assert!(door.hear(waiter).starts_with(error), "{command}");
+    }
+}
+
+#[test]
+fn subcommands_run_in_transactions_scripts_and_once() {
+    let mut door = Door::new(1, false);
+    let client = door.connect(1);
+    let session = door.say(client, "SESSION OPEN").rsplit(' ').next().unwrap().to_owned();
+    let twice = |door: &mut Door, sequence: u8, command: &str| {
+        [(); 2].map(|()| door.say(client, &format!("ONCE {{t}} {session} {sequence} {command}")))
+    };
+    assert_eq!(twice(&mut door, 1, CREATE), ["+OK"; 2]);
+    door.say(client, "XADD {t}s 1 f v\r\nXADD {t}s 2 f v");
+    assert_eq!(twice(&mut door, 2, READ), [delivery(1), delivery(1)]);
+    door.script(
+        client,
+        "EVAL_RO \"return redis.call('xinfo', 'groups', KEYS[1])[1][6]\" 1 {t}s => :1
+         EVAL_RO \"return redis.pcall('xgroup', 'destroy', KEYS[1], 'g')\" 1 {t}s => -ERR Write commands are not allowed from read-only scripts.
+         XGROUP DESTROY {t}s => -ERR wrong number of arguments for 'xgroup|destroy' command
+         MULTI => +OK
+         xgroup delconsumer {t}s g c => +QUEUED
+         XINFO CONSUMERS {t}s g => +QUEUED
+         EXEC => *2 :1 *0",
+    );
+    assert!(door.say(client, "XINFO HELP").contains("CONSUMERS <key>"));
+}
+
+/// `a`, `b` and `c` lie in three groups.
+#[test]
+fn streams_of_several_groups_deliver_together_or_not_at_all() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    for key in ["a", "b"] {
+        door.say(
+            client,
+            &format!("XADD {key} 1 f v\r\nXADD {key} 2 f v\r\nXGROUP CREATE {key} g 0"),
+        );
+    }
+    door.script(
+        client,
+        "XREADGROUP GROUP g c STREAMS a b c > > > => -NOGROUP No such key 'c' or consumer group 'g' in XREADGROUP with GROUP option
+         XREADGROUP GROUP g c STREAMS a b > x => -ERR Invalid stream ID specified as stream command argument
+         XREADGROUP GROUP g c COUNT 1 STREAMS a b > > => *2 *2 $1 a *1 *2 $3 1-0 *2 $1 f $1 v *2 $1 b *1 *2 $3 1-0 *2 $1 f $1 v
+         XACK a g 1 2 => :1",
+    );
+    assert!(!door.has_sent(b"DUMP"));
+    door.script(client, "RENAME b c => +OK\nXACK c g 1 2 => :1");
+}
+
+#[test]
+fn each_stream_gives_as_many_entries_as_were_asked_for() {
+    let mut door = Door::new(1, false);
+    let client = door.connect(1);
+    let fill = "EVAL \"for i = 1, 4 do redis.call('xadd', KEYS[1], i, 'f', ('x'):rep(3e5)) end\" 1 {t}long";
+    door.say(client, &format!("{fill}\r\nXADD {{t}}s 1 f v\r\nXADD {{t}}s 2 f v"));
+    let reply = door.say(client, "XREAD COUNT 3 STREAMS {t}long {t}s 0 +");
+    assert_eq!(reply.matches('x').count(), 900_000);
+    assert!(reply.ends_with(&delivery(2)[3..]));
+}

@@ -1,0 +1,115 @@
+//! Clusters and loads for tests in which the clients of several gateways compete.
+//!
+//! These tests know nothing of the protocol across groups. To meet a transaction in each of its states, they stall or
+//! kill its gateway after each number of rounds. Most run on one group first, which shows that they ask for no more
+//! than one server gives.
+
+use sunstar::base::{ConnectionId, GroupId, NodeId, Slot};
+use sunstar::reactor::{Input, PlacementOperation};
+
+use crate::cluster::Cluster;
+use crate::front_door::Door;
+
+/// Rounds after which a transaction is interrupted: one within each of its round trips, and one after the last.
+pub(super) const STEPS: [usize; 6] = [0, 3, 6, 9, 12, 18];
+
+/// Rounds within which an undisturbed cluster has done all that follows from one command.
+pub(super) const QUIET: usize = 40;
+
+pub(super) fn cluster(nodes: u64, groups: u32) -> Cluster {
+    println!("{groups} groups on {nodes} nodes");
+    Cluster::new(nodes, groups, 4 << 20, 7)
+}
+
+/// A cluster of one group, and then one of three. There `a`, `b` and `c` lie in three, and `f` in that of `b`.
+pub(super) fn doors(nodes: u64) -> impl Iterator<Item = Door> {
+    [1, 3].into_iter().map(move |groups| warmed(Door::on_every_node(cluster(nodes, groups), 0)))
+}
+
+pub(super) fn warmed(mut door: Door) -> Door {
+    for node in door.cluster.ids() {
+        warm_client(&mut door, node.0);
+    }
+    door
+}
+
+/// A new client whose gateway has its connections and sessions.
+pub(super) fn warm_client(door: &mut Door, node: u64) -> ConnectionId {
+    let client = door.connect_to(node);
+    door.call(client, "DEL {a}warm {b}warm {c}warm {d}warm {f}warm");
+    client
+}
+
+pub(super) fn multi(commands: &str) -> String {
+    format!("MULTI\r\n{}\r\nEXEC", commands.replace("; ", "\r\n"))
+}
+
+/// A client of the third node sends commands, and its gateway stalls after so many rounds.
+pub(super) fn interrupt(door: &mut Door, commands: &str, step: usize) -> ConnectionId {
+    let client = door.connect_to(3);
+    door.ask(client, commands);
+    door.pass(step);
+    door.stall(NodeId(3));
+    door.pass(5);
+    client
+}
+
+/// The group that has a key by the first node's newest map.
+pub(super) fn owner(door: &Door, key: &str) -> GroupId {
+    door.cluster.map_of(NodeId(1)).group_of(Slot::of_key(key.as_bytes()))
+}
+
+/// Asks for a key's slot to move, and lets no time pass.
+pub(super) fn begin_move(door: &mut Door, key: &str, to: GroupId) {
+    let slot = Slot::of_key(key.as_bytes()).number();
+    let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
+    door.cluster.step(NodeId(1), Input::Govern { ticket: 1, operation });
+}
+
+pub(super) fn serves(door: &Door, group: GroupId, key: &str) -> bool {
+    let served = door.cluster.reactor(NodeId(1)).served_slots(group);
+    served.is_some_and(|it| it.contains(Slot::of_key(key.as_bytes())))
+}
+
+/// Entries in the logs of all groups.
+pub(super) fn entries(door: &Door) -> u64 {
+    door.cluster.brief(NodeId(1)).iter().map(|group| group.last_index.0).sum()
+}
+
+/// A client that sends its commands again as soon as they are answered. None may fail.
+pub(super) struct Repeater {
+    client: ConnectionId,
+    commands: String,
+    sent_ms: u64,
+    pub(super) answered: u64,
+    /// Includes the wait that has not ended.
+    pub(super) wait_ms_max: u64,
+}
+
+impl Repeater {
+    /// Takes a round, so that repeaters are out of step.
+    pub(super) fn start(door: &mut Door, node: u64, commands: &str) -> Self {
+        let (client, sent_ms) = (door.connect_to(node), door.now_ms());
+        door.ask(client, commands);
+        door.pass(1);
+        Self { client, commands: commands.to_owned(), sent_ms, answered: 0, wait_ms_max: 0 }
+    }
+
+    fn turn(&mut self, door: &mut Door) {
+        self.wait_ms_max = self.wait_ms_max.max(door.now_ms() - self.sent_ms);
+        if let Some(replies) = door.take_replies(self.client, self.commands.lines().count()) {
+            assert!(!replies.split(' ').any(|word| word.starts_with('-')), "{replies}");
+            (self.answered, self.sent_ms) = (self.answered + 1, door.now_ms());
+            door.ask(self.client, &self.commands);
+        }
+    }
+}
+
+pub(super) fn repeat(door: &mut Door, repeaters: &mut [Repeater], rounds: usize) {
+    for _ in 0..rounds {
+        for repeater in &mut *repeaters {
+            repeater.turn(door);
+        }
+        door.pass(1);
+    }
+}
