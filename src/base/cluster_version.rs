@@ -94,6 +94,11 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
+    /// Whether the fields of hashes can expire.
+    pub const fn has_expiring_fields(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether the writes of a committed transaction are free of every limit.
     pub const fn commits_without_limits(self) -> bool {
         self.0 >= Self::FIFTH.0

@@ -30,6 +30,8 @@ pub enum Event {
     Transfer(Label, Label),
     /// An event for the old key and one for the new key.
     Rename(Label, Label),
+    /// Those that the handler names, because they depend on the time. Then `del` if the key is gone.
+    Named,
     /// One of the others, chosen by the arguments. These are as many as the arity demands.
     ByOptions(fn(&[&[u8]]) -> Event),
 }

@@ -1,12 +1,13 @@
 //! Hashes, lists, sets and sorted sets, decoded from any of their encodings and written in the plainest.
 
 use std::io::Read;
+use std::iter;
 
 use sunstar_meter::extend;
 
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
-use crate::{Error, StreamState, Value, packed, stream};
+use crate::{Error, StreamState, Value, fields, packed, stream};
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,17 +32,19 @@ pub struct Collection {
     /// Of each element's name and value, which follow each other in `bytes`.
     sizes: Vec<[usize; 2]>,
     bytes: Vec<u8>,
+    /// Of a hash's fields up to the last that has one, in milliseconds; 0 for none.
+    deadlines: Vec<u64>,
     /// Of a stream, unless it is empty.
     state: Option<Box<StreamState>>,
 }
 
 /// Bytes of one packed encoding, at most, unless an element may be longer.
-const PACKED_MAX: usize = 16 << 20;
+pub(crate) const PACKED_MAX: usize = 16 << 20;
 
 impl Collection {
     /// One without elements.
     pub const fn new(kind: Type) -> Self {
-        Self { kind, sizes: Vec::new(), bytes: Vec::new(), state: None }
+        Self { kind, sizes: Vec::new(), bytes: Vec::new(), deadlines: Vec::new(), state: None }
     }
 
     /// Its type.
@@ -53,6 +56,7 @@ impl Collection {
     pub fn size(&self) -> usize {
         self.bytes.len()
             + size_of_val(self.sizes.as_slice())
+            + size_of_val(self.deadlines.as_slice())
             + self.state.as_deref().map_or(0, StreamState::size)
     }
 
@@ -61,6 +65,32 @@ impl Collection {
         self.sizes.push([name.len(), value.len()]);
         extend(&mut self.bytes, name);
         extend(&mut self.bytes, value);
+    }
+
+    /// Appends a field that expires at `deadline`, in milliseconds since the Unix epoch, unless that is 0.
+    pub fn push_until(&mut self, name: &[u8], value: &[u8], deadline: u64) {
+        if deadline != 0 {
+            self.deadlines.resize(self.sizes.len(), 0);
+            self.deadlines.push(deadline);
+        }
+        self.push(name, value);
+    }
+
+    /// Each element's deadline, or 0.
+    pub fn deadlines(&self) -> impl Iterator<Item = u64> {
+        self.deadlines.iter().copied().chain(iter::repeat(0)).take(self.sizes.len())
+    }
+
+    /// Whether some field has a deadline.
+    pub const fn has_deadlines(&self) -> bool {
+        !self.deadlines.is_empty()
+    }
+
+    /// Makes all deadlines later by so many milliseconds, within what Redis accepts.
+    pub fn postpone(&mut self, by_ms: i64) {
+        for deadline in self.deadlines.iter_mut().filter(|it| **it != 0) {
+            *deadline = deadline.saturating_add_signed(by_ms).clamp(1, fields::DEADLINE_MAX);
+        }
     }
 
     /// Each element's name and value.
@@ -83,7 +113,11 @@ impl Collection {
 
     /// The code of the oldest encoding that holds all of it.
     pub(crate) fn code(&self) -> u8 {
-        if self.kind == Type::Stream { self.stream_state().code() } else { self.kind as u8 }
+        match self.kind {
+            Type::Stream => self.stream_state().code(),
+            _ if self.has_deadlines() => fields::OF_REDIS,
+            kind => kind as u8,
+        }
     }
 
     /// The score that the value of a sorted set's element stands for.
@@ -104,6 +138,9 @@ impl Collection {
     pub(crate) fn write(&self, code: u8, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
         if self.kind == Type::Stream {
             return stream::write(self, code, out, is_for_redis_8_8);
+        }
+        if self.has_deadlines() {
+            return fields::write(self, code, out);
         }
         push_length(out, self.sizes.len());
         for [name, value] in self.elements() {

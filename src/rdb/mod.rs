@@ -15,6 +15,7 @@
 
 mod collection;
 mod error;
+mod fields;
 mod groups;
 mod input;
 mod packed;

@@ -11,8 +11,8 @@ use crate::groups::WITH_RELEASES;
 use crate::input::Input;
 use crate::writer::{push_length, push_string};
 use crate::{
-    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, packed,
-    value,
+    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, fields,
+    packed, value,
 };
 
 /// Bytes by which a payload is longer than its string, at most: type, length, version and checksum.
@@ -47,12 +47,22 @@ pub fn write_long_string<'a>(
     write(&digest.finalize().to_le_bytes());
 }
 
-/// The payload of a collection. If `XNACK` has released entries, it is one of Redis 8.8.
+/// The payload of a collection. If `XNACK` has released entries, it is one of Redis 8.8, and if fields expire one of 7.4.
 pub fn of_collection(collection: &Collection) -> Vec<u8> {
     let code = collection.code();
     let (mut payload, needs_redis_8_8) = (vec![code], code == WITH_RELEASES);
     collection.write(code, &mut payload, needs_redis_8_8);
-    seal_as(payload, if needs_redis_8_8 { REDIS_8_8 } else { VERSION })
+    let version = match code {
+        WITH_RELEASES => REDIS_8_8,
+        fields::OF_REDIS => REDIS_7_4,
+        _ => VERSION,
+    };
+    seal_as(payload, version)
+}
+
+/// Whether a payload of [`of_collection`] has fields that expire.
+pub fn has_deadlines(payload: &[u8]) -> bool {
+    payload.first() == Some(&fields::OF_REDIS)
 }
 
 fn seal(payload: Vec<u8>) -> Vec<u8> {

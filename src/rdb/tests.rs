@@ -28,7 +28,27 @@ fn other(name: &str, kind: &str) -> Item {
     key(name, Value::Unsupported(Kind(kind.into())), None)
 }
 
-const EXPIRING: &str = "hash with expiring fields";
+/// A hash whose field `a` expires.
+fn expiring(a: &str) -> Collection {
+    let mut hash = Collection::new(Type::Hash);
+    hash.push_until(b"a", a.as_bytes(), 4_102_444_800_123);
+    hash.push(b"b", b"2");
+    hash
+}
+
+#[test]
+fn deadlines_are_written_for_redis_or_for_valkey() {
+    for (is_for_valkey, header) in [(false, b"REDIS0012"), (true, b"VALKEY080")] {
+        let mut writer = Writer::new(std::io::Cursor::new(Vec::new())).for_valkey(is_for_valkey);
+        writer.collection(b"k", &expiring("1"), None).unwrap();
+        let file = writer.finish_file().unwrap().into_inner();
+        let expected = [key("k", Value::Collection(expiring("1")), None)];
+        assert_eq!((&file[..9], &items(&file).unwrap()[..]), (&header[..], &expected[..]));
+    }
+    let dumped = payload::of_collection(&expiring("1"));
+    assert_eq!(payload::read(&dumped).unwrap(), Value::Collection(expiring("1")));
+    assert_eq!(payload::read_long(&dumped, 3, u16::MAX).unwrap(), Value::TooLarge);
+}
 
 /// `elements`: each `name=value`.
 fn holding(name: &str, kind: Type, elements: &str) -> Item {
@@ -48,10 +68,10 @@ fn holding(name: &str, kind: Type, elements: &str) -> Item {
 fn by_name(mut item: Item) -> Item {
     if let Item::Key(Record { value: Value::Collection(collection), .. }) = &mut item {
         let unsorted = std::mem::replace(collection, Collection::new(collection.kind()));
-        let mut elements: Vec<_> = unsorted.elements().collect();
-        elements.sort_by_key(|[name, _]| *name);
-        for [name, value] in elements {
-            collection.push(name, value);
+        let mut elements: Vec<_> = unsorted.elements().zip(unsorted.deadlines()).collect();
+        elements.sort_by_key(|([name, _], _)| *name);
+        for ([name, value], deadline) in elements {
+            collection.push_until(name, value, deadline);
         }
     }
     item
@@ -92,7 +112,7 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         expected.extend([("hash:small-expiring", "1"), ("hash:large-expiring", &long)].map(
             |(name, a)| {
                 if fields_expire {
-                    other(name, EXPIRING)
+                    key(name, Value::Collection(expiring(a)), None)
                 } else {
                     holding(name, Type::Hash, &format!("a={a} b=2"))
                 }
@@ -147,8 +167,11 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
             b"\x0a\x01k\x14\x14\0\0\0\x0f\0\0\0\x02\0\0\xf0\xfe\xff\xff\x05\x40\x01x\xff",
             holding("k", Type::List, "=-2 =x"),
         ),
-        (b"\x16\x01k\x01\0\x01f\x01v", other("k", EXPIRING)),
-        (b"\x17\x01k\x02..", other("k", EXPIRING)),
+        (b"\x16\x01k\x01\0\x01f\x01v", holding("k", Type::Hash, "f=v")),
+        (
+            b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\0\x01\xff",
+            holding("k", Type::Hash, "f=v"),
+        ),
         (&[b"\x07\x01k", MODULE].concat(), other("k", "ReJSON-RL")),
         (&[b"\xf7", MODULE].concat(), Item::ModuleData(Kind("ReJSON-RL".into()))),
         (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::Functions(b"n".into())),

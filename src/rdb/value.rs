@@ -5,7 +5,7 @@ use std::io::Read;
 
 use crate::collection::{self, Collection};
 use crate::input::Input;
-use crate::{Error, VALKEY_VERSION, code, is_redis_8, stream};
+use crate::{Error, VALKEY_VERSION, code, fields, is_redis_8, stream};
 use Field::{Bytes, Lengths, Repeated, Text};
 
 /// What a key holds.
@@ -61,6 +61,9 @@ pub(crate) fn read(
     }
     match code {
         code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
+        22..=25 if input.rules.has_expiring_fields() => {
+            fields::read(input, code, version, size_max)
+        }
         15 | 19 | 21 => stream::read(input, code, size_max),
         26 | 27 if is_redis_8(version) => stream::read(input, code, size_max),
         code::ARRAY if is_redis_8(version) => skip_array(input),
@@ -74,7 +77,7 @@ pub(crate) fn read(
     }
 }
 
-/// Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
+/// What cluster versions before 5 skip. Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
 fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
     Some(match code {
         22 if version >= VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, Write};
 use sunstar_base::decimal;
 
 use crate::groups::{WITH_ACTIVITY, WITH_RELEASES};
-use crate::{CRC, Collection, Digest, code};
+use crate::{CRC, Collection, Digest, code, fields};
 
 /// Writes version 9, which Redis 5 and later and every Valkey load. It buffers its output.
 pub struct Writer<W> {
@@ -15,6 +15,7 @@ pub struct Writer<W> {
     buffer: Vec<u8>,
     database: u8,
     is_for_redis_8_8: bool,
+    is_for_valkey: bool,
     /// The header that the keys so far need, if that is not the one which was written.
     later_header: Option<&'static [u8; 9]>,
 }
@@ -31,6 +32,7 @@ impl<W: Write> Writer<W> {
             buffer,
             database: 0,
             is_for_redis_8_8: false,
+            is_for_valkey: false,
             later_header: None,
         }
     }
@@ -54,6 +56,12 @@ impl<W: Write> Writer<W> {
         Self { is_for_redis_8_8, ..self }
     }
 
+    /// Chooses who can read fields that expire: Valkey 9 or, by default, Redis 7.4 and later.
+    #[must_use]
+    pub fn for_valkey(self, is_for_valkey: bool) -> Self {
+        Self { is_for_valkey, ..self }
+    }
+
     /// Puts the keys that follow into this database. Redis accepts any order.
     pub fn select(&mut self, database: u8) {
         if std::mem::replace(&mut self.database, database) != database {
@@ -70,7 +78,7 @@ impl<W: Write> Writer<W> {
         self.record((code::STRING, key), expiry_ms, |out| push_string(out, value))
     }
 
-    /// Adds a collection in the same way. If it has consumer groups, end with [`Self::finish_file`].
+    /// Adds a collection in the same way. If it has consumer groups or deadlines, end with [`Self::finish_file`].
     ///
     /// # Errors
     /// If the sink fails.
@@ -82,6 +90,8 @@ impl<W: Write> Writer<W> {
     ) -> io::Result<()> {
         let is_for_redis_8_8 = self.is_for_redis_8_8;
         let (code, header) = match value.code() {
+            fields::OF_REDIS if self.is_for_valkey => (fields::OF_VALKEY, Some(b"VALKEY080")),
+            fields::OF_REDIS => (fields::OF_REDIS, Some(b"REDIS0012")),
             // A stream's counters alone are not worth a file that older servers refuse.
             _ if value.stream_state().groups.is_empty() => (value.kind() as u8, None),
             WITH_RELEASES if is_for_redis_8_8 => (WITH_RELEASES, Some(b"REDIS0014")),

@@ -70,7 +70,7 @@ const EARLIER: &[Limit] = &[
     ("A blocking command's", "kv/commands/blocking/mod.rs", "FIRST_COMMAND_MAX"),
 ];
 
-/// Files whose every `…_MAX` is in a table, or in [`INTERNAL`].
+/// Files whose every `…_MAX` is in a table, in [`INTERNAL`] or in [`AS_IN_REDIS`].
 const COMPLETE: &[&str] = &["src/base/limits.rs", "src/kv/calls/", "src/kv/commands/"];
 
 /// No user meets these: they size steps, encodings and messages between nodes, or belong to earlier cluster versions.
@@ -101,7 +101,15 @@ const INTERNAL: &[&str] = &[
     "kv/commands/keyspace/slots.rs FLUSHED_MAX",
     "kv/commands/keyspace/slots.rs SCANNED_MAX",
     "kv/commands/entry/stage.rs PIECE_MAX",
+    "kv/commands/streams/lookup.rs SHOWN_MAX",
     "kv/commands/transactions/exec.rs REPLIES_MAX",
+];
+
+/// The ranges of arguments, which are those of Redis.
+const AS_IN_REDIS: &[&str] = &[
+    "kv/commands/collections/fields/options.rs DATE_MAX",
+    "kv/commands/streams/claiming.rs COUNT_MAX",
+    "kv/commands/strings/several.rs EXPIRY_MAX",
 ];
 
 #[test]
@@ -119,7 +127,8 @@ fn the_tables_of_limits_are_those_of_the_code() {
                 .extend(limits.map(|(name, _)| format!("{} {name}", &file.path["src/".len()..])));
         }
     }
-    let internal: BTreeSet<String> = INTERNAL.iter().map(ToString::to_string).collect();
+    let internal: BTreeSet<String> =
+        INTERNAL.iter().chain(AS_IN_REDIS).map(ToString::to_string).collect();
     let missing: Vec<_> =
         declared.difference(&named).filter(|it| !internal.contains(*it)).collect();
     assert!(missing.is_empty(), "not in docs/limits.md: {missing:?}");

@@ -15,6 +15,7 @@ mod across_time;
 mod across_waiters;
 mod collections;
 mod consumer_groups;
+mod fields;
 mod fourth_version;
 mod histories;
 mod leaving;

@@ -38,6 +38,9 @@ fn events_have_the_names_of_redis() {
         LMOVE @l @m LEFT RIGHT;LMPOP 2 @l @m RIGHT => new m rpush m lpop l del l rpop m del m
         HSET @h f 1;HSET @h f 1;HDEL @h g;HDEL @h f => new h hset h hset h hdel h del h
         HSET @h f 1;HGETDEL @h FIELDS 1 g;HGETDEL @h FIELDS 2 f g => new h hset h hdel h del h
+        HSETEX @h PX 20 FIELDS 2 f 1 g 2;HPERSIST @h FIELDS 1 g => new h hset h hexpire h hpersist h hexpired h
+        HGETEX @h FIELDS 1 g;HPERSIST @h FIELDS 1 g;HPEXPIRE @h 20 FIELDS 1 g => hexpire h hexpired h del h
+        HSETEX @h EX 0 FIELDS 1 f 1;HSET @h f 1;HEXPIRE @h 0 FIELDS 1 f => new h hset h hdel h del h new h hset h hdel h del h
         SADD @s x;SADD @s x;SMOVE @s @t x => new s sadd s srem s del s new t sadd t
         ZADD @z 1 incr;ZADD @z CH INCR 1 x;ZINTERSTORE @z 1 @no => new z zadd z zincr z del z
         MOVE @t 3 => __keyevent@3__:new t move_from t __keyevent@3__:move_to t

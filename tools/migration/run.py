@@ -113,10 +113,10 @@ def compare(sources, *copies):
     return count
 
 
-def exported(lab, sunstar, options):
+def exported(lab, sunstar, options, *flags):
     """A Redis that has loaded an export."""
-    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.nodes[0].admin],
-                   check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([options.sunstar, "export", lab.folder / "back.rdb", "--admin-addr", sunstar.nodes[0].admin,
+                    *flags], check=True, stdout=subprocess.DEVNULL)
     return lab.redis("--dbfilename", "back.rdb")
 
 

@@ -39,8 +39,8 @@ HINCRBYFLOAT hash:small b 0.5
 
 # A server runs those that it knows. Only keys named `lacking:…` may be skipped.
 WHERE_KNOWN = f"""
-HSETEX lacking:fields PXAT {DATE_MS} FIELDS 1 a 1; HSET lacking:renewed a {LONG};
-HPEXPIREAT lacking:renewed {DATE_MS} FIELDS 1 a; ARSET lacking:array 5 a;
+HSETEX hash:expiring PXAT {DATE_MS} FIELDS 1 a 1; HSET hash:renewed a {LONG};
+HPEXPIREAT hash:renewed {DATE_MS} FIELDS 1 a; ARSET lacking:array 5 a;
 MSETEX 2 string:one 1 string:two 2 EX 9000; SET string:if 1; SET string:if 2 IFEQ 1;
 SET string:gone 1; DELEX string:gone IFEQ 1; DELIFEQ string:gone 1; HSET hash:taken a 1 b 2;
 HGETDEL hash:taken FIELDS 1 a; INCREX string:counted EX 9000; XADD stream:new KEEPREF 1-1 a 1; XADD stream:new 2-1 a 1;
@@ -78,6 +78,10 @@ def content(server, key):
     if kind == "stream":
         groups = [(row[:8], server("XPENDING", key, row[1])) for row in server("XINFO", "GROUPS", key)]
         return server("XRANGE", key, "-", "+"), groups
+    if kind == "hash" and key in (b"hash:expiring", b"hash:renewed", "back"):
+        # Redis 7.2 has no deadlines.
+        (dates,) = server.pipeline([["HEXPIRETIME", key, "FIELDS", 1, "a"]])
+        return collection(server, key), [-1] if isinstance(dates, RedisError) else dates
     if kind == "string" and server("GETRANGE", key, 0, 3) == b"HYLL":
         value = server("GET", key)
         return value[:8] + value[16:]
@@ -125,7 +129,8 @@ def file(lab, options):
     redis = fill(lab.redis())
     redis("SAVE")
     Attempt(lab, lab.folder / f"{redis.port}.rdb").ends_equal_to(redis)
-    compare(lab.target, exported(lab, lab.target, options))
+    flags = ["--for-valkey"] if b"valkey_version" in redis("INFO", "server") else []
+    compare(lab.target, exported(lab, lab.target, options, *flags))
 
 
 def payloads(lab, _):

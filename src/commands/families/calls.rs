@@ -12,6 +12,8 @@ const UNSTATED: Access = Access::empty();
 family! {
     Call(CallCommand), Command::of_group("", Categories::empty());
 
+    CALL_CLOCK("clock", 2, [READONLY], Safe, "", "Returns the date in a key's slot.")
+        { keys: &[first(UNSTATED)], version: ClusterVersion::FIFTH }
     CALL_COUNTSLOT("countslot", 1, [READONLY], Safe, "", "Counts the keys of a slot.")
         { stands_for: Some(Id::DBSIZE) }
     CALL_COUNTSLOTS("countslots", 2, [READONLY], Safe, "", "Counts the keys from a slot on.")

@@ -3,7 +3,8 @@
 pub(super) use sunstar_base::ClusterVersion;
 
 pub(super) use crate::Event::{
-    Always, Append, Both, ByOptions, Edit, Rename, Replace, Silent, Store, StoreEach, Transfer,
+    Always, Append, Both, ByOptions, Edit, Named, Rename, Replace, Silent, Store, StoreEach,
+    Transfer,
 };
 pub(super) use crate::InScripts::{NotAllowed, Runs, RunsAs, Unknown};
 pub(super) use crate::event::{generic, hash, list, set, sorted_set, stream, string};

@@ -20,6 +20,7 @@ const CONTENTS: &[(&str, &str)] = &[
     ("list", "RPUSH 1"),
     ("hash", "HSET 1 10 2 20 3 N"),
     ("hash", "HSET 1 10 2 N LONG 30"),
+    ("hash", "HSET 1 10 2 20 3 N;HPEXPIREAT 7000000000000 FIELDS 2 1 3"),
     ("set", "SADD 1 2 3 N"),
     ("set", "SADD 1 2 N LONG"),
     ("sorted-set", "ZADD 1 1 2 2 3 3 N N"),

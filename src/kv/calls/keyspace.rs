@@ -12,6 +12,7 @@ use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::effects::Label;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::slots::{KeyCursor, Mark, SlotTables};
 use sunstar_store::string::{LongString, Text};
@@ -62,6 +63,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) ready_in_ms: Option<u64>,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
     pub(crate) created: VecDeque<(Kind, u8, Vec<u8>)>,
+    /// The keyspace events of a command whose row leaves them to its handler.
+    pub(crate) named_events: &'static [Label],
     /// Whose its pieces are, if its client takes long replies and the rules know them.
     pub(crate) owner: Option<Owner>,
     /// The `proto-max-bulk-len` of its gateway, if that is lowered.
@@ -151,6 +154,7 @@ impl<'a> Keyspace<'a> {
             positions: Vec::new(),
             ready_in_ms: None,
             created: VecDeque::new(),
+            named_events: &[],
             owner: None,
             string_max: usize::MAX,
             staged_value: None,
@@ -385,7 +389,7 @@ impl<'a> Keyspace<'a> {
 
     /// A key's collection; an empty one if the key is not there.
     pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
-        collection_of(self.entry(key), kind)
+        self.collection_of((key, self.entry(key)), kind, None)
     }
 
     /// The same, counted as [`Self::look_up`] does.
@@ -394,7 +398,48 @@ impl<'a> Keyspace<'a> {
         key: &[u8],
         kind: Kind,
     ) -> Result<Collection<'_>, Failure> {
-        collection_of(self.look_up(key), kind)
+        self.collection_of((key, self.look_up(key)), kind, None)
+    }
+
+    /// The same for a command that uses only the elements of these names.
+    pub(crate) fn look_up_elements(
+        &self,
+        key: &[u8],
+        kind: Kind,
+        names: &[&[u8]],
+    ) -> Result<Collection<'_>, Failure> {
+        self.collection_of((key, self.look_up(key)), kind, Some(names))
+    }
+
+    fn collection_of<'e>(
+        &self,
+        (key, entry): (&[u8], Option<&'e Entry>),
+        kind: Kind,
+        names: Option<&[&[u8]]>,
+    ) -> Result<Collection<'e>, Failure> {
+        let Some(entry) = entry else { return Ok(Collection::new(kind)) };
+        let held = entry.collection().filter(|held| held.kind() == kind).ok_or(WRONG_TYPE)?;
+        Ok(self.without_due(key, held, names))
+    }
+
+    /// The collection of a key as commands see it. `names`: the only fields that are used, if they are known.
+    #[inline]
+    pub(crate) fn without_due<'e>(
+        &self,
+        key: &[u8],
+        held: Collection<'e>,
+        names: Option<&[&[u8]]>,
+    ) -> Collection<'e> {
+        if held.has_deadlines() {
+            self.tables().without_due(self.slot_of(key), held, names)
+        } else {
+            held
+        }
+    }
+
+    /// How many fields of a key's entry are due and not removed yet. Its version does not tell that they are gone.
+    pub(crate) fn hidden_fields(&self, key: &[u8], entry: &Entry) -> u64 {
+        self.tables().hidden_fields(self.slot_of(key), entry) as u64
     }
 
     /// Changes a key's collection. The key is there afterwards unless the collection is empty.
@@ -627,9 +672,4 @@ impl<'a> Keyspace<'a> {
 
 fn string_of(entry: Option<&Entry>) -> Result<Option<Text<'_>>, Failure> {
     entry.map(|entry| entry.text().ok_or(WRONG_TYPE)).transpose()
-}
-
-fn collection_of(entry: Option<&Entry>, kind: Kind) -> Result<Collection<'_>, Failure> {
-    let Some(entry) = entry else { return Ok(Collection::new(kind)) };
-    entry.collection().filter(|held| held.kind() == kind).ok_or(WRONG_TYPE)
 }

@@ -63,14 +63,12 @@ impl Keyspace<'_> {
         let (at, name) =
             (Located { slot, hash: name.hash() }, Name { database: self.scope.database, ..name });
         if self.usage.role == Role::Transaction
-            && let Some(deadline) = tables.first_deadline(slot, name)
+            && let Some(entry) = tables.expiring(slot, name)
         {
-            let (date, is_due) = (
-                deadline.saturating_add_signed(tables.date_ahead_ms(slot)),
-                deadline <= tables.now_ms(slot),
-            );
+            let date = |deadline: u64| deadline.saturating_add_signed(tables.date_ahead_ms(slot));
+            let [passed, coming] = tables.deadlines_around(slot, entry).map(|it| it.map(date));
             self.usage.expiries.update(|(last, next)| {
-                if is_due { (last.max(date), next) } else { (last, next.min(date)) }
+                (last.max(passed.unwrap_or(0)), next.min(coming.unwrap_or(u64::MAX)))
             });
         }
         self.use_all(needed(tables, at, name, mode))

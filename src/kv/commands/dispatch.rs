@@ -87,6 +87,7 @@ const fn handler(id: Id) -> Handler {
 
 const fn call_handler(id: CallCommand) -> Handler {
     match id {
+        CallCommand::CALL_CLOCK => keys::clock,
         CallCommand::CALL_COUNTSLOT => slots::count,
         CallCommand::CALL_COUNTSLOTS => slots::count_on,
         CallCommand::CALL_EXEC => exec::exec,

@@ -2,11 +2,11 @@
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_commands::Event::{
-    self, Always, Append, Both, ByOptions, Edit, Rename, Replace, Silent, Store, StoreEach,
+    self, Always, Append, Both, ByOptions, Edit, Named, Rename, Replace, Silent, Store, StoreEach,
     StoreTimed, Transfer,
 };
 use sunstar_commands::Id;
-use sunstar_store::effects::{DEL, NEW, Recorder, Touch};
+use sunstar_store::effects::{DEL, Label, NEW, Recorder, Touch};
 
 use crate::calls::failure::fixed_limit;
 use crate::calls::keyspace::Keyspace;
@@ -72,14 +72,15 @@ pub(super) fn observe(
             is_same
         });
     }
-    record(event, &touches, space.tables_mut().recorder_mut());
+    record((event, space.named_events), &touches, space.tables_mut().recorder_mut());
     Ok(())
 }
 
-fn record(event: Event, touches: &[Touch], recorder: &mut Recorder) {
+fn record((event, named): (Event, &[Label]), touches: &[Touch], recorder: &mut Recorder) {
     let mut add = |label, touch: &Touch| recorder.add_key(label, touch.database, &touch.key);
     for (position, touch) in touches.iter().enumerate() {
-        if !touch.is_gone && (touch.is_new || matches!(event, Replace(_) | Rename(..))) {
+        let has_lived = !touch.is_gone || matches!(event, Named);
+        if has_lived && (touch.is_new || matches!(event, Replace(_) | Rename(..))) {
             add(NEW, touch);
         }
         match event {
@@ -97,6 +98,7 @@ fn record(event: Event, touches: &[Touch], recorder: &mut Recorder) {
                 add(first, touch);
                 add(second, touch);
             }
+            Named => named.iter().for_each(|&label| add(label, touch)),
             Transfer(first, second) => add(if position == 0 { first } else { second }, touch),
             Silent | Append(..) | StoreTimed(_) | ByOptions(_) => {
                 unreachable!("`observe` has resolved {event:?}")

@@ -6,6 +6,7 @@ mod collections;
 mod commits;
 mod consumer_groups;
 mod cross;
+mod fields;
 mod locks;
 mod long_elements;
 mod long_strings;

@@ -86,12 +86,11 @@ pub(crate) fn conflict_in(
     })
 }
 
-/// What it takes to use a key. One that is due counts as written, because those who have locked it still see it.
+/// What it takes to use a key. One that is due, or has a field that is, counts as written, because those who have locked it still see it.
 #[inline]
 pub(crate) fn needed(tables: &SlotTables, at: Located, name: Name<'_>, mode: LockMode) -> KeyLock {
     let key = KeyLock::of_key(at, mode);
-    let is_due =
-        || tables.first_deadline(at.slot, name).is_some_and(|it| it <= tables.now_ms(at.slot));
+    let is_due = || tables.has_due_part(at.slot, name);
     if mode == LockMode::Shared && tables.locks_on(at.slot).next().is_some() && is_due() {
         key.exclusive()
     } else {

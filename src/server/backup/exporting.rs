@@ -38,8 +38,13 @@ pub(crate) fn export_command() -> Command {
         .long("for-redis-8.8")
         .action(ArgAction::SetTrue)
         .help("Encode streams as Redis 8.8 does, which differs for values of three lengths and after XNACK");
+    let for_valkey = Arg::new("for-valkey")
+        .long("for-valkey")
+        .action(ArgAction::SetTrue)
+        .conflicts_with("for-redis-8.8")
+        .help("Encode hash fields that expire as Valkey 9 does, and not as Redis 7.4");
     governing("export", "Write one moment of the cluster to an RDB file that Redis loads")
-        .args([file, force, backup, without_functions, for_redis_8_8])
+        .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())
         .after_help("The cluster keeps serving. TMPDIR needs room for twice the size of a backup.")
@@ -72,14 +77,15 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         // The first slot has the libraries, which decide the version in the header.
         let writer = writer.get_or_insert_with(|| {
             let libraries = content.libraries().into_iter().filter(|_| has_functions);
-            Writer::with_libraries(file.as_file(), libraries).for_redis_8_8(is_for_redis_8_8)
+            Writer::with_libraries(file.as_file(), libraries).for_redis_8_8(is_for_redis_8_8).for_valkey(matches.get_flag("for-valkey"))
         });
         for database in content.databases() {
             writer.select(database);
             for (key, value, expiry) in content.strings(database) {
                 writer.string(key, &value, date(expiry)).map_err(unwritable)?;
             }
-            for (key, value, expiry) in content.collections(database) {
+            for (key, mut value, expiry) in content.collections(database) {
+ value.postpone(ahead);
                 if !is_for_redis_8_8 && !is_warned && value.is_disputed() {
                     is_warned = true;
                     note(&format!(

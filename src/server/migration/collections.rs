@@ -36,6 +36,9 @@ fn additions<'a>(key: &'a [u8], collection: &'a Collection) -> Calls<'a> {
     let command = match collection.kind() {
         Type::List => "RPUSH",
         Type::Set => "SADD",
+        Type::Hash if collection.has_deadlines() => {
+            return Box::new(transactions(fields(key, collection)));
+        }
         Type::Hash => "HSET",
         Type::SortedSet => "ZADD",
         Type::Stream => return Box::new(stream_additions(key, collection)),
@@ -59,6 +62,18 @@ fn additions<'a>(key: &'a [u8], collection: &'a Collection) -> Calls<'a> {
         }
         Some(call)
     }))
+}
+
+/// A command for each field, because each has its own deadline. One that has passed stores nothing.
+fn fields<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+    hash.elements().zip(hash.deadlines()).map(move |([name, value], deadline)| {
+        // `HSETEX` takes no later date.
+        let date = deadline.min((1 << 46) - 1).to_string();
+        match deadline {
+            0 => call_of([b"HSET", key, name, value]),
+            _ => call_of([b"HSETEX", key, b"PXAT", date.as_bytes(), b"FIELDS", b"1", name, value]),
+        }
+    })
 }
 
 fn transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {

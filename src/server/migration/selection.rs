@@ -76,6 +76,11 @@ impl Selection {
                     "stream with consumer groups (needs cluster version 5)".to_owned(),
                 ))
             }
+            (None, Value::Collection(hash))
+                if hash.has_deadlines() && !self.sizes.version.has_expiring_fields() =>
+            {
+                Reason::Type(Kind("hash with expiring fields (needs cluster version 5)".to_owned()))
+            }
             (None, Value::String(value)) if value.len() <= value_max => {
                 return write(key, Content::String(value));
             }

@@ -36,12 +36,17 @@ const FILL: &str = "local at = 1
 
 const CALL: &str = "return redis.pcall(unpack(ARGV))";
 
-/// Returns a digest, because `ONCE` keeps replies and some seeds have little memory. A stream's payload has dates.
+/// Returns a digest, because `ONCE` keeps replies and some seeds have little memory. The payloads of streams and of
+/// hashes whose fields expire have dates, which follow each side's own clock.
 const COLLECT: &str = "local all = ''
     for database = 0, 1 do redis.call('select', database) for _, key in ipairs(KEYS) do
     local value = redis.call('dump', key)
     if redis.call('type', key).ok == 'stream' then value = cjson.encode{redis.call('xrange', key, '-', '+'),
     redis.call('xinfo', 'groups', key), redis.pcall('xpending', key, 'g')[4]} end
+    if redis.call('type', key).ok == 'hash' then local lasts, is_timed = {}, false
+    for at, field in ipairs(redis.call('hkeys', key)) do local left = redis.pcall('httl', key, 'fields', 1, field)[1] or -1
+    lasts[at], is_timed = left == -1, is_timed or left ~= -1 end
+    if is_timed then value = cjson.encode{redis.call('hgetall', key), lasts} end end
     all = all .. tostring(value) .. tostring(redis.call('pttl', key) == -1)
     redis.call('del', key) end end return redis.sha1hex(all)";
 

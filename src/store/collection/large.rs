@@ -1,8 +1,9 @@
 //! A large collection: its elements in a tree, with their hash and size.
 //!
-//! | type | an item's order | second tree |
+//! | type | an item's order | index |
 //! |---|---|---|
-//! | hash, set | a hash of the name, which is also the cursor of a scan | |
+//! | set | a hash of the name, which is also the cursor of a scan | |
+//! | hash | the same, with a bit for [`deadlines`] | by deadline |
 //! | sorted set | the same | by score |
 //! | list | a label that ascends from head to tail | |
 //! | stream | the milliseconds of its ID | |
@@ -19,7 +20,7 @@ use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::element::{Element, Kind};
-use super::score;
+use super::{deadlines, score};
 use crate::allocation::STEP_MAX;
 use crate::encoding::content_hash;
 use crate::tree::{Item, Key, LazyFree, Leaf, New, Node, Tree, Unfinished, hash_of_name};
@@ -30,6 +31,9 @@ const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 const COLLECTION_BYTES: u64 = 100;
 const ITEM_BYTES: u64 = 19;
 const LEAF_BYTES: u64 = 120;
+
+/// The same of a row in a hash's index, with its share of a leaf.
+const ROW_BYTES: u64 = 30;
 
 /// What an item cost beside its bytes by the count of cluster versions 1 to 3.
 const NOMINAL_ITEM_BYTES: u64 = 24;
@@ -52,8 +56,8 @@ const LABEL_STEP: u64 = 1 << 20;
 pub(crate) struct Large {
     pub(super) kind: Kind,
     pub(super) items: Tree,
-    /// Empty unless it is a sorted set.
-    by_score: Tree,
+    /// A sorted set's items by score, or a hash's by deadline.
+    pub(super) index: Tree,
     totals: Totals,
     /// What has arrived of a long item.
     pub(super) unfinished: Option<Box<Unfinished>>,
@@ -77,8 +81,8 @@ struct Totals {
 
 impl Large {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (items, by_score, totals, unfinished, lazy_free, trailing) = Default::default();
-        Self { kind, items, by_score, totals, unfinished, lazy_free, trailing }
+        let (items, index, totals, unfinished, lazy_free, trailing) = Default::default();
+        Self { kind, items, index, totals, unfinished, lazy_free, trailing }
     }
 
     #[inline]
@@ -118,7 +122,10 @@ impl Large {
         // Room to grow and the allocator's rounding take a sixth of a leaf, but little of a very large one.
         let spare = (size / 6).min(len * STEP_MAX);
         let tree = size + spare + len * ITEM_BYTES + leaves * LEAF_BYTES;
+        let rows =
+            if self.has_deadlines() { LEAF_BYTES + self.index.len() as u64 * ROW_BYTES } else { 0 };
         COLLECTION_BYTES
+            + rows
             + self.trees() * tree
             + self.unfinished.as_deref().map_or(0, Unfinished::cost)
     }
@@ -159,7 +166,7 @@ impl Large {
 
     /// The tree whose ranks are those that commands mean.
     pub(super) fn ranked(&self) -> &Tree {
-        if self.kind == Kind::SortedSet { &self.by_score } else { &self.items }
+        if self.kind == Kind::SortedSet { &self.index } else { &self.items }
     }
 
     /// Adds or replaces an item.
@@ -178,15 +185,18 @@ impl Large {
     fn put_hashed(&mut self, new: &New<'_>, hash: u64) {
         let item = new.item;
         self.charge_change(item.size());
-        let (before, Self { kind, items, by_score, totals, trailing, .. }) = (self.len(), self);
-        items.put_new(new, &mut |old| forget(old, totals, by_score, trailing));
+        let (before, Self { kind, items, index, totals, trailing, .. }) = (self.len(), self);
+        items.put_new(new, &mut |old| forget((*kind, old), totals, index, trailing));
         if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
             trail.added(item);
         }
         totals.hash = totals.hash.wrapping_add(hash);
         totals.size += item.size();
         if *kind == Kind::SortedSet {
-            by_score.put(scored(item), &mut |_| {});
+            index.put(scored(item), &mut |_| {});
+        } else if deadlines::is_timed(*kind, item.order) {
+            meter::charge(CHANGE_WORK);
+            deadlines::add_row(index, item);
         }
     }
 
@@ -214,7 +224,11 @@ impl Large {
     pub(super) fn keep(&mut self, ranges: [Range<usize>; 2]) {
         let mut kept = Self::new(self.kind);
         for item in ranges.into_iter().flat_map(|ranks| self.ranked().items(ranks)) {
-            kept.put(if self.kind == Kind::List { item } else { named(self.kind, item.into()) });
+            kept.put(if self.kind == Kind::SortedSet {
+                named(self.kind, item.into())
+            } else {
+                item
+            });
         }
         kept.lazy_free = self.lazy_free.clone();
         let mut old = std::mem::replace(self, kept);
@@ -226,14 +240,14 @@ impl Large {
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
         if self.kind == Kind::SortedSet {
-            rank = self.items.rank(key_of(self.kind, self.by_score.at(rank).name));
+            rank = self.items.rank(key_of(self.kind, self.index.at(rank).name));
         }
         self.remove_item(rank);
     }
 
     fn remove_item(&mut self, rank: usize) {
-        let (before, Self { items, by_score, totals, trailing, .. }) = (self.size(), &mut *self);
-        items.remove(rank, &mut |old| forget(old, totals, by_score, trailing));
+        let (before, Self { kind, items, index, totals, trailing, .. }) = (self.size(), &mut *self);
+        items.remove(rank, &mut |old| forget((*kind, old), totals, index, trailing));
         self.charge_change(before - self.size());
     }
 
@@ -316,18 +330,26 @@ impl Deref for Held<'_> {
 impl Drop for Large {
     fn drop(&mut self) {
         self.lazy_free.discard(&mut self.items);
-        self.lazy_free.discard(&mut self.by_score);
+        self.lazy_free.discard(&mut self.index);
     }
 }
 
-fn forget(item: Item<'_>, totals: &mut Totals, by_score: &mut Tree, trailing: &mut Trailing) {
+fn forget(
+    (kind, item): (Kind, Item<'_>),
+    totals: &mut Totals,
+    index: &mut Tree,
+    trailing: &mut Trailing,
+) {
     if let Some(trail) = &mut trailing.0 {
         trail.dropped(item);
     }
     totals.hash = totals.hash.wrapping_sub(hash_of(item));
     totals.size -= item.size();
-    if by_score.len() > 0 {
-        by_score.remove(by_score.rank(scored(item).key()), &mut |_| {});
+    if kind == Kind::SortedSet {
+        index.remove(index.rank(scored(item).key()), &mut |_| {});
+    } else if deadlines::is_timed(kind, item.order) {
+        meter::charge(CHANGE_WORK);
+        deadlines::remove_row(index, item);
     }
 }
 

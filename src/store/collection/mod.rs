@@ -6,8 +6,10 @@
 //!
 //! Each operation is charged to the meter, by elements and bytes and never by a tree's shape.
 
+mod deadlines;
 mod digits;
 mod element;
+mod fields;
 mod large;
 mod packed;
 mod parts;
@@ -15,6 +17,7 @@ mod rdb;
 mod score;
 mod sharing;
 mod stream;
+mod timed;
 mod validation;
 mod value;
 
@@ -23,6 +26,7 @@ pub(crate) use self::large::{Held, Large, Trail};
 pub use self::parts::{Form, Progress};
 pub(crate) use self::parts::{PART_MAX, hash_of_string, hash_under, part_of_string};
 pub use self::stream::{Consumer, ConsumerId, Counters, Delivery, Group, Header, Update};
+pub use self::timed::Field;
 pub use self::value::Collection;
 pub(crate) use self::value::Storage;
 

@@ -5,6 +5,7 @@
 
 use sunstar_base::limits::VALUE_MAX;
 
+use super::deadlines::{self, TIMED, is_timed};
 use super::element::{Element, Kind};
 use super::large::{Large, hash_of, named};
 use super::packed::{self, Run};
@@ -19,6 +20,8 @@ const PUT: u8 = 1;
 const REMOVE: u8 = 2;
 const PUT_CHUNK: u8 = 3;
 const REMOVE_CHUNK: u8 = 4;
+const PUT_TIMED: u8 = 5;
+const REMOVE_TIMED: u8 = 6;
 
 /// A part ends after so many bytes, and after so many pairs of leaves have been compared.
 const PART_BYTES: usize = 512 << 10;
@@ -103,11 +106,15 @@ impl Form {
         }
     }
 
-    /// Whether the value has a stream's groups or its count of removed entries, which need cluster version 5.
-    pub(crate) fn has_groups(self, value: &[u8]) -> bool {
-        matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
-            && changes(Kind::Stream, value)
-                .any(|it| matches!(it, Change::Put(item) if stream::is_of_groups(item.into())))
+    /// Whether the value has a stream's groups, its count of removed entries, or fields with deadlines.
+    pub(crate) fn needs_version_5(self, value: &[u8]) -> bool {
+        let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return false };
+        matches!(kind, Kind::Stream | Kind::Hash)
+            && changes(kind, value).any(|change| match change {
+                Change::Put(item) if kind == Kind::Stream => stream::is_of_groups(item.into()),
+                Change::Put(item) | Change::Remove(item) => is_timed(kind, item.order),
+                Change::Chunk(chunk) => is_timed(kind, chunk.outline.order),
+            })
     }
 
     /// The form of a value from outside, if the value is well-formed.
@@ -321,7 +328,11 @@ const fn name_of(item: Item<'_>) -> Item<'_> {
 }
 
 fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
-    out.push(change);
+    out.push(match change {
+        _ if !is_timed(kind, item.order) => change,
+        PUT => PUT_TIMED,
+        _ => REMOVE_TIMED,
+    });
     if kind == Kind::List {
         out.extend_from_slice(&item.order.to_le_bytes());
     }
@@ -336,24 +347,37 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     let (&change, rest) = part.split_first()?;
     let mut reader = Reader(rest);
     if matches!(change, PUT_CHUNK | REMOVE_CHUNK) {
-        let chunk = Chunk::read(change == PUT_CHUNK, &mut reader)?;
+        let trailing = if kind == Kind::Hash { deadlines::DEADLINE_BYTES } else { 0 };
+        let chunk = Chunk::read(change == PUT_CHUNK, trailing, &mut reader)?;
         *part = reader.0;
         return Some(Change::Chunk(chunk));
     }
-    let label = if kind == Kind::List { reader.word().ok()? } else { 0 };
+    let (change, label) = match (change, kind) {
+        (PUT_TIMED, Kind::Hash) => (PUT, TIMED),
+        (REMOVE_TIMED, Kind::Hash) => (REMOVE, TIMED),
+        (_, Kind::List) => (change, reader.word().ok()?),
+        _ => (change, 0),
+    };
     let mut run = Run { kind, rest: reader.0 };
     let item = Some(item_of(kind, label, run.next()?)).filter(|item| !item.is_long())?;
     *part = run.rest;
     match change {
         PUT if is_valid(kind, item) => Some(Change::Put(item)),
-        REMOVE if kind == Kind::Stream || is_valid(kind, item) => Some(Change::Remove(item)),
+        REMOVE if matches!(kind, Kind::Stream | Kind::Hash) || is_valid(kind, item) => {
+            Some(Change::Remove(item))
+        }
         _ => None,
     }
 }
 
-/// Only a list's order does not follow from the element.
+/// The order follows from the element, except that of a list and a hash's bit for deadlines.
 fn item_of(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
-    if kind == Kind::List { Item { order: label, name, value } } else { named(kind, element) }
+    let order = match kind {
+        Kind::List => label,
+        Kind::Hash => named(kind, element).order | label & TIMED,
+        _ => named(kind, element).order,
+    };
+    Item { order, name, value }
 }
 
 fn is_valid(kind: Kind, item: Item<'_>) -> bool {
@@ -361,7 +385,7 @@ fn is_valid(kind: Kind, item: Item<'_>) -> bool {
         Kind::List => item.name.is_empty(),
         Kind::Set => item.value.is_empty(),
         Kind::SortedSet => score::is_valid(item.value),
-        Kind::Hash => true,
+        Kind::Hash => item.order < TIMED || deadlines::is_valid(item.value),
         Kind::Stream => stream::is_valid(item.into()),
     }
 }

@@ -8,7 +8,7 @@ use super::stream::Header;
 use super::value::Collection;
 
 impl Collection<'_> {
-    /// A copy in the form that Redis' serialization takes.
+    /// A copy in the form that Redis' serialization takes. The deadlines of fields are in their slot's time.
     pub fn to_rdb(&self) -> rdb::Collection {
         let mut out = self.elements_to_rdb();
         if self.kind == Kind::Stream {
@@ -26,6 +26,12 @@ impl Collection<'_> {
             Kind::Hash => Type::Hash,
             Kind::Stream => Type::Stream,
         });
+        if let Some(fields) = self.fields() {
+            for (field, deadline) in fields {
+                out.push_until(field.name, field.value, deadline);
+            }
+            return out;
+        }
         let mut ranks = 0..self.len();
         if self.kind == Kind::Stream {
             out.push(&StreamId::ZERO.to_bytes(), &self.header().last.to_bytes());
@@ -55,7 +61,7 @@ impl Collection<'_> {
             Type::Hash => Kind::Hash,
             Type::Stream => Kind::Stream,
         });
-        for [name, value] in source.elements() {
+        for ([name, value], deadline) in source.elements().zip(source.deadlines()) {
             match own.kind {
                 Kind::List => own.insert(own.len(), value),
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
@@ -63,7 +69,8 @@ impl Collection<'_> {
                     let last = StreamId::from_bytes(value);
                     own.set_header(Header { last, ..Header::default() });
                 }
-                Kind::Set | Kind::Hash | Kind::Stream => _ = own.put(name, value),
+                Kind::Hash => _ = own.put_until(name, value, deadline),
+                Kind::Set | Kind::Stream => _ = own.put(name, value),
             }
             check(&own)?;
         }

@@ -129,6 +129,62 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
 }
 
 #[test]
+fn a_hash_with_deadlines_shows_what_a_map_without_the_due_fields_would() {
+    for seed in 0..4 {
+        let (mut rng, mut now_ms) = (fastrand::Rng::with_seed(seed), 1);
+        let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
+        let (mut earlier, mut copy) = (Large::new(Kind::Hash), Large::new(Kind::Hash));
+        for step in 0..6_000 {
+            let name = rng.u32(..if seed == 0 { 8 } else { 900 }).to_string().into_bytes();
+            let deadline = if rng.u8(..4) == 0 { 0 } else { now_ms + rng.u64(1..9) };
+            let value = vec![rng.u8(..); if step % 2_500 == 7 { (1 << 20) - 2 } else { 3 }];
+            match rng.u8(..40) {
+                0..4 => assert_eq!(hash.remove(&name), model.remove(&name).is_some()),
+                4..8 => {
+                    hash.set_deadline(&name, deadline);
+                    model.entry(name).and_modify(|(_, held)| *held = deadline);
+                }
+                8 => _ = hash.remove_hidden(rng.usize(..30)),
+                _ => assert_eq!(
+                    hash.put_until(&name, &value, deadline),
+                    model.insert(name, (value, deadline)).is_none()
+                ),
+            }
+            if step % 100 == 8 {
+                transfer(&mut copy, Some(&earlier), &large_of(&hash));
+                (earlier, now_ms) = (large_of(&hash), now_ms + 1);
+                assert_eq!(copy.count_due(now_ms), earlier.count_due(now_ms), "seed {seed}");
+                hash = hash.at_time(now_ms);
+                model.retain(|_, (_, deadline)| *deadline == 0 || *deadline > now_ms);
+                check_fields(&hash, &model);
+            }
+        }
+    }
+}
+
+fn check_fields(hash: &Collection<'_>, model: &BTreeMap<Vec<u8>, (Vec<u8>, u64)>) {
+    for (name, (value, deadline)) in model {
+        assert_eq!(
+            hash.field(name).map(|it| (it.value, it.deadline)),
+            Some((&value[..], *deadline))
+        );
+    }
+    let (mut scanned, mut cursor) = (Vec::new(), None);
+    while cursor != Some(0) {
+        cursor = Some(hash.scan(cursor.unwrap_or(0), |field| {
+            scanned.extend(field);
+            true
+        }));
+    }
+    let ranked = (0..hash.len()).map(|rank| hash.at(rank)).collect();
+    for mut fields in [scanned, ranked, hash.iter().collect(), hash.iter().rev().collect()] {
+        fields.sort_by_key(|it| it.name);
+        let expected = model.iter().map(|(name, (value, _))| (&name[..], &value[..]));
+        assert!(fields.iter().map(|it| (it.name, it.value)).eq(expected));
+    }
+}
+
+#[test]
 fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
     let (mut list, form) = (Large::new(Kind::List), Form::NextPart(Kind::List));
     let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
@@ -180,7 +236,7 @@ fn a_scan_meets_what_stays_while_others_come_and_go() {
     (0..2_000_u32).for_each(|number| _ = set.add(&number.to_be_bytes()));
     let (mut met, mut cursor) = (BTreeSet::new(), 0);
     for step in 1_000_u32.. {
-        cursor = set.scan(cursor, |member| met.insert(member.name.to_vec()));
+        cursor = set.scan(cursor, |member| met.insert(member.unwrap().name.to_vec()));
         set.remove(&step.to_be_bytes());
         set.add(&(step + 9_000).to_be_bytes());
         if cursor == 0 {

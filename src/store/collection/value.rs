@@ -7,6 +7,7 @@ use sunstar_meter as meter;
 
 use super::element::{Element, Kind};
 use super::large::{self, Held, LOOKUP_WORK, Large};
+use super::timed::Fields;
 use super::{digits, packed, score};
 use crate::tree::{Items, Key};
 
@@ -19,7 +20,9 @@ pub struct Collection<'a> {
     pub(super) kind: Kind,
     pub(super) storage: Storage<'a>,
     /// Whether it was written to. A command that changes nothing must not fail a transaction that watches the key.
-    is_changed: bool,
+    pub(super) is_changed: bool,
+    /// A hash hides the fields whose deadline is not above it. 0 unless some field had one when it was looked up.
+    pub(super) now_ms: u64,
 }
 
 #[derive(Clone)]
@@ -31,6 +34,7 @@ pub(crate) enum Storage<'a> {
 enum Elements<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
     Large(Items<'a>),
+    Timed(Fields<'a>),
 }
 
 /// Reading.
@@ -43,7 +47,7 @@ impl<'a> Collection<'a> {
 
     #[inline]
     pub(crate) const fn of(kind: Kind, storage: Storage<'a>) -> Self {
-        Self { kind, storage, is_changed: false }
+        Self { kind, storage, is_changed: false, now_ms: 0 }
     }
 
     /// A small one, from the bytes that its key holds.
@@ -71,7 +75,7 @@ impl<'a> Collection<'a> {
             Storage::Packed(bytes) => Storage::Packed(Cow::Owned(bytes.into_owned())),
             Storage::Large(large) => Storage::Large(Held::Owned(Box::new(Large::clone(&large)))),
         };
-        Collection::of(self.kind, storage)
+        Collection::of(self.kind, storage).at_time(self.now_ms)
     }
 
     /// Its type.
@@ -90,7 +94,8 @@ impl<'a> Collection<'a> {
     pub fn len(&self) -> usize {
         match &self.storage {
             Storage::Packed(bytes) => packed::len(bytes),
-            Storage::Large(large) => large.len(),
+            Storage::Large(large) if self.now_ms == 0 => large.len(),
+            Storage::Large(large) => large.len() - self.hidden(),
         }
     }
 
@@ -144,6 +149,9 @@ impl<'a> Collection<'a> {
                 found.extend(packed::elements(self.kind, bytes).take(ranks.end).skip(ranks.start));
                 Elements::Packed(found.into_iter())
             }
+            Storage::Large(hash) if hash.has_deadlines() => {
+                Elements::Timed(Fields::new(hash, self.now_ms, ranks))
+            }
             Storage::Large(large) => Elements::Large(large.ranked().items(ranks)),
         }
     }
@@ -161,12 +169,18 @@ impl<'a> Collection<'a> {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).nth(rank).expect("it exists")
             }
+            Storage::Large(hash) if hash.has_deadlines() => {
+                Fields::new(hash, self.now_ms, rank..rank + 1).next().expect("it exists").0
+            }
             Storage::Large(large) => large.ranked().at(rank).into(),
         }
     }
 
     /// The value of a field or member.
     pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
+        if self.has_deadlines() {
+            return self.field(name).map(|field| field.value);
+        }
         self.charge_lookup(name);
         match &self.storage {
             Storage::Packed(bytes) => {
@@ -215,25 +229,32 @@ impl<'a> Collection<'a> {
     }
 
     /// Shows elements from `cursor` on until `visit` has had enough, and returns the next cursor, or 0 at the end.
-    /// An element's cursor depends only on its name. A small collection is shown whole.
-    pub fn scan<'s>(&'s self, cursor: u64, mut visit: impl FnMut(Element<'s>) -> bool) -> u64 {
+    /// An element's cursor depends only on its name. A small collection is shown whole, and a hidden field as `None`.
+    pub fn scan<'s>(
+        &'s self,
+        cursor: u64,
+        mut visit: impl FnMut(Option<Element<'s>>) -> bool,
+    ) -> u64 {
         let Storage::Large(large) = &self.storage else {
-            self.iter().for_each(|element| _ = visit(element));
+            self.iter().for_each(|element| _ = visit(Some(element)));
             return 0;
         };
+        if large.has_deadlines() {
+            return self.scan_fields(large, cursor, visit);
+        }
         let mut last = None;
         for item in large.items.items(large.items.rank((cursor, &[]))..large.len()) {
             if last.is_some_and(|last| last != item.order) {
                 return item.order;
             }
-            last = visit(charged(item.into())).then_some(item.order);
+            last = visit(Some(charged(item.into()))).then_some(item.order);
         }
         0
     }
 
     /// A small collection is searched from its beginning.
     #[inline]
-    fn charge_lookup(&self, name: &[u8]) {
+    pub(super) fn charge_lookup(&self, name: &[u8]) {
         let work = match &self.storage {
             Storage::Packed(bytes) => STEP_WORK + packed::len(bytes) as u64,
             Storage::Large(_) => LOOKUP_WORK,
@@ -244,8 +265,11 @@ impl<'a> Collection<'a> {
 
 /// Writing.
 impl Collection<'_> {
-    /// Sets a field or adds a member; returns whether it is new.
+    /// Sets a field for good or adds a member; returns whether it is new.
     pub fn put(&mut self, name: &[u8], value: &[u8]) -> bool {
+        if self.has_deadlines() {
+            return self.put_until(name, value, 0);
+        }
         let (kind, before, new) = (self.kind, self.len(), Element { name, value });
         self.is_changed = true;
         if let Storage::Packed(bytes) = &mut self.storage {
@@ -280,6 +304,9 @@ impl Collection<'_> {
 
     /// Removes a field or member; returns whether it was there.
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        if self.has_deadlines() {
+            return self.remove_field(name);
+        }
         let was_there = match &mut self.storage {
             Storage::Packed(bytes) => {
                 meter::charge(STEP_WORK + packed::len(bytes) as u64);
@@ -356,6 +383,7 @@ impl<'a> Iterator for Elements<'a> {
         match self {
             Self::Packed(elements) => elements.next(),
             Self::Large(items) => items.next().map(Element::from),
+            Self::Timed(fields) => fields.next().map(|(field, _)| field),
         }
         .map(charged)
     }
@@ -367,13 +395,14 @@ impl DoubleEndedIterator for Elements<'_> {
         match self {
             Self::Packed(elements) => elements.next_back(),
             Self::Large(items) => items.next_back().map(Element::from),
+            Self::Timed(fields) => fields.next_back().map(|(field, _)| field),
         }
         .map(charged)
     }
 }
 
 #[inline]
-fn charged(element: Element<'_>) -> Element<'_> {
+pub(super) fn charged(element: Element<'_>) -> Element<'_> {
     meter::charge_bytes(STEP_WORK, element.name.len() + element.value.len());
     element
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! firsts   (10:03, slot 7) (10:04, slot 2) …                 one row a slot
-//! slots    slot 2: (10:04, hash) (11:00, hash) …             one row a key
+//! slots    slot 2: (10:04, hash) (11:00, hash) …             one row a key, and one a hash whose fields expire
 //!          slot 7: (10:03, hash) …
 //! ```
 //!
@@ -18,8 +18,14 @@ use sunstar_base::Slot;
 
 use super::offsets::Offsets;
 
-/// A slot's expiries, each with its key's hash, and how many keys have both.
-pub(crate) type Soonest = BTreeMap<(u64, u64), u32>;
+/// A slot's expiries.
+#[derive(Default)]
+pub(crate) struct Soonest {
+    /// Each with its key's hash, and how often the two were filed.
+    rows: BTreeMap<(u64, u64), u32>,
+    /// Those of whole keys.
+    keys: usize,
+}
 
 /// The expiries of all slots.
 #[derive(Default)]
@@ -30,7 +36,7 @@ pub(crate) struct Expiries {
     firsts: BTreeSet<(u64, Slot)>,
     /// What lies between the two. Unlike the rest it is part of the state.
     offsets: Offsets,
-    /// The rows of all slots.
+    /// The expiries of whole keys, in all slots.
     count: usize,
     /// Of slots that were dropped, to be freed in steps. No part of the state.
     discarded: Vec<Soonest>,
@@ -40,17 +46,30 @@ impl Expiries {
     /// A key of `slot` has the expiry `new` in the place of `old`; 0 is none.
     #[inline]
     pub(crate) fn replace(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64)) {
-        if old == new {
-            return;
+        if old != new {
+            self.replace_row(slot, hash, (old, new), 1);
         }
+    }
+
+    /// The same of the first field that a hash is to lose.
+    #[inline]
+    pub(crate) fn replace_field(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64)) {
+        if old != new {
+            self.replace_row(slot, hash, (old, new), 0);
+        }
+    }
+
+    /// The row counts as so many `keys`.
+    fn replace_row(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64), keys: usize) {
         let before = self.first_of(slot);
         if old != 0 {
-            self.remove(slot, (old, hash));
+            self.remove(slot, (old, hash), keys);
         }
         if new != 0 {
-            let keys = self.slots.entry(slot).or_default().entry((new, hash)).or_default();
-            self.count += usize::from(*keys == 0);
-            *keys += 1;
+            let soonest = self.slots.entry(slot).or_default();
+            *soonest.rows.entry((new, hash)).or_default() += 1;
+            soonest.keys += keys;
+            self.count += keys;
         }
         self.file(slot, before);
     }
@@ -58,7 +77,7 @@ impl Expiries {
     /// All of a slot's keys are gone. Returns their expiries, to be discarded or put back.
     pub(crate) fn clear(&mut self, slot: Slot) -> Option<Soonest> {
         let (before, soonest) = (self.first_of(slot), self.slots.remove(&slot));
-        self.count -= soonest.as_ref().map_or(0, BTreeMap::len);
+        self.count -= soonest.as_ref().map_or(0, |it| it.keys);
         self.file(slot, before);
         soonest
     }
@@ -66,7 +85,7 @@ impl Expiries {
     /// The reverse of [`Self::clear`].
     pub(crate) fn put_back(&mut self, slot: Slot, soonest: Option<Soonest>) {
         assert!(!self.slots.contains_key(&slot), "slot {slot} is empty");
-        self.count += soonest.as_ref().map_or(0, BTreeMap::len);
+        self.count += soonest.as_ref().map_or(0, |it| it.keys);
         self.slots.extend(soonest.map(|soonest| (slot, soonest)));
         self.file(slot, None);
     }
@@ -94,31 +113,37 @@ impl Expiries {
         self.firsts.iter().copied()
     }
 
-    /// How many there are: two keys of one slot with one hash and one expiry count as one.
+    /// Whether nothing is to go.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// How many keys and records have an expiry.
     #[inline]
     pub(crate) const fn count(&self) -> usize {
         self.count
     }
 
     pub(crate) fn count_in(&self, slot: Slot) -> u64 {
-        self.slots.get(&slot).map_or(0, BTreeMap::len) as u64
+        self.slots.get(&slot).map_or(0, |it| it.keys) as u64
     }
 
     /// The expiries of a slot, each with the hash of its key, earliest first.
     pub(crate) fn of_slot(&self, slot: Slot) -> impl Iterator<Item = (u64, u64)> {
-        self.slots.get(&slot).into_iter().flat_map(BTreeMap::keys).copied()
+        self.slots.get(&slot).into_iter().flat_map(|it| it.rows.keys()).copied()
     }
 
     /// The first expiry of a slot and the hash of its key.
     pub(crate) fn first(&self, slot: Slot) -> Option<(u64, u64)> {
-        self.slots.get(&slot)?.first_key_value().map(|(&first, _)| first)
+        self.slots.get(&slot)?.rows.first_key_value().map(|(&first, _)| first)
     }
 
     /// Gives back the memory of about so many expiries of dropped slots; returns whether there is more.
     pub(crate) fn reclaim(&mut self, count_max: usize) -> bool {
         for _ in 0..count_max {
             let Some(last) = self.discarded.last_mut() else { return false };
-            if last.pop_first().is_none() {
+            if last.rows.pop_first().is_none() {
                 self.discarded.pop();
             }
         }
@@ -129,15 +154,16 @@ impl Expiries {
         self.first(slot).map(|(expiry, _)| self.offsets.log_time(slot, expiry))
     }
 
-    fn remove(&mut self, slot: Slot, row: (u64, u64)) {
+    fn remove(&mut self, slot: Slot, row: (u64, u64), keys: usize) {
         let soonest = self.slots.get_mut(&slot).expect("it has this expiry");
-        let count = soonest.get_mut(&row).expect("the key's expiry is filed");
+        let count = soonest.rows.get_mut(&row).expect("the key's expiry is filed");
         *count -= 1;
         if *count == 0 {
-            soonest.remove(&row);
-            self.count -= 1;
+            soonest.rows.remove(&row);
         }
-        if soonest.is_empty() {
+        soonest.keys -= keys;
+        self.count -= keys;
+        if soonest.rows.is_empty() {
             self.slots.remove(&slot);
         }
     }

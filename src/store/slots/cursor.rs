@@ -7,9 +7,9 @@ use sunstar_meter as meter;
 
 use super::journal::Step;
 use super::page::PAGE_SLOTS;
-use super::tables::SlotTables;
+use super::tables::{Deadlines, SlotTables};
 use crate::collection::{Collection, Form, Kind};
-use crate::effects::{Label, Touch};
+use crate::effects::{DEL, Label, Touch};
 use crate::encoding::content_hash::{of_value_end, of_value_range};
 use crate::planted::{Mistake, makes};
 use crate::string::{LongString, Text};
@@ -17,6 +17,8 @@ use crate::table::{Entry, Located, Meta, Name, cost_of, nominal_cost_of};
 
 /// Instructions to add, change or remove an entry, besides hashing its bytes.
 const CHANGE_WORK: u64 = 25;
+
+const FIELDS_EXPIRED: Label = (b'h', "hexpired");
 
 /// One key, found or not, on its way to be read or changed. Reading copies nothing.
 ///
@@ -180,12 +182,14 @@ impl KeyCursor<'_> {
     /// Not generic, or it would be compiled once more for each command that edits.
     fn edit_large(&mut self, version: u64, edit: &mut dyn FnMut(&mut Collection<'_>)) {
         let (hash, is_recorded) = (self.hash, self.is_recorded());
-        let entry = self.entry_mut();
+        let entry = self.entry().expect("it was found");
         let (before, old_version) = (whole(entry, hash), entry.meta().version);
+        let now_ms = if before.2.field == 0 { 0 } else { self.tables.logged_ms(self.slot) };
+        let entry = self.entry_mut();
         if is_recorded {
             entry.large_in_place().expect("it is large").begin_trail();
         }
-        let mut collection = entry.large_mut().expect("it is large");
+        let mut collection = entry.large_mut().expect("it is large").at_time(now_ms);
         edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
         let trail = entry.large_in_place().expect("it is large").take_trail();
@@ -266,10 +270,10 @@ impl KeyCursor<'_> {
         meter::charge_bytes(CHANGE_WORK, tail.len());
         self.record(|it| Step::Appended { length: held, version: it.meta().version });
         self.change(|entry, hash| {
-            let (old, expiry) = (entry.value().len(), entry.expiry());
+            let (old, deadlines) = (entry.value().len(), Deadlines::of(entry));
             let part = |entry: &Entry| {
                 let end = of_value_end(hash, entry.value(), old);
-                (Cost::of(entry), end.wrapping_add(entry.stamp_hash(hash)), expiry)
+                (Cost::of(entry), end.wrapping_add(entry.stamp_hash(hash)), deadlines)
             };
             let before = part(entry);
             entry.append(tail, version);
@@ -296,7 +300,7 @@ impl KeyCursor<'_> {
         self.change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), (at, end));
-                (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.expiry())
+                (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), Deadlines::of(entry))
             };
             let before = part(entry);
             entry.overwrite(at, bytes, version);
@@ -345,14 +349,25 @@ impl KeyCursor<'_> {
         });
     }
 
-    /// Removes the key, which is due.
+    /// Removes the key, which is due, or all of whose fields are.
     pub(super) fn remove_due(&mut self) {
-        self.tables.expired += u64::from(!self.name.is_record);
-        self.record_event((b'x', "expired"));
+        if self.entry().is_some_and(|entry| entry.end() != entry.expiry()) {
+            self.record_event(FIELDS_EXPIRED);
+            self.record_event(DEL);
+        } else {
+            self.tables.expired += u64::from(!self.name.is_record);
+            self.record_event((b'x', "expired"));
+        }
         // The command that has met the key did not remove it.
         let touches = self.tables.recorder.touches.take();
         self.remove();
         self.tables.recorder.touches = touches;
+    }
+
+    /// Removes up to `count_max` fields that are due, of a hash that has others. Returns how many.
+    pub(super) fn remove_due_fields(&mut self, count_max: usize) -> usize {
+        self.record_event(FIELDS_EXPIRED);
+        self.edit(Kind::Hash, |hash| hash.remove_hidden(count_max))
     }
 
     /// Removes the key, if it is there.
@@ -362,7 +377,7 @@ impl KeyCursor<'_> {
         }
         let entry = self.entry().expect("the key was found there");
         meter::charge_bytes(CHANGE_WORK, entry.len());
-        let (Cost { bytes: cost, nominal }, hash, expiry) = whole(entry, self.hash);
+        let (Cost { bytes: cost, nominal }, hash, deadlines) = whole(entry, self.hash);
         if is_stream(entry) {
             self.note_lost_stream();
         }
@@ -393,8 +408,7 @@ impl KeyCursor<'_> {
         self.tables.bytes -= cost;
         self.tables.nominal_bytes -= nominal;
         self.tables.replace_hash(hash, 0);
-        self.tables.expiries.replace(self.slot, self.hash, (expiry, 0));
-        self.tables.reindex(self.slot, self.name, [Some(expiry), None]);
+        self.tables.reindex(self.slot, (self.name, self.hash), [Some(deadlines), None]);
     }
 
     /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
@@ -447,7 +461,7 @@ impl KeyCursor<'_> {
     }
 
     /// Has `change` change the entry, which gives what it comes to before and after: cost, the part of its
-    /// hash that may differ, and expiry.
+    /// hash that may differ, and deadlines.
     #[inline]
     fn change(&mut self, change: impl FnOnce(&mut Entry, u64) -> (Part, Part)) {
         let position = self.position.expect("there is an entry to change");
@@ -458,8 +472,7 @@ impl KeyCursor<'_> {
         self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
         self.tables.nominal_bytes += cost.nominal - old_cost.nominal;
         self.tables.replace_hash(old_hash, hash);
-        self.tables.expiries.replace(self.slot, self.hash, (old, new));
-        self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
+        self.tables.reindex(self.slot, (self.name, self.hash), [Some(old), Some(new)]);
     }
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
@@ -471,7 +484,7 @@ impl KeyCursor<'_> {
         let (before, position) = (table.sums(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
         meter::charge_bytes(CHANGE_WORK, entry.len());
-        let (Cost { bytes: cost, nominal }, hash, _) = whole(entry, self.hash);
+        let (Cost { bytes: cost, nominal }, hash, deadlines) = whole(entry, self.hash);
         let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
         self.position = Some(position);
         let sums = table.sums_mut();
@@ -489,13 +502,12 @@ impl KeyCursor<'_> {
         self.tables.bytes += cost;
         self.tables.nominal_bytes += nominal;
         self.tables.replace_hash(0, hash);
-        self.tables.expiries.replace(self.slot, self.hash, (0, meta.expiry));
-        self.tables.reindex(self.slot, self.name, [None, Some(meta.expiry)]);
+        self.tables.reindex(self.slot, (self.name, self.hash), [None, Some(deadlines)]);
     }
 }
 
-/// Cost, hash or a part of it, expiry.
-type Part = (Cost, u64, u64);
+/// Cost, hash or a part of it, deadlines.
+type Part = (Cost, u64, Deadlines);
 
 #[derive(Clone, Copy)]
 struct Cost {
@@ -512,7 +524,7 @@ impl Cost {
 
 #[inline]
 fn whole(entry: &Entry, hash: u64) -> Part {
-    (Cost::of(entry), entry.content_hash_under(hash), entry.expiry())
+    (Cost::of(entry), entry.content_hash_under(hash), Deadlines::of(entry))
 }
 
 #[inline]

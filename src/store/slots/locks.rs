@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 
 use super::tables::SlotTables;
 use crate::indexes::{Lock, LockKind};
-use crate::table::{Entry, Located, Name};
+use crate::table::{Entry, Name};
 
 impl SlotTables {
     /// Whether any key may be locked.
@@ -52,13 +52,5 @@ impl SlotTables {
     #[inline]
     pub fn lease_left(&self, lock: &Lock) -> u64 {
         lock.expiry.saturating_sub(self.now_ms(lock.keeper))
-    }
-
-    /// When a key or a part of it expires, in its slot's time, even if that has passed.
-    pub fn first_deadline(&self, slot: Slot, name: Name<'_>) -> Option<u64> {
-        self.expiries.first(slot)?;
-        let (at, name) = self.locate(Located { slot, hash: name.hash() }, name);
-        let table = self.table(slot)?;
-        Some(table.entry(table.find(at.hash, name)?)?.expiry()).filter(|&it| it != 0)
     }
 }

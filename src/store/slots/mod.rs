@@ -5,6 +5,7 @@ mod claims;
 mod cursor;
 mod databases;
 mod discarded;
+mod expiring;
 mod journal;
 mod locks;
 mod marks;

@@ -19,16 +19,26 @@ use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use crate::effects::{Changes, Recorder};
 use crate::indexes::{
-    ClaimIndex, Databases, Expiries, KeyLock, LockIndex, LockKind, LockMode, Offsets, PreparedIndex,
+    ClaimIndex, Databases, Expiries, LockIndex, LockKind, Offsets, PreparedIndex,
 };
-use crate::planted::{Mistake, makes};
 use crate::table::{Entry, Located, Name, Sums, Table};
 
 /// Slots, and keys of each, that an average goes by, at most.
 const SAMPLES_MAX: usize = 16;
 
-/// An expiry in the time of its slot, and the hash of the name that has it.
-type ExpiryRow = (u64, u64);
+/// When an entry goes, and when the first of its fields does; 0 for never.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Deadlines {
+    pub(super) key: u64,
+    pub(super) field: u64,
+}
+
+impl Deadlines {
+    #[inline]
+    pub(super) fn of(entry: &Entry) -> Self {
+        Self { key: entry.expiry(), field: entry.first_field_deadline() }
+    }
+}
 
 /// What time a read has it. The log may be behind: nobody may have written for a while.
 #[derive(Debug, Default)]
@@ -148,21 +158,6 @@ impl SlotTables {
         (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
     }
 
-    /// Whether an entry is not there for anyone. One that a read finds due by its own time is: but the read notes
-    /// that it met it, and its answer does not count.
-    #[inline]
-    pub fn is_gone(&self, slot: Slot, entry: &Entry) -> bool {
-        let Some(due) = self.due_at(slot, entry) else { return false };
-        if due <= self.moment.now_ms {
-            return true;
-        }
-        let is_met = due <= self.reading.now_ms.get() && !makes(Mistake::ReadsWhatIsDue);
-        if is_met {
-            self.reading.met.set(self.reading.met.get().max(due));
-        }
-        is_met
-    }
-
     /// Whether a lock with this expiry counts. A copy of its record in a slot that is on its way here does not.
     #[inline]
     pub(super) fn is_in_force(&self, keeper: Slot, expiry: u64) -> bool {
@@ -246,77 +241,6 @@ impl SlotTables {
         std::mem::take(&mut self.expired)
     }
 
-    /// The first expiry of a slot that is served.
-    pub fn next_expiry(&self) -> Option<u64> {
-        self.first_to_expire().map(|(due, ..)| due)
-    }
-
-    /// Removes what is due in the slots that are served, but not many more than `keys_max` keys.
-    ///
-    /// What is frozen or arriving stays as it is: it must be what the other group has.
-    #[inline]
-    pub fn remove_due(&mut self, keys_max: usize) {
-        if self.expiries.count() > 0 {
-            self.remove_first_due(keys_max);
-        }
-    }
-
-    fn remove_first_due(&mut self, keys_max: usize) {
-        for _ in 0..keys_max {
-            let first = self.first_to_expire().filter(|&(due, ..)| due <= self.moment.now_ms);
-            let Some((_, slot, row)) = first else { return };
-            let (expiry, hash) =
-                row.or_else(|| self.expiries.first(slot)).expect("it has a first one");
-            self.remove_expiring(slot, hash, expiry);
-        }
-    }
-
-    /// The log time and the slot of the next entry that is to go, and its row of expiries unless that is the slot's first.
-    /// A prepared transaction must find its keys as it has left them, so these stay.
-    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryRow>)> {
-        let mut first: Option<(u64, Slot, Option<ExpiryRow>)> = None;
-        for (due, slot) in self.served_firsts() {
-            if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.moment.now_ms)) {
-                break;
-            }
-            if due > self.moment.now_ms
-                || self.locks.count(LockKind::Prepared) == 0
-                || makes(Mistake::HeldKeysExpire)
-            {
-                return Some((due, slot, None));
-            }
-            let free = self.expiries.of_slot(slot).find(|&row| !self.is_prepared(slot, row));
-            let own = free.map(|row| (self.offsets().log_time(slot, row.0), slot, free));
-            first = first.into_iter().chain(own).min();
-        }
-        first
-    }
-
-    fn is_prepared(&self, slot: Slot, (expiry, hash): ExpiryRow) -> bool {
-        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, expiry));
-        entry.filter(|it| !it.is_record()).is_some_and(|entry| {
-            let key = KeyLock::of_key(Located::of_key(entry.key()), LockMode::Shared);
-            self.locks.on(slot).any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
-        })
-    }
-
-    fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
-        let is_open = |slot| {
-            self.serves_or_is_claimed(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
-        };
-        self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
-    }
-
-    /// Removes all entries of one hash and expiry.
-    fn remove_expiring(&mut self, slot: Slot, hash: u64, expiry: u64) {
-        while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, expiry))
-        {
-            let Name { key, is_record, database } = entry.name();
-            let key = key.to_vec();
-            self.raw_cursor(slot, Name { key: &key, is_record, database }).remove_due();
-        }
-    }
-
     /// Whether commands for `slot` are executed here.
     #[inline]
     pub fn serves(&self, slot: Slot) -> bool {
@@ -350,9 +274,18 @@ impl SlotTables {
         self.upheaval = self.moment.version;
     }
 
-    /// An entry had the first expiry and now has the second. `None`: it is not there.
+    /// The entry of this name and hash had the first deadlines and now has the second. `None`: it is not there.
     #[inline]
-    pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {
+    pub(super) fn reindex(
+        &mut self,
+        slot: Slot,
+        (name, hash): (Name<'_>, u64),
+        [old, new]: [Option<Deadlines>; 2],
+    ) {
+        let expiries = [old.map(|it| it.key), new.map(|it| it.key)];
+        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+        self.expiries.replace(slot, hash, (old.key, new.key));
+        self.expiries.replace_field(slot, hash, (old.field, new.field));
         self.databases.replace(slot, name, expiries);
         if name.is_record {
             self.prepared.note(slot, name, expiries[1].is_some());

@@ -6,7 +6,7 @@ use sunstar_base::Slot;
 use sunstar_meter as meter;
 
 use super::journal::{Cleared, Record, Start, Step};
-use super::tables::SlotTables;
+use super::tables::{Deadlines, SlotTables};
 use crate::planted::{Mistake, makes};
 use crate::table::Entry;
 
@@ -112,17 +112,17 @@ impl SlotTables {
             }
             Step::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
-                self.refile(slot, &entry, [Some(entry.expiry()), None]);
+                self.refile(slot, &entry, [Some(Deadlines::of(&entry)), None]);
             }
             Step::Removed(entry) => {
-                self.refile(slot, &entry, [None, Some(entry.expiry())]);
+                self.refile(slot, &entry, [None, Some(Deadlines::of(&entry))]);
                 self.table_mut(slot).put_back(position, entry);
             }
             step => {
                 let mut entry = mem::take(self.table_mut(slot).entry_mut(position).0);
-                let expiry = entry.expiry();
+                let later = Deadlines::of(&entry);
                 undo_change(&mut entry, step);
-                self.refile(slot, &entry, [Some(expiry), Some(entry.expiry())]);
+                self.refile(slot, &entry, [Some(later), Some(Deadlines::of(&entry))]);
                 *self.table_mut(slot).entry_mut(position).0 = entry;
             }
         }
@@ -133,10 +133,8 @@ impl SlotTables {
         }
     }
 
-    /// An entry had the first expiry and now has the second. `None`: it is not there.
-    fn refile(&mut self, slot: Slot, entry: &Entry, expiries: [Option<u64>; 2]) {
-        self.expiries.replace(slot, entry.hash(), expiries.map(Option::unwrap_or_default).into());
-        self.reindex(slot, entry.name(), expiries);
+    fn refile(&mut self, slot: Slot, entry: &Entry, deadlines: [Option<Deadlines>; 2]) {
+        self.reindex(slot, (entry.name(), entry.hash()), deadlines);
     }
 }
 

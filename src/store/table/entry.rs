@@ -122,6 +122,31 @@ impl Entry {
         u64::from_le_bytes(*expiry)
     }
 
+    /// When it is gone, by its own expiry or with its last field; 0 if it stays.
+    #[inline]
+    pub(crate) fn end(&self) -> u64 {
+        match (self.expiry(), self.timed_hash().and_then(Large::last_deadline)) {
+            (expiry, None) => expiry,
+            (0, Some(last)) => last,
+            (expiry, Some(last)) => expiry.min(last),
+        }
+    }
+
+    /// When the first of its fields is gone; 0 if they stay.
+    #[inline]
+    pub(crate) fn first_field_deadline(&self) -> u64 {
+        self.timed_hash().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
+    }
+
+    /// Its hash, if some field has a deadline.
+    #[inline]
+    pub(crate) fn timed_hash(&self) -> Option<&Large> {
+        if self.kind() != Some(Kind::Hash) {
+            return None;
+        }
+        self.large().filter(|hash| hash.has_deadlines())
+    }
+
     /// Whether it is no client's.
     #[inline]
     pub const fn is_record(&self) -> bool {
@@ -201,7 +226,7 @@ impl Entry {
         }
     }
 
-    /// The value, if it is a collection.
+    /// The value, if it is a collection. A hash still has the fields that are due.
     #[inline]
     pub fn collection(&self) -> Option<Collection<'_>> {
         Some(match self.large() {

@@ -214,9 +214,12 @@ impl Table {
         }
     }
 
-    /// An entry of this `hash` that has this `expiry`.
+    /// An entry of this `hash` that has this `expiry`, or whose first field to go has.
     pub(crate) fn find_expiring(&self, hash: u64, expiry: u64) -> Option<&Entry> {
-        let is_it = |entry: &&Entry| entry.expiry() == expiry && entry.hash() == hash;
+        let is_it = |entry: &&Entry| {
+            (entry.expiry() == expiry || entry.first_field_deadline() == expiry)
+                && entry.hash() == hash
+        };
         match self {
             Self::Few(_) => self.block(0).iter().find(is_it),
             Self::Many(many) => {

@@ -259,7 +259,7 @@ impl<'a> Change<'a> {
         let meta = Meta { version, expiry };
         let value = reader.take(value_length)?;
         let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long(value));
-        let form = form.filter(|form| format >= FIFTH_FORMAT || !form.has_groups(value));
+        let form = form.filter(|form| format >= FIFTH_FORMAT || !form.needs_version_5(value));
         let form = form.ok_or(PieceError::BadCollection)?;
         if matches!(form, Form::FirstBlocks | Form::NextBlocks) && !name.is_record {
             length(&mut Reader(value), LONG_VALUE_MAX)?;
@@ -270,7 +270,7 @@ impl<'a> Change<'a> {
     /// The oldest format that can hold it.
     fn format(&self) -> u16 {
         match *self {
-            Self::Put { form, value, .. } if form.has_groups(value) => FIFTH_FORMAT,
+            Self::Put { form, value, .. } if form.needs_version_5(value) => FIFTH_FORMAT,
             _ if self.name().key.len() > KEY_MAX => LONG_FORMAT,
             Self::Put { form, value, .. } if form.is_long(value) => LONG_FORMAT,
             _ if self.is_typed() => TYPED_FORMAT,

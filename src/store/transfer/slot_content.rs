@@ -134,7 +134,8 @@ impl SlotContent {
         parts.into_iter().skip(1).filter_map(|it| arguments_of(it)?.get(1).copied()).collect()
     }
 
-    /// The keys of a database that hold collections, each with a copy of it and its expiry in the slot's time, or 0.
+    /// The keys of a database that hold collections, each with a copy of it and its expiry or 0. Expiries and the deadlines of
+    /// fields are in the slot's time.
     pub fn collections(
         &self,
         database: u8,
@@ -149,9 +150,10 @@ impl SlotContent {
         keys.filter_map(|entry| Some((entry.key(), entry.text()?.bytes(), entry.expiry())))
     }
 
-    /// The earliest expiry of any key or record, in the slot's time.
+    /// The earliest expiry of any key, field or record, in the slot's time.
     pub fn first_expiry(&self) -> Option<u64> {
-        self.lasting().map(Entry::expiry).filter(|&expiry| expiry != 0).min()
+        let deadlines = self.lasting().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
+        deadlines.filter(|&expiry| expiry != 0).min()
     }
 
     /// The content to load into a cluster. It begins with the key and value `first`.

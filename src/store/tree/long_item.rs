@@ -98,13 +98,14 @@ impl Outline {
 }
 
 impl<'a> Chunk<'a> {
-    /// Reads bytes from outside.
-    pub(crate) fn read(is_put: bool, reader: &mut Reader<'a>) -> Option<Self> {
+    /// Reads bytes from outside. So many bytes may trail the longest value in its item.
+    pub(crate) fn read(is_put: bool, trailing: usize, reader: &mut Reader<'a>) -> Option<Self> {
         let order = reader.word().ok()?;
         let mut next = || reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize);
         let (outline, number) = (Outline { is_put, order, sizes: [next()?, next()?] }, next()?);
         let longest = outline.sizes[0].max(outline.sizes[1]);
-        if longest <= VALUE_MAX || longest > LONG_VALUE_MAX || number >= outline.chunks() {
+        if longest <= VALUE_MAX || longest > LONG_VALUE_MAX + trailing || number >= outline.chunks()
+        {
             return None;
         }
         Some(Self { outline, number, bytes: reader.take(outline.size_of(number)).ok()? })

@@ -7,7 +7,7 @@ use crate::front_door::Door;
 
 /// Five groups, and some nodes whose clocks are so many milliseconds ahead. Nodes 4 and 5 together set the date for `c`, but
 /// not for `f`.
-fn skewed(nodes: &[u64], ms: u32) -> Door {
+pub(super) fn skewed(nodes: &[u64], ms: u32) -> Door {
     let mut cluster = cluster(5, 5);
     cluster.before_the_first_start();
     cluster.wall_ahead.extend(nodes.iter().map(|&node| (NodeId(node), (1_000 * ms).into())));
@@ -28,7 +28,7 @@ fn cases(door: &Door) -> Vec<(u64, &'static str, &'static str)> {
     door.cluster.ids().iter().flat_map(|node| [(node.0, "f", "c"), (node.0, "c", "f")]).collect()
 }
 
-fn integers(replies: &str) -> Vec<i64> {
+pub(super) fn integers(replies: &str) -> Vec<i64> {
     replies.split(' ').filter_map(|word| word.strip_prefix(':')?.parse().ok()).collect()
 }
 

@@ -34,7 +34,7 @@ pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 
 /// `HEXISTS`, `SISMEMBER` and `SMISMEMBER`.
 pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let collection = space.look_up_collection(args[1], kind_of(args.id()))?;
+    let collection = space.look_up_elements(args[1], kind_of(args.id()), &args[2..])?;
     if args.id() == Id::SMISMEMBER {
         reply.array(args.len() - 2);
     }
@@ -146,11 +146,13 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         ScanOptions::read(options, kind, space.rules())?;
     let (mut found, mut visited, mut bytes) = (Vec::new(), 0, 0);
     let cursor = all.scan(cursor, |element| {
-        if pattern.is_none_or(|pattern| work::matches(pattern, element.name)) {
-            found.push(element);
-        }
         visited += 1;
-        bytes += element.name.len() + element.value.len();
+        if let Some(element) = element {
+            if pattern.is_none_or(|pattern| work::matches(pattern, element.name)) {
+                found.push(element);
+            }
+            bytes += element.name.len() + element.value.len();
+        }
         visited >= count || bytes >= SCAN_BYTES_MAX
     });
     work::check(0)?;

@@ -3,8 +3,8 @@
 use sunstar_commands::{HashCommand, Id};
 use sunstar_store::collection::Kind::Hash;
 
-use super::elements;
-use crate::calls::arguments::{at_least, integer, is};
+use super::{elements, fields};
+use crate::calls::arguments::integer;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
@@ -15,15 +15,26 @@ pub(crate) const fn handler(id: HashCommand) -> Handler {
     match id {
         HashCommand::HDEL => elements::remove,
         HashCommand::HEXISTS => elements::contains,
+        HashCommand::HEXPIRE
+        | HashCommand::HEXPIREAT
+        | HashCommand::HPEXPIRE
+        | HashCommand::HPEXPIREAT => fields::expire,
+        HashCommand::HEXPIRETIME
+        | HashCommand::HPEXPIRETIME
+        | HashCommand::HPTTL
+        | HashCommand::HTTL => fields::remaining,
         HashCommand::HGET | HashCommand::HMGET => get,
         HashCommand::HGETALL | HashCommand::HKEYS | HashCommand::HVALS => all,
         HashCommand::HGETDEL => take,
+        HashCommand::HGETEX => fields::get,
         HashCommand::HINCRBY => increment,
         HashCommand::HINCRBYFLOAT => increment_decimal,
         HashCommand::HLEN => elements::length,
         HashCommand::HMSET | HashCommand::HSET => set,
+        HashCommand::HPERSIST => fields::persist,
         HashCommand::HRANDFIELD => elements::random,
         HashCommand::HSCAN => elements::scan,
+        HashCommand::HSETEX => fields::set,
         HashCommand::HSETNX => set_new,
         HashCommand::HSTRLEN => value_length,
     }
@@ -52,7 +63,7 @@ fn set_new(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 
 /// `HGET` and `HMGET`.
 fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let hash = space.look_up_collection(args[1], Hash)?;
+    let hash = space.look_up_elements(args[1], Hash, &args[2..])?;
     if args.id() == Id::HMGET {
         reply.array(args.len() - 2);
     }
@@ -65,16 +76,7 @@ fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 /// `HGETDEL key FIELDS numfields field…`. As in Redis, the key's type is checked before the arguments.
 fn take(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.edit(args[1], Hash, |hash| {
-        if !is(args[2], "FIELDS") {
-            return Err(fixed(
-                "ERR Mandatory argument FIELDS is missing or not at the right position",
-            ));
-        }
-        let fields = &args[4..];
-        if at_least(1, args[3], "ERR Number of fields must be a positive integer")? != fields.len()
-        {
-            return Err(fixed("ERR The `numfields` parameter must match the number of arguments"));
-        }
+        let fields = fields::fields_of(args.all)?;
         reply.array(fields.len());
         // A reply that grows too long is a limit, so the call is undone.
         fields.iter().try_for_each(|field| {
@@ -87,7 +89,8 @@ fn take(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 /// `HSTRLEN`.
 fn value_length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.look_up_collection(args[1], Hash)?.get(args[2]).map_or(0, <[u8]>::len));
+    let hash = space.look_up_elements(args[1], Hash, &args[2..])?;
+    reply.count(hash.get(args[2]).map_or(0, <[u8]>::len));
     Ok(())
 }
 
@@ -112,7 +115,7 @@ fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         let held = hash.get(args[2]).map_or(Some(0), number::integer);
         let held = held.ok_or(fixed("ERR hash value is not an integer"))?;
         let sum = held.checked_add(by).ok_or(fixed("ERR increment or decrement would overflow"))?;
-        hash.put(args[2], sum.to_string().as_bytes());
+        hash.put_keeping(args[2], sum.to_string().as_bytes());
         reply.integer(sum);
         Ok(())
     })?
@@ -132,7 +135,7 @@ fn increment_decimal(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
         let held = Decimal::read(held).ok_or(fixed("ERR hash value is not a float"))?;
         let sum = held.plus(by).ok_or(INFINITE)?.text();
-        hash.put(args[2], sum.as_bytes());
+        hash.put_keeping(args[2], sum.as_bytes());
         reply.bulk(sum.as_bytes());
         Ok(())
     })?

@@ -2,6 +2,7 @@
 
 mod algebra;
 mod elements;
+mod fields;
 pub(super) mod hashes;
 pub(super) mod lists;
 pub(super) mod pops;

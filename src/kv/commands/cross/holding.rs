@@ -207,7 +207,8 @@ fn is_request(call: Call<'_>, has_run: bool) -> bool {
     call.scope.is_across == has_run
         && call.id().is_some_and(|id| match (id, call.args) {
             // It checks one watched key.
-            (Id::CALL_EXEC, [_, b"1", _, _]) | (Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
+            (Id::CALL_EXEC, [_, b"1", _, _])
+            | (Id::CALL_CLOCK | Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
             (Id::CALL_KEYSPACE, _) => has_run,
             _ => id.is_keyed(),
         })

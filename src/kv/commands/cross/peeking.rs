@@ -3,6 +3,7 @@
 
 use sunstar_base::Slot;
 use sunstar_commands::Id;
+use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
@@ -45,7 +46,7 @@ pub(crate) fn peek(
             let entry = space.entry(key);
             validity = validity.and(validity_of(space, key, entry));
             let sign = match entry {
-                Some(entry) => [1, entry.meta().version],
+                Some(entry) => [1 + space.hidden_fields(key, entry), entry.meta().version],
                 None if makes(Mistake::StampMissesRemovals) => [0, 0],
                 None => [0, space.tables().last_removal(Slot::of_key(key))],
             };
@@ -68,15 +69,13 @@ pub(crate) fn peek(
 
 /// Clocks differ a little, so one group may still have a key when another has lost one of the same date.
 fn validity_of(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> Validity {
-    let any = Validity::default();
-    match entry.map(Entry::expiry) {
-        None => Validity { locked_at: space.date(), ..any },
-        Some(0) => any,
-        Some(expiry) => Validity {
-            expiry: expiry.saturating_add_signed(space.tables().date_ahead_ms(Slot::of_key(key))),
-            ..any
-        },
-    }
+    let (any, slot) = (Validity::default(), Slot::of_key(key));
+    let Some(entry) = entry else { return Validity { locked_at: space.date(), ..any } };
+    let [_, next] = space.tables().deadlines_around(slot, entry);
+    let date = |deadline: u64| deadline.saturating_add_signed(space.tables().date_ahead_ms(slot));
+    // Fields that have expired leave no trace.
+    let locked_at = if entry.kind() == Some(Kind::Hash) { space.date() } else { any.locked_at };
+    Validity { locked_at, expiry: next.map_or(any.expiry, date), ..any }
 }
 
 /// Changes whenever a key comes or goes in the slots that `COUNTSLOTS` counts. It is a sum, so that it does not matter where holds
@@ -106,9 +105,12 @@ pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
         let keys =
             call.command.into_iter().flat_map(|it| Args { command: it, all: call.args }.keys());
         let tables = space.tables();
-        let version_of =
-            |key| space.entry(key).map_or(tables.last_removal(slot), |it| it.meta().version);
-        keys.map(version_of).map(index_of).fold(index_of(tables.upheaval()), Ord::max)
+        let last_change = |key| match space.entry(key) {
+            Some(entry) if space.hidden_fields(key, entry) > 0 => origin.place.index,
+            Some(entry) => index_of(entry.meta().version),
+            None => index_of(tables.last_removal(slot)),
+        };
+        keys.map(last_change).fold(index_of(tables.upheaval()), Ord::max)
     });
     tell(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();

@@ -1,9 +1,10 @@
 //! A whole value on its way from one slot to another, with its lifetime.
 //!
 //! Groups have clocks of their own. Where those agree a key keeps its date of expiry to the millisecond, as in Redis.
-//! Where they do not, it keeps the time that it has left.
+//! Where they do not, it keeps the time that it has left. So do the fields of a hash.
 
 use sunstar_base::decimal::Decimal;
+use sunstar_rdb::payload;
 
 use super::replies::{bulk_in, number_in};
 use super::requests::ask;
@@ -29,6 +30,8 @@ pub(super) struct Value {
     date: i64,
     /// The milliseconds that it has left, if it expires and the rules carry them.
     lifetime: Option<i64>,
+    /// The date at its source, if it has fields that expire.
+    sent_at: Option<i64>,
 }
 
 /// What a key holds, unless that has to be guessed.
@@ -39,18 +42,24 @@ pub(super) fn fetch(
 ) -> Result<Option<Option<Value>>, Failure> {
     let told = ask(space, &[b"DUMP", key])?.zip(ask(space, &[b"PEXPIRETIME", key])?);
     let lifetime = if space.rules().moves_lifetimes() { lifetime_of(space, key)? } else { None };
+    let has_deadlines =
+        told.as_ref().and_then(|it| bulk_in(&it.0)).is_some_and(payload::has_deadlines);
+    let sent_at = if has_deadlines { date_at(space, key)? } else { None };
     Ok(told.map(|(dumped, date)| {
         let date = number_in(&date).clamp(0, LAST_DATE);
         let lifetime = lifetime.filter(|&it| it > 0 && date < LAST_DATE);
-        Some(Value { payload: bulk_in(&dumped)?.to_vec(), date, lifetime })
+        Some(Value { payload: bulk_in(&dumped)?.to_vec(), date, lifetime, sent_at })
     }))
 }
 
 /// Sets a key to a value, or removes it.
 pub(super) fn store(space: &mut Keyspace<'_>, key: &[u8], value: Option<&Value>) -> Outcome {
-    let Some(Value { payload, date, lifetime }) = value else {
+    let Some(Value { payload, date, lifetime, sent_at }) = value else {
         return ask(space, &[b"DEL", key]).map(drop);
     };
+    let postponed =
+        sent_at.map(|sent_at| postponed(space, key, payload, sent_at)).transpose()?.flatten();
+    let payload = postponed.as_ref().unwrap_or(payload);
     ask(space, &[b"RESTORE", key, Decimal::new(*date).as_slice(), payload, b"REPLACE", b"ABSTTL"])?;
     let Some(wanted) = *lifetime else { return Ok(()) };
     let transit =
@@ -68,4 +77,24 @@ pub(super) fn store(space: &mut Keyspace<'_>, key: &[u8], value: Option<&Value>)
 
 fn lifetime_of(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failure> {
     Ok(ask(space, &[b"PTTL", key])?.as_deref().map(number_in))
+}
+
+/// The payload with its fields' deadlines by the clock of this key's slot, unless the two clocks agree.
+fn postponed(
+    space: &mut Keyspace<'_>,
+    key: &[u8],
+    bytes: &[u8],
+    sent_at: i64,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let Some(date) = date_at(space, key)?.filter(|&date| date != sent_at) else { return Ok(None) };
+    space.check_working_memory(4 * bytes.len())?;
+    let Ok(sunstar_rdb::Value::Collection(mut hash)) = payload::read(bytes) else {
+        return Ok(None);
+    };
+    hash.postpone(date.saturating_sub(sent_at));
+    Ok(Some(payload::of_collection(&hash)))
+}
+
+fn date_at(space: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<i64>, Failure> {
+    Ok(ask(space, &[b"CLOCK", key])?.as_deref().map(number_in))
 }

@@ -25,6 +25,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         return Ok(());
     };
+    let collection = space.without_due(args[1], collection, None);
     if collection.size() > reply.room() {
         return Err(reply.too_long());
     }
@@ -33,7 +34,8 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     work::check(collection.len().max(pending))?;
     // Two of elements, payload and reply are there at a time.
     space.check_working_memory(2 * collection.size() + pending * PENDING_BYTES)?;
-    let copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
+    let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
+    copy.postpone(space.date_ahead());
     let payload = payload::of_collection(&copy);
     reply.element(&payload)
 }
@@ -66,7 +68,10 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     match decode(space, args[3])? {
         _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
         Decoded::String(value) => space.put(key, &value, expiry),
-        Decoded::Collection(collection) => space.store_until(key, collection, expiry),
+        Decoded::Collection(collection) => {
+            let collection = space.without_due(key, collection, None);
+            space.store_until(key, collection, expiry);
+        }
     }
     reply.ok();
     Ok(())
@@ -96,7 +101,8 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
             space.check_working_memory(value.len() + expansion(value.len()))?;
             Ok(Decoded::String(value))
         }
-        Ok(Value::Collection(collection)) => {
+        Ok(Value::Collection(mut collection)) => {
+            collection.postpone(-space.date_ahead());
             work::check(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check =

@@ -39,7 +39,7 @@ impl Until {
     }
 
     /// The moment meant, in milliseconds of log time; `None` if there is no such number.
-    pub(super) fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
+    pub(crate) fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
         let millis = if self.in_seconds() { number.checked_mul(1_000)? } else { number };
         if self.is_relative() {
             millis.checked_add(space.now())
@@ -91,7 +91,7 @@ pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 /// When `EXPIRE` is to do something.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
-struct Conditions {
+pub(crate) struct Conditions {
     only_without: bool,
     only_with: bool,
     only_later: bool,
@@ -99,6 +99,11 @@ struct Conditions {
 }
 
 impl Conditions {
+    /// The one that this word names.
+    pub(crate) fn of_word(word: &[u8]) -> Option<Self> {
+        Some(word).filter(|word| word.len() == 2).and_then(|word| Self::read(&[word]).ok())
+    }
+
     fn read(words: &[&[u8]]) -> Result<Self, Failure> {
         let mut conditions = Self::default();
         for word in words {
@@ -126,7 +131,7 @@ impl Conditions {
 
     /// Whether a key of the expiry `held`, 0 for none, may have the expiry `moment`. One without counts as
     /// staying for ever.
-    const fn allow(self, held: i64, moment: i64) -> bool {
+    pub(crate) const fn allow(self, held: i64, moment: i64) -> bool {
         !(self.only_without && held != 0
             || self.only_with && held == 0
             || self.only_later && (held == 0 || moment <= held)

@@ -7,7 +7,6 @@ pub(super) mod sort;
 use sunstar_base::ClusterVersion;
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
-use sunstar_store::collection::Collection;
 use sunstar_store::string::Text;
 use sunstar_store::table::{Entry, cost_of, nominal_cost_of};
 
@@ -98,7 +97,7 @@ fn copy_value(space: &mut Keyspace<'_>, from: &[u8], (database, to): (u8, &[u8])
         0 => 0,
         expiry => expiry.saturating_add_signed(target - source),
     };
-    if let Some(collection) = entry.collection().map(Collection::into_owned) {
+    if let Some(collection) = entry.collection().map(|it| it.postponed(target - source)) {
         return space.in_database(database, |space| space.store_until(to, collection, expiry));
     }
     if let Some(string) = entry.long().cloned() {
@@ -150,6 +149,12 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     }
     reply.integer(i64::from(copied));
     Ok(())
+}
+
+/// `CLOCK key`: the date in the key's slot.
+pub(super) fn clock(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.integer(space.date().cast_signed());
+    reply.check()
 }
 
 /// `OBJECT`. Values are not shared: each has one reference. When a key was used last is not kept, since nothing is

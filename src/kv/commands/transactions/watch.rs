@@ -9,7 +9,8 @@
 //!
 //! A sign is the version of the key, or the mark that its absence has (`marks`). No sign comes back after it was
 //! another: versions name the group and the entry of a change, marks their command's place in it too.
-//! Outside database 0 it begins with the database and its stored number, which `SWAPDB` changes.
+//! Outside database 0 it begins with the database and its stored number, which `SWAPDB` changes. That of a hash ends
+//! with the number of fields that are due and not removed yet, if there are any.
 
 use sunstar_base::scope::database_of;
 use sunstar_store::slots::Mark;
@@ -99,8 +100,12 @@ fn sign_of(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
         (0, 0) => String::new(),
         (database, stored) => format!("{database}:{stored}:"),
     };
-    if let Some(version) = version_of(space, key) {
-        return Some(format!("{prefix}{version}"));
+    if let Some(entry) = space.entry(key) {
+        let version = entry.meta().version;
+        return Some(match space.hidden_fields(key, entry) {
+            0 => format!("{prefix}{version}"),
+            hidden => format!("{prefix}{version}-{hidden}"),
+        });
     }
     let Mark { version, position } = space.mark_of(key)?;
     Some(format!("{prefix}{version}.{position}"))

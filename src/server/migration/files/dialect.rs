@@ -3,8 +3,6 @@
 //! Redis logs a command only if it has changed something, so a condition in the log is known to have held. The
 //! exception is a repeated `XADD … IDMP`.
 
-use std::ops::Range;
-
 use super::commands::Words;
 use crate::base::decimal;
 use crate::commands::{Access, Command};
@@ -39,10 +37,6 @@ pub(super) fn translate(mut words: Words, now_ms: i64) -> Vec<Words> {
             words.drain(at..words.len().min(at + 2));
         }
         b"RESTORE-ASKING" => words[0] = b"RESTORE".into(),
-        // Redis 8 logs `HINCRBYFLOAT` so. A hash that has lifetimes to keep is lost already.
-        b"HSETEX" if let Some(pairs) = pairs_without_lifetime(&words) => {
-            return vec![plain(b"HSET", words, pairs)];
-        }
         b"XADD" | b"XTRIM" => {
             let is_repeat = drop_stream_options(&mut words);
             if is_repeat {
@@ -86,12 +80,6 @@ pub(super) fn has_patterns(words: &Words) -> bool {
     words[0] == b"SORT" && words.iter().skip(2).any(|word| word.contains(&b'*'))
 }
 
-/// Whether Sunstar lacks it, but it is known to change nothing but the hash that it names.
-pub(super) fn is_confined(words: &Words) -> bool {
-    const NAMES: &str = "HEXPIRE HEXPIREAT HGETEX HPERSIST HPEXPIRE HPEXPIREAT HSETEX";
-    NAMES.split(' ').any(|name| name.as_bytes() == words[0])
-}
-
 /// Whether it is a `SET` that keeps the key's expiry.
 pub(super) fn keeps_expiry(words: &Words) -> bool {
     words[0] == b"SET" && position(words, 3, &["KEEPTTL"]).is_some()
@@ -122,28 +110,6 @@ fn sets(pairs: Words, options: &[Vec<u8>], now_ms: i64) -> Vec<Words> {
 fn end_of_pairs(words: &Words) -> Option<usize> {
     let count = usize::try_from(decimal::read(words.get(1)?)?).ok()?;
     (count < words.len() / 2).then(|| 2 + 2 * count)
-}
-
-/// Where the items of `label count item …` are, each of `width` words. Options may come before and after them.
-fn counted(words: &Words, label: &str, width: usize) -> Option<Range<usize>> {
-    let start = position(words, 2, &[label])? + 2;
-    let count = usize::try_from(decimal::read(words.get(start - 1)?)?).ok()?;
-    (count <= (words.len() - start) / width).then(|| start..start + count * width)
-}
-
-/// Of `HSETEX`.
-fn pairs_without_lifetime(words: &Words) -> Option<Range<usize>> {
-    let pairs = counted(words, "FIELDS", 2)?;
-    let mut options = words[2..pairs.start - 2].iter().chain(&words[pairs.end..]);
-    options.all(|it| is(it, &["KEEPTTL", "FNX", "FXX", "NX", "XX"])).then_some(pairs)
-}
-
-/// The command `name`, with the key of `words` and these items.
-fn plain(name: &[u8], mut words: Words, items: Range<usize>) -> Words {
-    words.truncate(items.end);
-    words.drain(2..items.start);
-    words[0] = name.into();
-    words
 }
 
 /// Redis logs an approximate trim as an exact one, but leaves its `LIMIT`. The options of producers are dropped.

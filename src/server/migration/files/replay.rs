@@ -190,7 +190,7 @@ impl Replay {
         let Err(reason) = self.execute(database, words, &keys) else { return Ok(()) };
         let written: Vec<_> = keys.iter().filter(|key| key.is_written).map(|it| it.name).collect();
         // It may have changed more than the keys that are known, so deleting those does not make up for it.
-        if written.is_empty() || dialect::row(words).is_none() && !dialect::is_confined(words) {
+        if written.is_empty() || dialect::row(words).is_none() {
             let name = written.first().copied().or(words.get(1).map(Vec::as_slice));
             let skip = Skip { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
             skipped.add(skip, Origin::Stream)?;

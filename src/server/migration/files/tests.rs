@@ -1,5 +1,6 @@
 //! Logs in words, and the keys that they leave.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sunstar_rdb::{Collection, Item, Kind, Record, Type, Value};
@@ -106,10 +107,13 @@ fn flushes_and_swaps_reach_the_keys_that_no_command_names() {
 
 #[test]
 fn a_key_that_cannot_be_followed_is_named_wherever_it_ends_up() {
-    let log = "HSET h f 1; HPEXPIREAT h 9 FIELDS 1 f; HSET h g 2; RENAME h renamed; \
+    let log = "HSET h f 1; XGROUP CREATE h g 0; HSET h g 2; RENAME h renamed; \
                XGROUP CREATE deleted g 0; DEL deleted; XGROUP CREATE set g 0; SET set 1; \
                XGROUP CREATE due g 0; PEXPIREAT due 9";
-    assert_eq!(after(&[], log), "0/set=1; due expired; renamed lost: command HPEXPIREAT");
+    assert_eq!(
+        after(&[], log),
+        "0/set=1; due expired; renamed lost: command XGROUP (WRONGTYPE Operation against a key holding the wrong kind of value)"
+    );
     let base = [key(0, "s", Value::Unsupported(Kind("new".into())), None)];
     assert_eq!(after(&base, "BITOP OR t s"), "s lost: type new; t lost: type new");
     assert_eq!(
@@ -119,27 +123,45 @@ fn a_key_that_cannot_be_followed_is_named_wherever_it_ends_up() {
 }
 
 #[test]
-fn a_large_stream_is_rebuilt_with_all_that_is_pending() {
-    let stream_after = |calls: &mut dyn Iterator<Item = Vec<u8>>| {
-        let (mut machine, mut found) = (super::machine::Machine::new(), None);
-        calls.for_each(|call| _ = machine.call(0, &call).unwrap());
-        machine
-            .for_each(|record| {
-                found = Some(record.value);
-                Ok(())
-            })
-            .unwrap();
-        let Some(Value::Collection(stream)) = found else { panic!("{found:?}") };
-        stream
+fn a_large_hash_is_rebuilt_with_its_deadlines() {
+    let mut hash = Collection::new(Type::Hash);
+    for number in 0..9_000_u64 {
+        hash.push_until(
+            number.to_string().as_bytes(),
+            &[7; 30],
+            number % 3 * (NOW_MS.cast_unsigned() + number),
+        );
+    }
+    let fields = |hash: &Collection| -> BTreeSet<_> {
+        hash.elements().map(|it| it.map(<[u8]>::to_vec)).zip(hash.deadlines()).collect()
     };
+    let calls = crate::server::migration::collections::calls(b"h", &hash, None);
+    assert_eq!(fields(&collection_after(calls)), fields(&hash));
+}
+
+fn collection_after(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
+    let (mut machine, mut found) = (super::machine::Machine::new(), None);
+    calls.for_each(|call| _ = machine.call(0, &call).unwrap());
+    machine
+        .for_each(|record| {
+            found = Some(record.value);
+            Ok(())
+        })
+        .unwrap();
+    let Some(Value::Collection(collection)) = found else { panic!("{found:?}") };
+    collection
+}
+
+#[test]
+fn a_large_stream_is_rebuilt_with_all_that_is_pending() {
     let rest = "XGROUP CREATE s g 0;XREADGROUP GROUP g c COUNT 4 STREAMS s >;XREADGROUP GROUP g d STREAMS s >;\
                 XCLAIM s g d 0 3;XNACK s g FATAL IDS 2 7 6;XDEL s 4 9;XTRIM s MINID 3;XGROUP CREATE s h $";
     let additions = (1..10).map(|id| format!("XADD s {id} f {}", "x".repeat(90_000)));
     let lines = additions.chain(rest.split(';').map(str::to_owned));
-    let stream = stream_after(&mut lines.map(|it| crate::base::call::call_of(it.split(' '))));
+    let stream = collection_after(lines.map(|it| crate::base::call::call_of(it.split(' '))));
     let calls: Vec<_> = crate::server::migration::collections::calls(b"s", &stream, None).collect();
     assert!(calls.len() > 2 && stream.stream_state().groups[0].pending.len() == 9);
-    let copy = stream_after(&mut calls.into_iter());
+    let copy = collection_after(calls.into_iter());
     assert_eq!(copy.stream_state(), stream.stream_state());
     assert!(copy.elements().eq(stream.elements()));
 }
@@ -183,8 +205,6 @@ fn newer_spellings_become_commands_that_sunstar_has() {
             "XADD s ACKED MAXLEN = 5 1-1 LIMIT 1",
         ),
         ("XTRIM s MINID = 3-0 LIMIT 9 DELREF", "XTRIM s MINID = 3-0 DELREF"),
-        ("HSETEX h KEEPTTL FIELDS 1 f 0.5", "HSET h f 0.5"),
-        ("HSETEX h fields 2 EX 1 b 2 FNX", "HSET h EX 1 b 2"),
         ("HSETEX h FIELDS 1 a 1 PXAT 7", "HSETEX h FIELDS 1 a 1 PXAT 7"),
     ] {
         let expected: Vec<_> = plain.split("; ").map(words).collect();

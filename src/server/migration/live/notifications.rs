@@ -96,8 +96,7 @@ const DOUBTFUL: [&str; 9] = [
 ];
 
 /// Commands that Sunstar lacks, but which are known to change no key without an event.
-const HARMLESS: &str = "bgrewriteaof bgsave hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
-                        hpexpiretime hpttl hsetex httl module psync replconf save sync waitaof";
+const HARMLESS: &str = "bgrewriteaof bgsave module psync replconf save sync waitaof";
 
 /// What must stay the same for events to tell of every write.
 pub(super) struct Coverage {

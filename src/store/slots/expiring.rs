@@ -1,0 +1,177 @@
+//! What falls due: keys, records and the fields of hashes. Each is hidden at once, and freed some at a time.
+
+use sunstar_base::Slot;
+
+use super::tables::SlotTables;
+use crate::collection::Collection;
+use crate::indexes::{KeyLock, LockKind, LockMode};
+use crate::planted::{Mistake, makes};
+use crate::table::{Entry, Located, Name};
+
+/// So many fields of one hash count as one key where the work of freeing is bounded.
+const FIELDS_PER_KEY: usize = 4;
+
+/// A deadline in the time of its slot, and the hash of the name that has it.
+type ExpiryRow = (u64, u64);
+
+/// Hiding.
+impl SlotTables {
+    /// Whether an entry is not there for anyone. One that a read finds due by its own time is: but the read notes
+    /// that it met it, and its answer does not count.
+    #[inline]
+    pub fn is_gone(&self, slot: Slot, entry: &Entry) -> bool {
+        let end = entry.end();
+        end != 0 && self.has_passed(slot, end)
+    }
+
+    #[inline]
+    fn has_passed(&self, slot: Slot, deadline: u64) -> bool {
+        let due = self.offsets().log_time(slot, deadline);
+        if due <= self.moment.now_ms {
+            return true;
+        }
+        let is_met = due <= self.reading.now_ms.get() && !makes(Mistake::ReadsWhatIsDue);
+        if is_met {
+            self.reading.met.set(self.reading.met.get().max(due));
+        }
+        is_met
+    }
+
+    /// A hash of `slot` without the fields that are due. A read notes those that it meets, as it does keys. If it uses only
+    /// the fields `names`, it need not wait for the log whenever some other field of a large hash falls due.
+    #[cold]
+    pub fn without_due<'a>(
+        &self,
+        slot: Slot,
+        hash: Collection<'a>,
+        names: Option<&[&[u8]]>,
+    ) -> Collection<'a> {
+        if let Some(timed) = hash.timed().filter(|_| self.read_time_ms() > self.moment.now_ms) {
+            let meet = |deadline| _ = deadline != 0 && self.has_passed(slot, deadline);
+            match names {
+                Some(names) => {
+                    names.iter().filter_map(|it| timed.field(it)).for_each(|it| meet(it.deadline));
+                }
+                None => meet(timed.deadlines_around(self.now_ms(slot))[0].unwrap_or(0)),
+            }
+        }
+        hash.at_time(self.logged_ms(slot))
+    }
+
+    /// How many of an entry's fields are hidden. With its version, this tells whether it has changed.
+    #[inline]
+    pub fn hidden_fields(&self, slot: Slot, entry: &Entry) -> usize {
+        entry.timed_hash().map_or(0, |hash| hash.count_due(self.logged_ms(slot)))
+    }
+
+    /// Of the deadlines of an entry and its fields: the last that has passed, and the first that has not.
+    pub fn deadlines_around(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
+        let now_ms = self.logged_ms(slot);
+        let [last, next] = entry.timed_hash().map_or([None; 2], |it| it.deadlines_around(now_ms));
+        match entry.expiry() {
+            0 => [last, next],
+            expiry if expiry <= now_ms => [last.max(Some(expiry)), next],
+            expiry => [last, Some(next.map_or(expiry, |next| next.min(expiry)))],
+        }
+    }
+
+    /// Whether a client's key, or one of its fields, is due and not removed yet. A read goes by its own time.
+    pub fn has_due_part(&self, slot: Slot, name: Name<'_>) -> bool {
+        self.expiring(slot, name).is_some_and(|entry| {
+            let deadlines = [entry.expiry(), entry.first_field_deadline()];
+            deadlines.iter().any(|deadline| (1..=self.now_ms(slot)).contains(deadline))
+        })
+    }
+
+    /// What is stored under a client's key, be it due, if anything in its slot has a deadline.
+    pub fn expiring(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
+        self.expiries.first(slot)?;
+        let (at, name) = self.locate(Located { slot, hash: name.hash() }, name);
+        let table = self.table(slot)?;
+        table.entry(table.find(at.hash, name)?)
+    }
+
+    /// The time of `slot` by the log alone.
+    pub(super) fn logged_ms(&self, slot: Slot) -> u64 {
+        self.moment.now_ms.saturating_add_signed(self.offsets().of(slot))
+    }
+}
+
+/// Freeing.
+impl SlotTables {
+    /// The first deadline of a slot that is served.
+    pub fn next_expiry(&self) -> Option<u64> {
+        self.first_to_expire().map(|(due, ..)| due)
+    }
+
+    /// Removes what is due in the slots that are served, but not many more than `keys_max` keys.
+    ///
+    /// What is frozen or arriving stays as it is: it must be what the other group has.
+    #[inline]
+    pub fn remove_due(&mut self, keys_max: usize) {
+        if !self.expiries.is_empty() {
+            self.remove_first_due(keys_max);
+        }
+    }
+
+    fn remove_first_due(&mut self, mut keys_max: usize) {
+        while keys_max > 0 {
+            let first = self.first_to_expire().filter(|&(due, ..)| due <= self.moment.now_ms);
+            let Some((_, slot, row)) = first else { return };
+            let row = row.or_else(|| self.expiries.first(slot)).expect("it has a first one");
+            let fields = self.remove_expiring(slot, row, keys_max.saturating_mul(FIELDS_PER_KEY));
+            keys_max -= fields.div_ceil(FIELDS_PER_KEY).max(1);
+        }
+    }
+
+    /// The log time and the slot of the next entry that is to go, and its row of expiries unless that is the slot's first.
+    /// A prepared transaction must find its keys as it has left them, so these stay.
+    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryRow>)> {
+        let mut first: Option<(u64, Slot, Option<ExpiryRow>)> = None;
+        for (due, slot) in self.served_firsts() {
+            if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.moment.now_ms)) {
+                break;
+            }
+            if due > self.moment.now_ms
+                || self.locks.count(LockKind::Prepared) == 0
+                || makes(Mistake::HeldKeysExpire)
+            {
+                return Some((due, slot, None));
+            }
+            let free = self.expiries.of_slot(slot).find(|&row| !self.is_prepared(slot, row));
+            let own = free.map(|row| (self.offsets().log_time(slot, row.0), slot, free));
+            first = first.into_iter().chain(own).min();
+        }
+        first
+    }
+
+    fn is_prepared(&self, slot: Slot, (expiry, hash): ExpiryRow) -> bool {
+        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, expiry));
+        entry.filter(|it| !it.is_record()).is_some_and(|entry| {
+            let key = KeyLock::of_key(Located::of_key(entry.key()), LockMode::Shared);
+            self.locks.on(slot).any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
+        })
+    }
+
+    fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
+        let is_open = |slot| {
+            self.serves_or_is_claimed(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
+        };
+        self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
+    }
+
+    /// Removes all entries of a row. Of a hash that stays it removes up to `fields_max` fields, and returns how many.
+    fn remove_expiring(&mut self, slot: Slot, (due, hash): ExpiryRow, fields_max: usize) -> usize {
+        while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, due)) {
+            let (Name { key, is_record, database }, is_gone) =
+                (entry.name(), self.is_gone(slot, entry));
+            let key = key.to_vec();
+            let mut cursor = self.raw_cursor(slot, Name { key: &key, is_record, database });
+            if !is_gone {
+                return cursor.remove_due_fields(fields_max);
+            }
+            cursor.remove_due();
+        }
+        0
+    }
+}

@@ -1,0 +1,52 @@
+//! Fields that expire, through a gateway.
+
+use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+
+use super::across_time::{integers, skewed};
+use super::rivals::{multi, owner};
+use crate::front_door::Door;
+
+#[test]
+fn a_deadline_outlasts_a_failover_and_a_move() {
+    let (mut door, slot) = (Door::new(3, true), Slot::of_key(b"t"));
+    let client = door.connect(1);
+    door.script(
+        client,
+        "HSETEX {t}h EX 9 FIELDS 2 a 1 b 2 => :1\nHPERSIST {t}h FIELDS 1 b => *1 :1",
+    );
+    let leader = door.cluster.leader(door.cluster.map().group_of(slot));
+    door.crash(leader.filter(|&node| node != NodeId(1)).expect("another node leads"));
+    let slots = vec![(slot.number(), slot.number())];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
+    door.pass(2_500);
+    assert_eq!(owner(&door, "t"), GroupId(1));
+    let left = integers(&door.say(client, "HPTTL {t}h FIELDS 2 a b"));
+    assert!((1..7_000).contains(&left[0]) && left[1] == -1, "{left:?}");
+    door.pass(7_000);
+    door.script(client, "HGETALL {t}h => *2 $1 b $1 2");
+}
+
+#[test]
+fn fields_that_change_groups_keep_the_time_that_they_have_left() {
+    let mut door = skewed(&[4, 5], 120_000);
+    let client = door.connect_to(1);
+    door.call(client, "HSETEX f PX 9000 FIELDS 1 a 1\r\nHSET f b 2");
+    for (from, to) in [("f", "c"), ("c", "f")] {
+        assert_eq!(door.call(client, &format!("RENAME {from} {to}")), "+OK");
+        let left = integers(&door.call(client, &format!("HPTTL {to} FIELDS 2 a b")));
+        assert!((8_800..=9_100).contains(&left[0]) && left[1] == -1, "in {to}: {left:?}");
+    }
+}
+
+#[test]
+fn fields_of_one_transaction_expire_together() {
+    let mut door = skewed(&[4, 5], 80);
+    for (one, other) in [("f", "c"), ("c", "f")] {
+        let (writer, reader) = (door.connect_to(1), door.connect_to(2));
+        let both = format!("HSETEX {one} PX 60 FIELDS 1 a 1; HSETEX {other} PX 60 FIELDS 1 a 1");
+        door.call(writer, &multi(&format!("HSET f b 1; HSET c b 1; {both}")));
+        let mut lengths = (0..60).map(|_| integers(&door.call(reader, &multi("HLEN f; HLEN c"))));
+        assert_eq!(lengths.find(|it| *it != [2, 2]), Some(vec![1, 1]), "{one} first");
+    }
+}
