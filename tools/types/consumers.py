@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Ten consumers share a stream while its slot moves and its leaders are killed.
 
-They use plain commands, and resend what fails. So a reply can be lost, and its entries must then be claimed. Every entry
-must be delivered, as new at most once, and never by a command that began after its XACK was answered.
+They use plain commands, and resend what fails. So a reply can be lost, and its entries must then be claimed. Every
+entry must be delivered, as new at most once, and never by a command that began after its XACK was answered.
 """
 
 import argparse
