@@ -99,6 +99,11 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
+    /// Whether a script's `SORT … BY nosort` orders a set also if that is in another group.
+    pub const fn orders_distant_sets(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether the writes of a committed transaction are free of every limit.
     pub const fn commits_without_limits(self) -> bool {
         self.0 >= Self::FIFTH.0

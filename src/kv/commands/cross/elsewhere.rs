@@ -30,13 +30,14 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         space.check_key_length(key)?;
     }
     let start = reply.len();
-    let has_patterns = matches!(args.id(), Id::SORT | Id::SORT_RO) && sort::has_patterns(args);
+    let sorts_here = matches!(args.id(), Id::SORT | Id::SORT_RO)
+        && (sort::has_patterns(args) || sort::is_ordered_for_script(space, args));
     let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
-    if has_patterns || !has_one_slot && !suits_drafts(args.id(), space.is_scripted) {
+    if sorts_here || !has_one_slot && !suits_drafts(args.id(), space.is_scripted) {
         space.remote.iter_mut().for_each(|remote| remote.needs_home = true);
     }
     match args.id() {
-        _ if has_patterns => guests::run(space, args, reply),
+        _ if sorts_here => guests::run(space, args, reply),
         _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up(space, args, reply),
         Id::MGET => get_all(space, &keys, reply),

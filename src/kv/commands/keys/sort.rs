@@ -71,6 +71,13 @@ pub(crate) fn has_patterns(args: Args<'_>) -> bool {
     args.command.keys.iter().any(|keys| keys.pattern(args.all).is_some())
 }
 
+/// Whether it may order a set only because a script calls it, which another group would not know.
+pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
+    space.is_scripted
+        && space.rules().orders_distant_sets()
+        && args[2..].iter().any(|it| is(it, "BY"))
+}
+
 /// All keys that its patterns name for the elements of its source.
 pub(crate) fn keys_of_patterns(
     space: &Keyspace<'_>,
