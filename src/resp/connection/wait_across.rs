@@ -57,4 +57,6 @@ pub(crate) struct Watcher {
     /// That of its call, until the group has something to tell or it is to be renewed.
     pub(crate) ticket: Option<usize>,
     pub(crate) outcome: Option<Result<Vec<u8>, String>>,
+    /// That call was sent after the timeout, so it sees every write that came before.
+    pub(crate) is_last: bool,
 }

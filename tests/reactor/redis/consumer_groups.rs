@@ -3,6 +3,7 @@
 use sunstar::base::{GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
+use super::rivals::owner;
 use crate::front_door::Door;
 
 const CREATE: &str = "XGROUP CREATE {t}s g 0 MKSTREAM";
@@ -27,7 +28,7 @@ fn neither_a_failover_nor_a_move_forgets_a_delivery() {
     let slots = vec![(slot.number(), slot.number())];
     door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to: GroupId(1) });
     door.pass(2_500);
-    assert_eq!(door.cluster.map().group_of(slot), GroupId(1));
+    assert_eq!(owner(&door, "t"), GroupId(1));
     door.say(producer, "XADD {t}s 3 f v");
     assert_eq!(door.heard(client), delivery(3));
     door.script(client, "XPENDING {t}s g => *4 :2 $3 2-0 $3 3-0 *1 *2 $1 c $1 2");

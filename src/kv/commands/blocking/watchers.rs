@@ -15,13 +15,13 @@ use sunstar_txn::locks::{LOCKS, READY};
 use super::lines::{forget, make_room, next_renewal, stand};
 use super::records::{ID_MAX, place_of};
 use super::reservations;
-use crate::calls::Args;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::usage::{Role, Usage};
 use crate::calls::wait::{Attempt, line_of};
+use crate::calls::{Args, Outcome};
 use crate::planted::{Mistake, makes};
 use crate::state::waiters::{Notice, Waiter, token_of};
 
@@ -35,9 +35,12 @@ struct Watch<'a> {
 }
 
 /// `LOCKS WATCH`: begins or renews a watcher. Returns the position of a key that is now reserved for it.
+///
+/// The call that `is_last` waits for locks, because a transaction may have committed a push before the client's timeout.
 pub(crate) fn watch(
     space: &mut Keyspace<'_>,
     (id, since): (&[u8], u64),
+    is_last: bool,
     command: &[&[u8]],
 ) -> Result<Option<usize>, Failure> {
     let watch =
@@ -56,6 +59,8 @@ pub(crate) fn watch(
         .find(|&at| !reservations::is_taken(space, watch.keys[at]) && watch.is_ready(space, at));
     if let Some(at) = ready {
         watch.reserve(space, &name, at);
+    } else if is_last {
+        watch.use_keys(space)?;
     }
     let call = [call_of([LOCKS, &since.to_le_bytes()]), call_of(command)].concat();
     let deadline = if ready.is_some() && watch.takes() { 0 } else { u64::MAX };
@@ -142,6 +147,14 @@ impl<'a> Watch<'a> {
         space.within(Slot::of_key(self.keys[at]), self.call.scope, |space| match self.kind {
             Kind::Stream => self.has_entries(space, at),
             kind => space.collection(self.keys[at], kind).is_ok_and(|it| !it.is_empty()),
+        })
+    }
+
+    /// Fails if a key is locked, other than for a younger waiter.
+    fn use_keys(&self, space: &mut Keyspace<'_>) -> Outcome {
+        space.usage.locker.seniority = Some(self.since);
+        self.keys.iter().try_for_each(|key| {
+            space.within(Slot::of_key(key), self.call.scope, |it| it.use_key(key, LockMode::Shared))
         })
     }
 

@@ -49,7 +49,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             );
         }
         (Verb::Watch, &[id, since, left_ms, ref command @ ..]) if !command.is_empty() => {
-            let ready = blocking::watch(space, (id, word(since)?), command)?;
+            let ready = blocking::watch(space, (id, word(since)?), word(left_ms)? == 0, command)?;
             blocking::tell_watcher(space, (id, word(left_ms)?), ready, reply);
         }
         (Verb::Unwatch, &[id]) => {

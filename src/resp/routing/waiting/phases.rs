@@ -148,11 +148,13 @@ impl Router {
             (News::Failed(error), _) => state.fail(&error),
             // Only a try is remembered, or tracked for a client that keeps copies.
             (_, None) if command.once.is_some() || is_tracked => self.conclude(cx, state, command),
-            (_, None) => end(state, Ending::Timeout),
-            (News::Nothing, Some(_)) if !wait.watchers.is_empty() => {
+            (News::Nothing, _)
+                if wait.watchers.iter().any(|it| !it.is_last || it.ticket.is_some()) =>
+            {
                 watchers::renew(cx, connection, wait);
                 Verdict::Wait
             }
+            (_, None) => end(state, Ending::Timeout),
             _ => rest(cx, state),
         }
     }

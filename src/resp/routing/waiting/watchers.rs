@@ -76,14 +76,17 @@ pub(super) fn take_news(
     ready.map_or(news, News::Ready)
 }
 
-/// Sends the calls of those that have none in flight.
+/// Sends the calls of those that have none in flight, unless they have had their last.
 pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitAcross) {
     let since = wait.name.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
-    let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000).to_le_bytes();
-    for watcher in wait.watchers.iter_mut().filter(|it| it.ticket.is_none() && it.outcome.is_none())
-    {
-        let (slot, mut call) =
-            (watcher.slot, Verb::Watch.call(&[watcher.id.as_bytes(), &since, &left_ms]));
+    let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000);
+    let is_due = |it: &&mut Watcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_last;
+    for watcher in wait.watchers.iter_mut().filter(is_due) {
+        watcher.is_last = left_ms == 0;
+        let (slot, mut call) = (
+            watcher.slot,
+            Verb::Watch.call(&[watcher.id.as_bytes(), &since, &left_ms.to_le_bytes()]),
+        );
         call.extend_from_slice(&watcher.command);
         let ticket =
             cx.submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
@@ -167,7 +170,15 @@ fn add(wait: &mut WaitAcross, command: &BlockingCommand<'_>, slot: Slot, positio
     wait.serial += 1;
     let id = format!("{}/{}", wait.name.as_ref().map_or("", |(name, _)| name), wait.serial);
     let command = command.watched(&positions, wait.last_ids.as_deref().unwrap_or_default());
-    wait.watchers.push(Watcher { slot, id, positions, command, ticket: None, outcome: None });
+    wait.watchers.push(Watcher {
+        slot,
+        id,
+        positions,
+        command,
+        ticket: None,
+        outcome: None,
+        is_last: false,
+    });
 }
 
 /// Among the command's keys.
