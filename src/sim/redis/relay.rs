@@ -25,6 +25,9 @@ const LEGS: usize = 12;
 /// Commands of a pipeline, at most.
 const LENGTH_MAX: usize = 16;
 
+/// How far apart the runners begin.
+const JITTER_US: u64 = 2_000;
+
 const WRITE: &str = "return\tredis.call('zadd',KEYS[1],'GT',ARGV[1],ARGV[2])";
 
 /// A number of each runner.
@@ -102,13 +105,16 @@ impl Relay {
             {
                 runner.hang_up(world);
             }
-            if let Some(pause_us) =
-                pause_us.filter(|_| runner.lap.is_none() && runner.rests_until <= now)
+            // All rest until the same moment, so that their pipelines meet. A shorter pause ends a long rest, which could
+            // outlast what the pause is short for.
+            let is_due = |period: &u64| {
+                runner.rests_until <= now || runner.rests_until.0 > now.0 + period + JITTER_US
+            };
+            if let Some(period) =
+                pause_us.map(|it| 8 * it.max(1)).filter(|it| runner.lap.is_none() && is_due(it))
             {
-                // All rest until the same moment, so that their pipelines meet.
-                let period = 8 * pause_us.max(1);
                 runner.rests_until =
-                    Time((now.0 / period + 1) * period) + Micros(runner.random.u64(..2_000));
+                    Time((now.0 / period + 1) * period) + Micros(runner.random.u64(..JITTER_US));
                 world.set_timer(runner.number, runner.rests_until);
                 runner.begin(at, self.known, world);
             }
