@@ -1,4 +1,4 @@
-//! Transactions and reads across three groups, beside the same on one group.
+//! Transactions, pipelines and reads across three groups, beside the same on one group.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -25,6 +25,9 @@ pub(crate) struct Options {
     /// How often the two clusters take turns.
     #[arg(long, default_value = "3")]
     rounds: NonZeroUsize,
+    /// The workloads to run, with commas between them. Without it, all.
+    #[arg(long, value_delimiter = ',', value_parser = WORKLOADS.map(|it| it.name))]
+    only: Vec<String>,
     /// The data directories go under it.
     #[arg(long, default_value = "target")]
     dir: PathBuf,
@@ -35,17 +38,54 @@ pub(crate) struct Options {
 
 const KEYS: u32 = 10_000;
 
-/// Its name, whether it has many clients, the least ratio that it is to reach, and the lines of one operation.
-type Workload = (&'static str, bool, f64, fn(&mut Rng) -> Vec<String>);
+/// The lines that the client of this number sends at once.
+type Operation = fn(&mut Rng, usize) -> Vec<String>;
 
-const WORKLOADS: [Workload; 4] = [
+struct Workload {
+    name: &'static str,
+    /// Without a number, `--clients`.
+    clients: Option<usize>,
+    /// The least ratio that it is to reach.
+    wanted: f64,
+    operation: Operation,
+    /// What a few other clients do meanwhile. That is not counted.
+    beside: Option<Operation>,
+}
+
+const fn workload(
+    name: &'static str,
+    clients: Option<usize>,
+    wanted: f64,
+    operation: Operation,
+) -> Workload {
+    Workload { name, clients, wanted, operation, beside: None }
+}
+
+const FEW: usize = 12;
+
+const WORKLOADS: [Workload; 10] = [
     // Of three groups, these keys are in two.
-    ("lone", false, 1.0 / 3.5, |_| transfer("a", "b")),
-    ("transfers", true, 0.4, |random| transfer(&key(random), &key(random))),
-    ("hot_key", true, 0.3, |random| transfer(&key(random), "hot")),
-    ("mget", true, 0.5, |random| {
-        vec![format!("MGET {}", [(); 10].map(|()| key(random)).join(" "))]
+    workload("lone", Some(1), 1.0 / 3.5, |_, _| transfer("a", "b")),
+    workload("hot_pair", Some(FEW), 0.3, |_, _| transfer("a", "b")),
+    workload("transfers", None, 0.4, |random, _| transfer(&key(random), &key(random))),
+    workload("hot_key", None, 0.3, |random, _| transfer(&key(random), "hot")),
+    workload("mget", None, 0.5, |random, _| vec![line("MGET", 10, |_| key(random))]),
+    workload("wide_mset", Some(FEW), 0.4, |_, client| {
+        vec![line("MSET", 100, |at| format!("own:{client}:{at} 1"))]
     }),
+    workload("set_pipelines", Some(50), 0.7, sets),
+    workload("get_pipelines", Some(50), 0.7, |random, _| {
+        (0..32).map(|_| format!("GET {}", wide_key(random))).collect()
+    }),
+    workload("mset_pipeline", Some(1), 0.1, |random, _| {
+        (0..3_000).map(|_| line("MSET", 2, |_| format!("{} 1", wide_key(random)))).collect()
+    }),
+    Workload {
+        beside: Some(sets),
+        ..workload("mget_beside_sets", Some(1), 1.0 / 3.0, |_, _| {
+            vec![line("MGET", 500, |at| format!("idle:{at}"))]
+        })
+    },
 ];
 
 /// Prints one JSON line for each workload.
@@ -66,11 +106,19 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
         Nodes::start_shaped(&program, directories[at].path(), shape, &interrupt)
     };
     let (one, three) = (start(0, 1)?, start(1, 3)?);
-    for (name, is_crowd, wanted, operation) in WORKLOADS {
-        let load =
-            (if is_crowd { options.clients } else { 1 }, Duration::from_secs_f64(options.seconds));
-        let round =
-            |_| Ok([rate(&one.doors(), load, operation)?, rate(&three.doors(), load, operation)?]);
+    let duration = Duration::from_secs_f64(options.seconds);
+    let is_chosen =
+        |it: &&Workload| options.only.is_empty() || options.only.iter().any(|name| name == it.name);
+    for &Workload { name, clients, wanted, operation, beside } in WORKLOADS.iter().filter(is_chosen)
+    {
+        let measure = |doors: &[SocketAddr]| {
+            std::thread::scope(|scope| {
+                let others = beside.map(|it| scope.spawn(move || rate(doors, (FEW, duration), it)));
+                let own = rate(doors, (clients.unwrap_or(options.clients), duration), operation);
+                others.map(|it| it.join().expect("it does not panic")).transpose().and(own)
+            })
+        };
+        let round = |_| Ok([measure(&one.doors())?, measure(&three.doors())?]);
         let rounds: Vec<_> = interrupt.explain((0..options.rounds.get()).map(round).collect())?;
         let median = |figure: fn(&[f64; 2]) -> f64| {
             let mut all: Vec<_> = rounds.iter().map(figure).collect();
@@ -91,15 +139,15 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 fn rate(
     doors: &[SocketAddr],
     (clients, duration): (usize, Duration),
-    operation: fn(&mut Rng) -> Vec<String>,
+    operation: Operation,
 ) -> Result<f64, BenchError> {
     let connections: Vec<_> =
         doors.iter().cycle().take(clients).map(|&door| Connection::connect(door)).collect();
     let began = Instant::now();
-    let drive = |mut connection: Connection, seed| {
-        let (mut random, mut count) = (Rng::with_seed(seed), 0_u32);
+    let drive = |mut connection: Connection, client: usize| {
+        let (mut random, mut count) = (Rng::with_seed(client as u64), 0_u32);
         while began.elapsed() < duration {
-            let lines = operation(&mut random);
+            let lines = operation(&mut random, client);
             let commands: Vec<Vec<_>> =
                 lines.iter().map(|line| line.split(' ').collect()).collect();
             connection.send_all(&commands).map_err(BenchError::io("a command"))?;
@@ -115,7 +163,7 @@ fn rate(
         Ok(count)
     };
     let count: Result<u32, _> = std::thread::scope(|scope| {
-        let spawn = |(connection, seed)| scope.spawn(move || drive(connection, seed));
+        let spawn = |(connection, client)| scope.spawn(move || drive(connection, client));
         let threads: Vec<_> = connections.into_iter().zip(0..).map(spawn).collect();
         threads.into_iter().map(|thread| thread.join().expect("it does not panic")).sum()
     });
@@ -124,6 +172,19 @@ fn rate(
 
 fn key(random: &mut Rng) -> String {
     format!("account:{}", random.u32(..KEYS))
+}
+
+/// One of so many that pipelines seldom meet.
+fn wide_key(random: &mut Rng) -> String {
+    format!("key:{}", random.u32(..10 * KEYS))
+}
+
+fn sets(random: &mut Rng, _: usize) -> Vec<String> {
+    (0..32).map(|_| format!("SET {} 1", wide_key(random))).collect()
+}
+
+fn line(command: &str, count: usize, words: impl FnMut(usize) -> String) -> String {
+    format!("{command} {}", (0..count).map(words).collect::<Vec<_>>().join(" "))
 }
 
 fn transfer(from: &str, to: &str) -> Vec<String> {
