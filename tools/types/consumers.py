@@ -15,7 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from once import Once
-from servers import Cluster, check
+from servers import Cluster
+
+# `servers` has put its folder on the path.
+from lab import check  # isort: skip
 
 STREAM, GROUP = "jobs", "workers"
 CONSUMERS, BATCH, IDLE_MS = 10, 100, 500
