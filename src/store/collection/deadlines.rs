@@ -20,6 +20,9 @@ pub(super) const DEADLINE_BYTES: usize = 6;
 /// The latest deadline, in milliseconds: the year 10,889.
 pub(super) const DEADLINE_MAX: u64 = (1 << 48) - 1;
 
+/// So few deadlines are searched one by one. An index would double the memory of a small hash.
+pub(super) const UNINDEXED_MAX: usize = 31;
+
 /// Whether the item ends with a deadline.
 #[inline]
 pub(super) fn is_timed(kind: Kind, order: u64) -> bool {

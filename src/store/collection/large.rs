@@ -19,6 +19,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
+use super::deadlines::UNINDEXED_MAX;
 use super::element::{Element, Kind};
 use super::{deadlines, score};
 use crate::allocation::STEP_MAX;
@@ -56,7 +57,7 @@ const LABEL_STEP: u64 = 1 << 20;
 pub(crate) struct Large {
     pub(super) kind: Kind,
     pub(super) items: Tree,
-    /// A sorted set's items by score, or a hash's by deadline.
+    /// A sorted set's items by score, or a hash's by deadline. A hash with few deadlines may have none here.
     pub(super) index: Tree,
     totals: Totals,
     /// What has arrived of a long item.
@@ -77,6 +78,8 @@ pub(crate) enum Held<'a> {
 struct Totals {
     hash: u64,
     size: usize,
+    /// Of a hash: the fields that have deadlines.
+    timed: usize,
 }
 
 impl Large {
@@ -93,6 +96,12 @@ impl Large {
     #[inline]
     pub(crate) const fn len(&self) -> usize {
         self.items.len()
+    }
+
+    /// How many fields of a hash have deadlines.
+    #[inline]
+    pub(super) const fn timed_len(&self) -> usize {
+        self.totals.timed
     }
 
     /// The sum of the elements' hashes.
@@ -122,8 +131,8 @@ impl Large {
         // Room to grow and the allocator's rounding take a sixth of a leaf, but little of a very large one.
         let spare = (size / 6).min(len * STEP_MAX);
         let tree = size + spare + len * ITEM_BYTES + leaves * LEAF_BYTES;
-        let rows =
-            if self.has_deadlines() { LEAF_BYTES + self.index.len() as u64 * ROW_BYTES } else { 0 };
+        let timed = self.timed_len();
+        let rows = if timed > UNINDEXED_MAX { LEAF_BYTES + timed as u64 * ROW_BYTES } else { 0 };
         COLLECTION_BYTES
             + rows
             + self.trees() * tree
@@ -196,7 +205,13 @@ impl Large {
             index.put(scored(item), &mut |_| {});
         } else if deadlines::is_timed(*kind, item.order) {
             meter::charge(CHANGE_WORK);
-            deadlines::add_row(index, item);
+            totals.timed += 1;
+            if index.len() > 0 {
+                deadlines::add_row(index, item);
+            } else if totals.timed > UNINDEXED_MAX {
+                let timed = items.items(items.len() - totals.timed..items.len());
+                timed.for_each(|item| deadlines::add_row(index, item));
+            }
         }
     }
 
@@ -349,7 +364,10 @@ fn forget(
         index.remove(index.rank(scored(item).key()), &mut |_| {});
     } else if deadlines::is_timed(kind, item.order) {
         meter::charge(CHANGE_WORK);
-        deadlines::remove_row(index, item);
+        totals.timed -= 1;
+        if index.len() > 0 {
+            deadlines::remove_row(index, item);
+        }
     }
 }
 

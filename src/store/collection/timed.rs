@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::deadlines::{DEADLINE_MAX, TIMED, split};
+use super::deadlines::{DEADLINE_MAX, TIMED, UNINDEXED_MAX, split};
 use super::element::{Element, Kind};
 use super::large::{Large, key_of};
 use crate::tree::{Item, Items};
@@ -36,26 +36,32 @@ impl Large {
 
     /// Whether it is a hash in which some field has a deadline.
     #[inline]
-    pub(crate) fn has_deadlines(&self) -> bool {
-        self.kind == Kind::Hash && self.index.len() > 0
+    pub(crate) const fn has_deadlines(&self) -> bool {
+        self.timed_len() > 0
     }
 
     /// How many fields of a hash have no deadline. Their items come first.
     pub(super) const fn lasting_len(&self) -> usize {
-        self.len() - self.index.len()
+        self.len() - self.timed_len()
     }
 
     /// How many deadlines are not above `now_ms`.
     pub(crate) fn count_due(&self, now_ms: u64) -> usize {
         if now_ms >= DEADLINE_MAX {
-            return self.index.len();
+            return self.timed_len();
+        }
+        if self.index.len() == 0 {
+            return self.unindexed().filter(|row| row.0 <= now_ms).count();
         }
         self.index.rank(((now_ms + 1) << 16, &[]))
     }
 
     /// The deadline of this rank, earliest first.
     pub(crate) fn deadline_at(&self, rank: usize) -> Option<u64> {
-        (rank < self.index.len()).then(|| self.index.at(rank).order >> 16)
+        (rank < self.timed_len()).then(|| match self.index.len() {
+            0 => self.unindexed_at(rank).0,
+            _ => self.index.at(rank).order >> 16,
+        })
     }
 
     /// The last deadline that is not above `now_ms`, and the first that is.
@@ -71,6 +77,9 @@ impl Large {
 
     /// The rank among the items of the field whose deadline has this rank.
     pub(super) fn rank_by_deadline(&self, rank: usize) -> usize {
+        if self.index.len() == 0 {
+            return self.unindexed_at(rank).1;
+        }
         let row = self.index.at(rank);
         let (&low, ordinal) = row.name.split_first_chunk().expect("it begins with a hash");
         let ordinal = ordinal.try_into().map_or(0, u32::from_be_bytes);
@@ -79,6 +88,19 @@ impl Large {
         let alike = (first..).zip(self.items.items(first..self.len()));
         let mut alike = alike.filter(|&(_, item)| split(item).1 == row.order >> 16);
         alike.nth(ordinal as usize).expect("each row has its item").0
+    }
+
+    /// Each deadline with the rank of its item.
+    fn unindexed(&self) -> impl Iterator<Item = (u64, usize)> {
+        let ranks = self.lasting_len()..self.len();
+        self.items.items(ranks.clone()).map(|item| split(item).1).zip(ranks)
+    }
+
+    /// One of those, in the order that an index would have: replicas may differ in whether they have one.
+    fn unindexed_at(&self, rank: usize) -> (u64, usize) {
+        let mut rows = [(0, 0); UNINDEXED_MAX];
+        rows.iter_mut().zip(self.unindexed()).for_each(|(place, row)| *place = row);
+        *rows[..self.timed_len()].select_nth_unstable(rank).1
     }
 }
 
@@ -122,16 +144,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_of_one_hash_and_deadline_have_a_row_each() {
-        let mut hash = Large::new(Kind::Hash);
-        for (name, deadline) in [(b"a", 7), (b"b", 9), (b"c", 7), (b"d", 7)] {
-            hash.put(Item { order: TIMED | 5, name, value: &join(b"", deadline) });
+    fn fields_of_one_hash_and_deadline_have_the_same_order_with_and_without_an_index() {
+        for others in [0, UNINDEXED_MAX as u64] {
+            let mut hash = Large::new(Kind::Hash);
+            let (orders, value) = ((0..others).map(|it| TIMED | (9 + it)), &join(b"", 99));
+            orders.clone().for_each(|order| hash.put(Item { order, name: b"z", value }));
+            for (name, deadline) in [(b"a", 7), (b"b", 9), (b"c", 7), (b"d", 7)] {
+                hash.put(Item { order: TIMED | 5, name, value: &join(b"", deadline) });
+            }
+            orders.for_each(|order| assert!(hash.remove((order, b"z"))));
+            assert_eq!(hash.index.len() > 0, others > 0);
+            let names = |hash: &Large| -> Vec<u8> {
+                let name = |rank| hash.items.at(hash.rank_by_deadline(rank)).name[0];
+                (0..hash.len()).map(name).collect()
+            };
+            assert_eq!((names(&hash), hash.count_due(7)), (b"acdb".to_vec(), 3));
+            hash.remove((TIMED | 5, b"a"));
+            assert_eq!((names(&hash), hash.count_due(7)), (b"cdb".to_vec(), 2));
         }
-        let names = |hash: &Large| -> Vec<u8> {
-            (0..hash.len()).map(|rank| hash.items.at(hash.rank_by_deadline(rank)).name[0]).collect()
-        };
-        assert_eq!((names(&hash), hash.count_due(7)), (b"acdb".to_vec(), 3));
-        hash.remove((TIMED | 5, b"a"));
-        assert_eq!((names(&hash), hash.count_due(7)), (b"cdb".to_vec(), 2));
     }
 }
