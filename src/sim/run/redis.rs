@@ -159,10 +159,8 @@ impl Run<'_, '_> {
             scripts.serve(habits.map(|it| it.pause_us), &mut self.world);
         }
         let pause_us = habits.map(|it| it.pause_us).or(self.tellers_pause_us);
-        self.relay.serve(
-            pause_us.map(|usual| self.spreading.relay_pause_us.unwrap_or(usual)),
-            &mut self.world,
-        );
+        let relay_pause_us = pause_us.map(|usual| self.relay_pause_us().unwrap_or(usual));
+        self.relay.serve(relay_pause_us, &mut self.world);
         self.bank.serve(pause_us, &mut self.world);
         // Earlier versions lack commands, and work across groups.
         self.samplers.serve(pause_us.filter(|_| self.tester.is_upgraded), &mut self.world);

@@ -19,18 +19,21 @@ const MOVING_PAUSE_US: u64 = 1_000;
 #[derive(Default)]
 pub(super) struct Spreading {
     report_at: Time,
-    /// In the place of the usual pause.
-    pub(super) relay_pause_us: Option<u64>,
 }
 
 impl Run<'_, '_> {
+    /// In the place of the usual pause. It is asked for at each event, because a spreading may be over within a round.
+    pub(super) fn relay_pause_us(&self) -> Option<u64> {
+        (self.limits.spreading && self.busy).then(|| {
+            // Gathering follows the first map at once, and is over before a long pause would be.
+            let rests =
+                self.world.out.map.epoch > FIRST_EPOCH && self.world.invariants.moving().is_empty();
+            if rests { PAUSE_US } else { MOVING_PAUSE_US }
+        })
+    }
+
     pub(super) fn look_after_spreading(&mut self) {
         let (now, map) = (self.world.now(), self.world.out.map.clone());
-        self.spreading.relay_pause_us = (self.limits.spreading && self.busy).then(|| {
-            // Gathering follows the first map at once, and is over before a long pause would be.
-            let rests = map.epoch > FIRST_EPOCH && self.world.invariants.moving().is_empty();
-            if rests { PAUSE_US } else { MOVING_PAUSE_US }
-        });
         if map.layout.is_automatic() && self.busy && self.spreading.report_at <= now {
             self.spreading.report_at = now + REPORT_EVERY;
             self.world.report_load(&full_core(&map));
