@@ -111,6 +111,9 @@ fn insert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 /// `LREM`.
 fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if space.rules().follows_redis_7_4() {
+        signed(args[2])?;
+    }
     let count = integer(args[2])?;
     let search = Search { count: magnitude(count), reverse: count < 0, ..Search::default() };
     space.edit(args[1], List, |list| {

@@ -92,6 +92,11 @@ fn entries_of_version_4_keep_their_replies() {
         ("GET {t}d", "_", "$1 \x0e"),
         ("BITCOUNT {t}none 0", ":0", SYNTAX),
         ("BITPOS {t}none 1 0 1 x", ":-1", SYNTAX),
+        (
+            "LREM {t}none -9223372036854775808 x",
+            ":0",
+            "-ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        ),
         ("SET {t}a 4 IFEQ 3", SYNTAX, "+OK"),
         ("HSET {t}h f v", ":1", ":1"),
         ("HSCAN {t}h 0 NOVALUES COUNT 5", SYNTAX, "*2 $1 0 *1 $1 f"),
