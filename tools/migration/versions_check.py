@@ -78,10 +78,10 @@ def content(server, key):
     if kind == "stream":
         groups = [(row[:8], server("XPENDING", key, row[1])) for row in server("XINFO", "GROUPS", key)]
         return server("XRANGE", key, "-", "+"), groups
-    if kind == "hash" and key in (b"hash:expiring", b"hash:renewed", "back"):
+    if kind == "hash":
         # Redis 7.2 has no deadlines.
-        (dates,) = server.pipeline([["HEXPIRETIME", key, "FIELDS", 1, "a"]])
-        return collection(server, key), [-1] if isinstance(dates, RedisError) else dates
+        (dates,) = server.pipeline([["HPEXPIRETIME", key, "FIELDS", 1, "a"]])
+        return collection(server, key), -1 if isinstance(dates, RedisError) else max(-1, *dates)
     if kind == "string" and server("GETRANGE", key, 0, 3) == b"HYLL":
         value = server("GET", key)
         return value[:8] + value[16:]
@@ -140,6 +140,9 @@ def payloads(lab, _):
         if isinstance(reply, RedisError):
             is_named = any(it in str(reply) for it in ("the type", "the key"))
             check(key.startswith(b"lacking:") and is_named, f"{key}: {reply}")
+        elif b"valkey_version" in redis("INFO", "server") and key in (b"hash:expiring", b"hash:renewed"):
+            # The payload of such a hash has Redis' form, which Valkey does not read.
+            check(content(redis, key) == content(lab.target, key), f"{key} differs")
         else:
             redis("RESTORE", "back", 0, lab.target("DUMP", key), "REPLACE")
             check(content(redis, key) == content(lab.target, key) == content(redis, "back"), f"{key} differs")

@@ -22,6 +22,7 @@ const LEFT_OUT: &[(&str, &str)] = &[
         "the shard master places and moves slots",
     ),
     ("module|load module|loadex module|unload", "there are no modules"),
+    ("xadd:IDMP xadd:IDMPAUTO xcfgset xidmprecord", "`ONCE` adds an entry exactly once"),
     ("debug", "it exposes Redis' internals"),
     ("shutdown", "a signal stops a node"),
 ];

@@ -79,6 +79,8 @@ impl Rules {
             let (at, mistake) = (self.rng.usize(1..line.len()), self.lines("<mistake>").concat());
             let is_key = |at: usize| line[at].starts_with("{t}");
             match self.rng.u8(..30) {
+                // A node has Valkey's option, in any place where Redis 8 takes its own.
+                _ if line[0] == "HSETEX" && mistake == ["NX"] => {}
                 0 => _ = line.pop(),
                 1 if !is_key(line.len() - 1) => line.extend(mistake),
                 2 | 3 if !is_key(at) && !line[at].starts_with(PROTECTED) => {
