@@ -38,6 +38,8 @@ pub struct Terms {
     pub ticket: u64,
     /// It is the command of a blocked client for which a key is reserved.
     pub is_woken: bool,
+    /// Several calls share it, and none may take what an earlier one has brought for a blocked client.
+    pub is_shared: bool,
     /// 0 if the coordinator knows no group's clock.
     pub date: u64,
     /// The milliseconds that have passed since then.
@@ -125,7 +127,11 @@ impl Terms {
     /// Appends its encoding.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend([self.ticket, self.date, self.age].into_iter().flat_map(u64::to_le_bytes));
-        out.push(u8::from(self.is_woken) | u8::from(self.is_confirmed) << 1);
+        out.push(
+            u8::from(self.is_woken)
+                | u8::from(self.is_confirmed) << 1
+                | u8::from(self.is_shared) << 2,
+        );
         self.validity.write(out);
     }
 
@@ -133,7 +139,15 @@ impl Terms {
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (ticket, date, age, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        let (is_woken, is_confirmed) = (flags & 1 != 0, flags & 2 != 0);
-        Some(Self { ticket, is_woken, date, age, is_confirmed, validity: Validity::take(bytes)? })
+        let [is_woken, is_confirmed, is_shared] = [1, 2, 4].map(|bit| flags & bit != 0);
+        Some(Self {
+            ticket,
+            is_woken,
+            is_shared,
+            date,
+            age,
+            is_confirmed,
+            validity: Validity::take(bytes)?,
+        })
     }
 }

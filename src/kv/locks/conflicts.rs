@@ -68,7 +68,9 @@ pub(crate) fn find<'a>(
     let conflict =
         |lock: &'a Lock| Some((lock, counts(lock).then(|| key.conflict_with(&lock.keys))??));
     match key.slot() {
-        Some(slot) => tables.locks_on(slot).find_map(conflict),
+        Some(slot) => {
+            tables.locks_against(slot, LockMode::of(!key.is_exclusive())).find_map(conflict)
+        }
         None => tables.locks().find_map(conflict),
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn remove(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
 /// A lock of this kind and owner that has keys in the slot, or its record.
 #[inline]
 pub(crate) fn owned(tables: &SlotTables, slot: Slot, kind: LockKind, owner: u64) -> Option<&Lock> {
-    tables.locks_on(slot).find(|lock| lock.owner == owner && lock.kind == kind)
+    tables.locks_of(slot, kind, owner).next()
 }
 
 /// Whether the slot cannot leave: the lock of pipelines is one record for many slots, and would stay behind.

@@ -165,8 +165,9 @@ pub(crate) fn end_leaving(tables: &mut SlotTables, slot: Slot) {
 }
 
 fn place_of(tables: &SlotTables, keeper: Slot, ticket: u64) -> Option<&Lock> {
-    let is_own = |it: &&Lock| !it.kind.is_granted() && (it.keeper, it.owner) == (keeper, ticket);
-    tables.has_queue().then(|| tables.locks_on(keeper).find(is_own))?
+    let of_kind = |kind| tables.locks_of(keeper, kind, ticket).find(|it| it.keeper == keeper);
+    let kinds = [LockKind::QueuedCommand, LockKind::QueuedLock];
+    tables.has_queue().then(|| kinds.into_iter().find_map(of_kind))?
 }
 
 fn token_of(place: &Lock) -> u64 {

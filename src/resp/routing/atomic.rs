@@ -16,7 +16,7 @@ use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::{Answer, STRAYED, Step as Kind};
 
 use super::coordination::{Coordination, Habit, Stay};
-use super::crossing::{Crossing, Told};
+use super::crossing::{Crossing, Told, Whose};
 use super::merger::APART;
 
 use super::state::EncodedMultiStep;
@@ -132,7 +132,7 @@ impl Atomic {
             call,
             (&work.slots, home),
             scripts,
-            work.woken,
+            work.woken.map_or(Whose::One, Whose::Woken),
             steps,
         );
         (self.spread.split, self.phase) = (None, Phase::Crossing(Box::new(crossing)));

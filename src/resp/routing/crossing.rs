@@ -38,6 +38,15 @@ pub(super) struct Crossing {
     collected: usize,
 }
 
+/// Whose work a transaction does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Whose {
+    One,
+    /// That of a client which has been blocked since then.
+    Woken(WallTime),
+    Several,
+}
+
 /// The gateway, as a transaction sees it during one event.
 struct Leader<'a, 'b> {
     shared: &'a Coordination,
@@ -47,13 +56,12 @@ struct Leader<'a, 'b> {
 impl Crossing {
     /// `call`: with what precedes the step that brings it. `slots`: those that it is known to need, and the home that it is
     /// bound to. `scripts`: for each part that may use keys which it does not name, its script if that is all it is.
-    /// `woken`: as in `Work`.
     pub(super) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
         scripts: impl Iterator<Item = Option<Name>>,
-        woken: Option<WallTime>,
+        whose: Whose,
         steps: &mut Steps<'_>,
     ) -> Self {
         let habit_of = |name: Option<Name>| name.map(|it| shared.habit_of(&it)).unwrap_or_default();
@@ -62,8 +70,11 @@ impl Crossing {
         // No draft knows the record that `ONCE` keeps at the primary.
         let drafting =
             if slots.1.is_some() && !habits.is_empty() { Drafting::Never } else { drafting };
-        let since = woken.unwrap_or_else(|| shared.next_since(steps.now, steps.wall));
-        let how = Start { since, drafting, is_woken: woken.is_some() };
+        let (since, is_woken) = match whose {
+            Whose::Woken(since) => (since, true),
+            Whose::One | Whose::Several => (shared.next_since(steps.now, steps.wall), false),
+        };
+        let how = Start { since, drafting, is_woken, is_shared: whose == Whose::Several };
         let machine = Coordinator::begin(call, slots, how, &mut Leader { shared: &shared, steps });
         Self { shared, machine, habits, drafting, probes: None, collected: 0 }
     }

@@ -22,7 +22,7 @@ use sunstar_kv::{KeyLock, LockMode, named_keys};
 use sunstar_txn::EACH;
 use sunstar_wire::resp::elements_of;
 
-use super::crossing::Told;
+use super::crossing::{Told, Whose};
 use crate::connection::Pending;
 use crate::plan::{Merged, Request, Sources, Step, Work};
 use crate::planted::{Mistake, makes};
@@ -244,6 +244,10 @@ impl Batch {
         self.home = self.home.or(member.work.home);
         self.members.push(member);
         self.has_grown = true;
+    }
+
+    pub(super) const fn whose(&self) -> Whose {
+        if self.members.len() == 1 { Whose::One } else { Whose::Several }
     }
 
     pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {

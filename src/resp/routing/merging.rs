@@ -46,7 +46,7 @@ impl Router {
                 batch.take_call().expect("it is new"),
                 (&slots, batch.home),
                 batch.scripts(),
-                None,
+                batch.whose(),
                 &mut steps,
             );
             batch.entry = entry_of(&crossing);

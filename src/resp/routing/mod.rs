@@ -20,6 +20,7 @@ mod state;
 mod survey;
 mod transaction;
 mod waiting;
+mod writes;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};
 pub(crate) use registry::{READ, TOO_OLD, WRITE};

@@ -14,6 +14,7 @@ use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ANY_OWNER, TAKEN, Verb};
 
 use super::pipeline::Pipeline;
+use super::writes::Writes;
 use crate::connection::{Pending, Sequenced, Shape};
 use crate::context::Context;
 use crate::plan::Way;
@@ -61,6 +62,7 @@ struct Part {
     /// The slot that keeps its record.
     keeper: Slot,
     keys: Vec<KeyLock>,
+    writes: Writes,
     /// Those that the group has not granted, once it has said so.
     refused: Option<Vec<KeyLock>>,
     /// Its commands that have no outcome.
@@ -92,11 +94,13 @@ impl PipelineLock {
         let parts = commands.iter().map(|command| {
             let (keeper, group) = (command.slot, cx.view.group_of(command.slot));
             let at = self.parts.iter().position(|part| part.group == group).unwrap_or_else(|| {
-                let (keys, refused, in_flight, is_scattered, is_released) = Default::default();
+                let (keys, writes, refused, in_flight, is_scattered, is_released) =
+                    Default::default();
                 self.parts.push(Part {
                     group,
                     keeper,
                     keys,
+                    writes,
                     refused,
                     in_flight,
                     is_scattered,
@@ -105,6 +109,9 @@ impl PipelineLock {
                 self.parts.len() - 1
             });
             self.parts[at].keys.extend_from_slice(pipeline.keys_of(command));
+            if !command.reads() {
+                self.parts[at].writes.add(command.pending.command.id, pipeline.keys_of(command));
+            }
             self.bytes += command.call.len();
             at
         });
@@ -128,7 +135,12 @@ impl PipelineLock {
                     Sequenced::Queue(self.nonce),
                 ),
                 _ => (
-                    Verb::Take.call(&[&self.nonce.to_le_bytes(), &ticket, &keys]),
+                    Verb::Take.call(&[
+                        &self.nonce.to_le_bytes(),
+                        &ticket,
+                        &keys,
+                        &part.writes.recurring(),
+                    ]),
                     Sequenced::Lock(self.nonce, at),
                 ),
             };

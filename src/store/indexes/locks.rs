@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Slot, SlotSet};
 
-use super::key_lock::KeyLock;
+use super::key_lock::{KeyLock, LockMode};
 use crate::encoding::Reader;
 use crate::table::records::LOCK;
 use crate::table::{Name, Table};
@@ -56,8 +56,9 @@ pub struct Lock {
 /// Follows from the content of the tables, so it is in no snapshot. Its order is the same on every replica.
 #[derive(Default)]
 pub(crate) struct LockIndex {
-    /// Those whose keys are all in their keeper.
-    narrow: BTreeMap<Slot, Vec<Lock>>,
+    /// Those whose keys are all in their keeper, sorted: first the shared ones, then the others. Thousands of readers may
+    /// share a key, and must not each look at all others.
+    narrow: BTreeMap<Slot, [Vec<Lock>; 2]>,
     /// The others, with their slots: a few for each gateway.
     wide: Vec<(Lock, SlotSet)>,
     counts: [usize; KINDS.len()],
@@ -116,7 +117,8 @@ impl LockIndex {
 
     fn insert(&mut self, lock: Lock) {
         if lock.keys.iter().all(|key| key.slot() == Some(lock.keeper)) {
-            let own = self.narrow.entry(lock.keeper).or_default();
+            let is_exclusive = lock.keys.iter().any(|key| key.is_exclusive());
+            let own = &mut self.narrow.entry(lock.keeper).or_default()[usize::from(is_exclusive)];
             return own.insert(own.partition_point(|it| it.place() < lock.place()), lock);
         }
         let slots = lock.keys.iter().map(|key| key.slot()).collect::<Option<_>>();
@@ -129,8 +131,10 @@ impl LockIndex {
             return Some(self.wide.remove(at).0);
         }
         let own = self.narrow.get_mut(&keeper)?;
-        let lock = own.remove(own.binary_search_by(|it| it.place().cmp(&place)).ok()?);
-        if own.is_empty() {
+        let lock = own.iter_mut().find_map(|list| {
+            Some(list.remove(list.binary_search_by(|it| it.place().cmp(&place)).ok()?))
+        })?;
+        if own.iter().all(Vec::is_empty) {
             self.narrow.remove(&keeper);
         }
         Some(lock)
@@ -138,7 +142,7 @@ impl LockIndex {
 
     pub(crate) fn clear(&mut self, keeper: Slot) {
         let wide = self.wide.extract_if(.., |it| it.0.keeper == keeper).map(|it| it.0);
-        for lock in wide.chain(self.narrow.remove(&keeper).into_iter().flatten()) {
+        for lock in wide.chain(self.narrow.remove(&keeper).into_iter().flatten().flatten()) {
             self.counts[lock.kind as usize] -= 1;
         }
     }
@@ -150,15 +154,43 @@ impl LockIndex {
         }
     }
 
-    /// Those that have keys in the slot, or their record.
+    /// Those that have keys in the slot, or their record. For `Shared` it may leave out those that share all their keys.
     #[inline]
-    pub(crate) fn on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
-        let wide = self.wide.iter().filter(move |it| it.1.contains(slot) || it.0.keeper == slot);
-        self.narrow.get(&slot).map_or(&[][..], Vec::as_slice).iter().chain(wide.map(|it| &it.0))
+    pub(crate) fn on(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
+        let lists = self.narrow.get(&slot).map_or(&[][..], |both| match mode {
+            LockMode::Shared => &both[1..],
+            LockMode::Exclusive => both,
+        });
+        lists.iter().flatten().chain(self.wide_on(slot))
+    }
+
+    /// Those of one kind and owner among them.
+    pub(crate) fn owned(
+        &self,
+        slot: Slot,
+        kind: LockKind,
+        owner: u64,
+    ) -> impl Iterator<Item = &Lock> {
+        let is_owned = move |it: &&Lock| (it.kind, it.owner) == (kind, owner);
+        let narrow = self.narrow.get(&slot).into_iter().flatten().flat_map(move |list| {
+            // Names have the owner's low byte first.
+            let order = |kind: LockKind, owner: u64| (kind as u8, owner.swap_bytes());
+            let first = list.partition_point(|it| order(it.kind, it.owner) < order(kind, owner));
+            list[first..].iter().take_while(is_owned)
+        });
+        narrow.chain(self.wide_on(slot).filter(is_owned))
+    }
+
+    #[inline]
+    fn wide_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
+        self.wide
+            .iter()
+            .filter(move |it| it.1.contains(slot) || it.0.keeper == slot)
+            .map(|it| &it.0)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
-        self.narrow.values().flatten().chain(self.wide.iter().map(|it| &it.0))
+        self.narrow.values().flatten().flatten().chain(self.wide.iter().map(|it| &it.0))
     }
 
     #[inline]

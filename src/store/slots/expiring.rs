@@ -149,7 +149,9 @@ impl SlotTables {
         let entry = self.table(slot).and_then(|table| table.find_expiring(hash, expiry));
         entry.filter(|it| !it.is_record()).is_some_and(|entry| {
             let key = KeyLock::of_key(Located::of_key(entry.key()), LockMode::Shared);
-            self.locks.on(slot).any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
+            self.locks
+                .on(slot, LockMode::Exclusive)
+                .any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
         })
     }
 

@@ -3,7 +3,7 @@
 use sunstar_base::Slot;
 
 use super::tables::SlotTables;
-use crate::indexes::{Lock, LockKind};
+use crate::indexes::{Lock, LockKind, LockMode};
 use crate::table::{Entry, Name};
 
 impl SlotTables {
@@ -25,7 +25,20 @@ impl SlotTables {
     /// The locks that have keys in the slot, or their record.
     #[inline]
     pub fn locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
-        self.locks.on(slot).filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
+        self.locks_against(slot, LockMode::Exclusive)
+    }
+
+    /// Those of them that may conflict with a lock of this mode.
+    #[inline]
+    pub fn locks_against(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
+        self.locks.on(slot, mode).filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
+    }
+
+    /// Those of them that have this kind and owner.
+    pub fn locks_of(&self, slot: Slot, kind: LockKind, owner: u64) -> impl Iterator<Item = &Lock> {
+        self.locks
+            .owned(slot, kind, owner)
+            .filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
     }
 
     /// All locks of the slots that are served.

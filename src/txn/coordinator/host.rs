@@ -84,6 +84,8 @@ pub struct Start {
     pub drafting: Drafting,
     /// It is the command of a blocked client that has waited since then, and for which a key is reserved.
     pub is_woken: bool,
+    /// Its call is an `EACH`.
+    pub is_shared: bool,
 }
 
 /// How the last attempt of a transaction has gone.

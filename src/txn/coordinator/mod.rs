@@ -128,7 +128,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn begin(
         (sources, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
-        Start { since, drafting, is_woken }: Start,
+        Start { since, drafting, is_woken, is_shared }: Start,
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
@@ -141,7 +141,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         };
         let lease = Micros(LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
         let idle = Self::idle(transaction, host.now());
-        let terms = Terms { ticket: ticket_of(since.0, transaction.nonce), is_woken, ..idle.terms };
+        let ticket = ticket_of(since.0, transaction.nonce);
+        let terms = Terms { ticket, is_woken, is_shared, ..idle.terms };
         let mut coordinator =
             Self { sources, call, is_bound: primary.is_some(), drafting, terms, lease, ..idle };
         coordinator.propose_date(host);
@@ -213,6 +214,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.attempts
         );
         (self.sources, self.call, self.has_grown) = (sources, call, true);
+        self.terms.is_shared = true;
     }
 
     /// For a host that learns how to draft the next one.
@@ -356,8 +358,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// It has no receipts, so any date will do.
     fn propose_date(&mut self, host: &impl Host<B>) {
-        let Terms { ticket, is_woken, .. } = self.terms;
-        self.terms = Terms { ticket, is_woken, date: host.date(), ..Terms::default() };
+        let Terms { ticket, is_woken, is_shared, .. } = self.terms;
+        self.terms = Terms { ticket, is_woken, is_shared, date: host.date(), ..Terms::default() };
         self.dated_at = host.now();
     }
 

@@ -41,7 +41,12 @@ fn a_host_that_was_suspended_asks_for_no_lease_of_that_length() {
     let (mut host, slots) = (Notebook::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
     let (call, how) = (
         (Vec::new(), call_of(["DEL", "a", "b"])),
-        Start { since: sunstar_base::WallTime(1), drafting: Drafting::Never, is_woken: false },
+        Start {
+            since: sunstar_base::WallTime(1),
+            drafting: Drafting::Never,
+            is_woken: false,
+            is_shared: false,
+        },
     );
     let mut coordinator = Coordinator::<_, ()>::begin(call, (&slots, None), how, &mut host);
     host.now = host.now + Micros::from_secs(3_600);

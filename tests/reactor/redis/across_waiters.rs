@@ -52,6 +52,28 @@ fn the_write_serves_a_waiter_before_the_next_command_runs() {
 }
 
 #[test]
+fn so_it_does_in_a_pipeline_across_groups() {
+    let pipelines = [
+        "MSET c 1 {a}x 1\r\nRPUSH b x\r\nLPOP b\r\nMSET c 2 {a}x 2".to_owned(),
+        [multi("RPUSH b x; INCR c"), multi("LPOP b; INCR c")].join("\r\n"),
+        [multi("INCR c; RPUSH b x"), multi("INCR c; LPOP b")].join("\r\n"),
+        multi("RPUSH b x; INCR c") + "\r\nDEL b c",
+        "SET c 1\r\nSET d 1\r\nRPUSH b x\r\nSET e 1\r\nDEL b\r\nSET f 1\r\nSET g 1".to_owned(),
+    ];
+    for mut door in doors(3) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+        for wait in ["BLPOP a b 0", "BLPOP b 0"] {
+            for pipeline in &pipelines {
+                block(&mut door, worker, wait);
+                let replies = door.call(writer, pipeline);
+                assert!(!replies.split(' ').any(|it| it.starts_with('-')), "{replies}");
+                assert_eq!(soon(&mut door, worker), "*2 $1 b $1 x", "{wait}: {pipeline}");
+            }
+        }
+    }
+}
+
+#[test]
 fn so_it_does_under_once() {
     for mut door in doors(1) {
         let (worker, writer) = (door.connect_to(1), door.connect_to(1));

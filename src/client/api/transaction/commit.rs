@@ -146,7 +146,7 @@ fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
         outbox.send(Micros(0), slot, call);
         return Way::Plain;
     }
-    let how = Start { since: wall, drafting: Drafting::Never, is_woken: false };
+    let how = Start { since: wall, drafting: Drafting::Never, is_woken: false, is_shared: false };
     Way::TwoPhase(Box::new(Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox)))
 }
 

@@ -2,7 +2,9 @@
 
 use sunstar_base::Slot;
 use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
+use sunstar_store::table::records::LINE;
 
 use super::records::{KEPT_MS, place_of};
 use crate::calls::Outcome;
@@ -57,6 +59,17 @@ pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) 
     }
 }
 
+/// Marks a slot for as long as a watcher's lease lasts. Locks name keys by other hashes than lines do, so they cannot ask these.
+pub(super) fn note_watcher(space: &mut Keyspace<'_>, slot: Slot) {
+    let expiry = space.tables().now_ms(slot) + LEASE_MS;
+    space.tables_mut().live_cursor(slot, Name::of_record(&[LINE])).put_until(&[], expiry);
+}
+
+/// Whether a client may wait for a key of the slot, and for keys of other groups.
+pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
+    tables.live(slot, Name::of_record(&[LINE])).is_some()
+}
+
 /// All waiters come back at the same moments, so that their renewals share log entries.
 pub(super) const fn next_renewal(now: u64) -> u64 {
     (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS)
@@ -96,7 +109,7 @@ fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
     [&slot.number().to_le_bytes(), name].concat()
 }
 
-fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
+pub(super) fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
     let (slot, name) = place_of(line);
     let record = space.tables().live(slot, Name::of_record(&name))?;
     record.collection().filter(|line| line.kind() == Kind::SortedSet)

@@ -17,6 +17,7 @@
 
 mod lines;
 pub(crate) mod lost;
+mod owed;
 mod records;
 mod reservations;
 mod returns;
@@ -30,7 +31,9 @@ use sunstar_store::indexes::LockMode;
 
 use sunstar_store::table::records::WAITER;
 
+pub(super) use self::lines::has_watchers;
 use self::lines::{forget, leave, make_room, next_renewal, stand, waiter_at};
+pub(super) use self::owed::Owed;
 use self::records::{ID_MAX, KEPT_MS};
 use self::reservations::YOUNGEST;
 pub(super) use self::watchers::{tell_watcher, unwatch, watch};
@@ -195,7 +198,7 @@ fn maybe_serve(
     let tried = match has_lease {
         false => Ok(false),
         true if watchers::is_watcher(&waiter) => {
-            watchers::wake(space, name, waiter, ready.1);
+            watchers::wake(space, name, waiter, ready);
             return false;
         }
         true if space.tables().is_held(space.slot) => Err(Failure::Held),

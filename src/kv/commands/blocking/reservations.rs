@@ -30,6 +30,15 @@ pub(super) fn reserve(
     leases::put(space.tables_mut(), at.slot, &record, &[&[database], key].concat(), LEASE_MS);
 }
 
+/// Whether a key of a database is reserved for the waiter of this name.
+pub(super) fn is_reserved(space: &Keyspace<'_>, name: &[u8], (database, key): (u8, &[u8])) -> bool {
+    let tables = space.tables();
+    tables
+        .locks_of(Slot::of_key(key), LockKind::Reserved, owner_of(name))
+        .filter_map(|lock| tables.record_of(lock))
+        .any(|record| record.value().split_first() == Some((&database, key)))
+}
+
 /// Whether a waiter has the key to itself.
 pub(super) fn is_taken(space: &Keyspace<'_>, key: &[u8]) -> bool {
     let (tables, lock) =
@@ -64,9 +73,12 @@ pub(super) fn release(
         {
             let value =
                 space.tables().record_of(lock).map(|it| it.value().to_vec()).unwrap_or_default();
-            let record = lock.name.clone();
+            let (record, has_stopped_line) =
+                (lock.name.clone(), lock.keys.iter().any(|it| it.is_exclusive()));
             leases::remove(space.tables_mut(), slot, &record);
-            let Some((&database, key)) = value.split_first() else { continue };
+            let Some((&database, key)) = value.split_first().filter(|_| has_stopped_line) else {
+                continue;
+            };
             space.within(slot, Scope::of(database), |space| {
                 // Only a stream has waiters to tell that it is gone.
                 let kind = space.entry(key).and_then(Entry::kind).unwrap_or(Kind::Stream);

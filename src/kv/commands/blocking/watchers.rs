@@ -12,7 +12,7 @@ use sunstar_store::table::records::WAITER;
 use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::locks::{LOCKS, READY};
 
-use super::lines::{forget, make_room, next_renewal, stand};
+use super::lines::{forget, make_room, next_renewal, note_watcher, stand};
 use super::records::{ID_MAX, place_of};
 use super::reservations;
 use crate::calls::call::Call;
@@ -52,6 +52,7 @@ pub(crate) fn watch(
     if space.record(&name).is_none() {
         make_room(space, &lines)?;
     }
+    slots.clone().for_each(|slot| note_watcher(space, slot));
     if space.tables().has_locks() {
         reservations::release(space, &name, slots);
     }
@@ -100,14 +101,17 @@ pub(super) fn is_watcher(waiter: &Waiter) -> bool {
 }
 
 /// It is first in the line of a key that has been written. It keeps its place, in case its command finds nothing.
-pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, key: &[u8]) {
+pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: (u8, &[u8])) {
+    if reservations::is_reserved(space, name, ready) {
+        return;
+    }
     let args = arguments_of(&waiter.call).unwrap_or_default();
     let [_, mut since, ref command @ ..] = args[..] else { return };
     let Some(watch) = take_word(&mut since).and_then(|since| Watch::read(space, since, command))
     else {
         return;
     };
-    let mut positions = (0..watch.keys.len()).filter(|&at| watch.keys[at] == key);
+    let mut positions = (0..watch.keys.len()).filter(|&at| watch.keys[at] == ready.1);
     let Some(at) = positions.find(|&at| watch.awaits_any_entry(at) || watch.is_ready(space, at))
     else {
         return;

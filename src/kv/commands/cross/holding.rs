@@ -20,6 +20,7 @@ use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::{Bound, Reply};
 use crate::calls::usage::Role;
 use crate::calls::{Outcome, whole, work};
+use crate::commands::blocking::Owed;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in};
 use crate::planted::{Mistake, makes};
@@ -109,8 +110,11 @@ fn grant(
     hold.remove(space);
     proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
+    let owed = proposal.terms.is_some_and(|it| it.is_shared).then(Owed::default);
     let (tried, usage) = space.using(proposal.usage(&hold), |space| {
-        space.holding(bytes, |space| hold.apply(space, |space| try_out(space, &requests, reply)))
+        space.holding(bytes, |space| {
+            hold.apply(space, |space| try_out(space, &requests, owed, reply))
+        })
     });
     let growth = space.tables().bytes().saturating_sub(before);
     // The hold is larger than what its writes remove, and must not be refused where they would free memory.
@@ -149,6 +153,7 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
+    mut owed: Option<Owed>,
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
@@ -175,6 +180,7 @@ fn try_out(
         };
         space.check_working_memory(receipt.copied() + 2 * reply.len())?;
         let outcome = whole::check_running(space, reply.len()).and(outcome);
+        let outcome = outcome.and_then(|()| owed.as_mut().map_or(Ok(()), |it| it.check(space)));
         if space.may_queue() {
             return Err(Failure::Held);
         }

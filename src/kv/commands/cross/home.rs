@@ -19,6 +19,7 @@ use crate::calls::reply::Reply;
 use crate::calls::usage::Usage;
 use crate::calls::wait::Attempt;
 use crate::calls::{Outcome, whole};
+use crate::commands::blocking::Owed;
 use crate::locks::conflicts::Conflict;
 use crate::planted::{Mistake, makes};
 
@@ -187,6 +188,7 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
 /// Runs the calls of several clients, one after another. A limit undoes all of them.
 fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
+    let mut owed = Owed::default();
     for call in calls {
         let start = reply.len();
         match space.call(&arguments_of(call).ok_or(MALFORMED)?, reply) {
@@ -198,6 +200,9 @@ fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Out
             }
         }
         whole::check_reply(space, reply)?;
+        if space.rules().locks_keys() {
+            owed.check(space)?;
+        }
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::calls::Outcome;
 use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::commands::blocking::has_watchers;
 use crate::locks::conflicts::{Conflict, Locker, find};
 use crate::locks::leases::{self, LEASE_MS};
 use crate::locks::queue::{self, Turn};
@@ -23,17 +24,23 @@ const LAPSED: Failure = fixed(
 );
 
 /// `LOCKS TAKE`. It waits for nobody, so anybody may wait for it.
+///
+/// One command may fill a `recurring` key and another empty it. A client that waits for several groups could not be served between
+/// the two, so it gets no such key where there may be one.
 pub(crate) fn take(
     space: &mut Keyspace<'_>,
     (nonce, ticket): (u64, u64),
-    mut keys: Vec<KeyLock>,
+    (mut keys, recurring): (Vec<KeyLock>, &[KeyLock]),
     reply: &mut Reply,
 ) {
     let (keeper, tables) = (space.slot, space.tables_mut());
     let (turn, can_keep) = (Turn::of(tables, keeper, ticket), !queue::is_leaving(tables, keeper));
     let is_free = |key: KeyLock| {
         can_keep
-            && key.slot().is_some_and(|slot| tables.serves(slot))
+            && key.slot().is_some_and(|slot| {
+                tables.serves(slot)
+                    && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
+            })
             && find(tables, key, |it| it.kind.is_granted() || turn.follows(it)).is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();

@@ -32,13 +32,10 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             queue::leave(space.tables_mut(), slot, word(ticket)?);
             reply.ok();
         }
-        (Verb::Take, &[nonce, ticket, keys]) => {
-            pipelines::take(
-                space,
-                (word(nonce)?, word(ticket)?),
-                KeyLock::read_list(keys).ok_or(MALFORMED)?,
-                reply,
-            );
+        (Verb::Take, &[nonce, ticket, keys, recurring]) => {
+            let list = |bytes| KeyLock::read_list(bytes).ok_or(MALFORMED);
+            let keys = (list(keys)?, &list(recurring)?[..]);
+            pipelines::take(space, (word(nonce)?, word(ticket)?), keys, reply);
         }
         (Verb::Watch, &[id, _, left_ms, b"ONCE", token, sequence]) => {
             blocking::tell_watcher(

@@ -14,7 +14,7 @@ pub(super) fn take(nonce: u64, keys: &[&str]) -> Vec<u8> {
     let (mut locks, mut bytes) = (keys.iter().map(lock).collect(), Vec::new());
     KeyLock::normalize(&mut locks);
     KeyLock::write_list(&locks, &mut bytes);
-    Verb::Take.call(&[&nonce.to_le_bytes(), &(u64::MAX - 1).to_le_bytes(), &bytes])
+    Verb::Take.call(&[&nonce.to_le_bytes(), &(u64::MAX - 1).to_le_bytes(), &bytes, &[]])
 }
 
 fn transaction(since: u64) -> Transaction {
@@ -155,4 +155,22 @@ fn a_key_that_was_reserved_in_vain_passes_to_the_next_watcher() {
     }
     assert!(woken.iter().all(|it| it.len() == 1) && woken[0] != woken[1], "{woken:?}");
     assert_eq!(host.there("LLEN o"), ":1");
+}
+
+/// Otherwise the work for one entry grows with the square of the readers.
+#[test]
+fn a_reader_that_leaves_wakes_no_other_again() {
+    let (mut host, ids) = (Host::new(), [b"1", b"2", b"3"]);
+    for id in ids {
+        let read: [&[u8]; 6] = [b"XREAD", b"BLOCK", b"0", b"STREAMS", b"o", b"0"];
+        let words = [&[&id[..], &[1; 8], &[9; 8]], &read[..]].concat();
+        assert!(host.step(other(), &Verb::Watch.call(&words)).starts_with(WAITING));
+    }
+    host.there("XADD o 1-1 f v");
+    assert_eq!(host.machine.take_served().len(), ids.len());
+    for id in ids {
+        host.step(other(), &Verb::Unwatch.call(&[id]));
+        assert_eq!(host.machine.take_served(), []);
+    }
+    assert_eq!(host.there("DEL o"), ":1");
 }
