@@ -141,9 +141,10 @@ impl Bank {
         let at = self.tellers.iter().position(|it| it.number == number).expect("it has it");
         let caller = &mut self.tellers[at].caller;
         let Some(reply) = caller.handle(happened, world, ledger) else { return Ok(()) };
-        let (command, _) = caller.command.take().expect("it was answered");
+        let (command, began) = caller.command.take().expect("it was answered");
         if matches!(&reply, Reply::Error(error) if TOO_EARLY.iter().any(|it| error.starts_with(it)))
         {
+            caller.maybe_repeat((command, began), world);
             return Ok(());
         }
         let Some(event) = self.judge(at, &reply) else {

@@ -65,6 +65,14 @@ impl Caller {
         self.sequence += 1;
     }
 
+    /// A gateway has refused the command unseen. It is sent again if an earlier copy under `ONCE` may have run.
+    pub(super) fn maybe_repeat(&mut self, command: (String, Time), world: &mut World) {
+        if self.failures > 0 && !self.is_bare {
+            self.command = Some(command);
+            self.fail(world);
+        }
+    }
+
     /// Sends what is due, and has the client woken for the next attempt or at `rests_until`.
     pub(super) fn serve(&mut self, rests_until: Time, world: &mut World) {
         // A machine that is switched off for good never resets its connections.

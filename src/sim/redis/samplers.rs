@@ -230,7 +230,8 @@ impl Round {
             return Ok(());
         }
         let has_tip = |tip| self.sample.command.tips.contains(&Tip(tip));
-        let tells_times = self.sample.words.iter().any(|word| word == "FULL" || word == "CLAIM");
+        let is_timed = |word: &String| ["FULL", "CLAIM", "HTTL", "HPTTL"].contains(&word.as_str());
+        let tells_times = self.sample.words.iter().any(is_timed);
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
             (Step::Command, ..) if has_tip("nondeterministic_output") || tells_times => true,

@@ -156,7 +156,8 @@ fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
         ["HPERSIST {t}h FIELDS 3 0 1 2", "HSETEX {t}g PX 1 FIELDS 1 a 1", "HGETALL {t}h"];
     let mut call = vec![b"EXEC".to_vec(), b"0".to_vec()];
     call.extend(commands.map(|words| call_of(words.split(' '))));
-    assert!(host.call(&call).starts_with("-ERR"));
+    let reply = host.call(&call);
+    assert!(reply.starts_with("-EXECABORT") && reply.contains("reply would exceed"), "{reply}");
     assert_eq!(host.machine.next_expiry(), Some(2_000));
     host.now_ms = 2_000;
     host.script("HLEN {t}h => :2");
