@@ -38,7 +38,7 @@ pub struct Terms {
     pub ticket: u64,
     /// It is the command of a blocked client for which a key is reserved.
     pub is_woken: bool,
-    /// Several calls share it, and none may take what an earlier one has brought for a blocked client.
+    /// Several calls share it, and none may use a key that an earlier one has filled for a blocked client.
     pub is_shared: bool,
     /// 0 if the coordinator knows no group's clock.
     pub date: u64,

@@ -78,8 +78,8 @@ pub(super) struct Member {
     call: Rope,
     work: Box<Merged>,
     needs: Vec<Need>,
-    /// A transaction that it shared was refused, and later commands of its pipeline wait for it.
-    is_alone: bool,
+    /// The size of its batch, at most. It is low if one was refused, and later commands of its pipeline wait for it.
+    members_max: usize,
 }
 
 #[derive(Debug, Default)]
@@ -135,7 +135,7 @@ impl Merger {
             call,
             work,
             needs,
-            is_alone: false,
+            members_max: usize::MAX,
         });
         self.has_changed = true;
     }
@@ -176,14 +176,17 @@ impl Merger {
         members
     }
 
-    /// Those that are to try again by themselves stay here if they have an order to keep.
+    /// Those that are to try again stay here if they have an order to keep. They go in batches of 1, 1, 2, 4 and so on, so
+    /// one that must be alone does not cost each of the others a transaction.
     fn take_back_pipelines(&mut self, members: &mut Vec<(Member, Told)>) {
         let mut counts = Map::<_, usize>::default();
         for member in members.iter().map(|it| &it.0).chain(&self.waiting) {
             *counts.entry(member.pending.connection).or_default() += 1;
         }
         let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
-        self.waiting.splice(..0, ordered.map(|(member, _)| Member { is_alone: true, ..member }));
+        let sizes = (0_usize..).map(|at| 1 << at.max(1).ilog2());
+        let ordered = ordered.zip(sizes).map(|((it, _), members_max)| Member { members_max, ..it });
+        self.waiting.splice(..0, ordered);
     }
 
     /// Takes out all that can go, and returns the new batches. One that stays keeps later ones off its keys, so it cannot
@@ -232,7 +235,7 @@ impl Batch {
             Entry::Nobody => false,
         };
         is_open
-            && !(member.is_alone || self.members[0].is_alone)
+            && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
             && self.home.zip(member.work.home).is_none_or(|(own, other)| own == other)

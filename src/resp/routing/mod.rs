@@ -12,6 +12,7 @@ mod merging;
 mod multi_step;
 mod pipeline;
 mod pipeline_lock;
+mod recurring;
 mod registry;
 mod resolver;
 mod sequencer;
@@ -20,7 +21,6 @@ mod state;
 mod survey;
 mod transaction;
 mod waiting;
-mod writes;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};
 pub(crate) use registry::{READ, TOO_OLD, WRITE};

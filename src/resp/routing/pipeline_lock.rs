@@ -14,7 +14,7 @@ use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ANY_OWNER, TAKEN, Verb};
 
 use super::pipeline::Pipeline;
-use super::writes::Writes;
+use super::recurring::{may_fill, recurring};
 use crate::connection::{Pending, Sequenced, Shape};
 use crate::context::Context;
 use crate::plan::Way;
@@ -62,7 +62,8 @@ struct Part {
     /// The slot that keeps its record.
     keeper: Slot,
     keys: Vec<KeyLock>,
-    writes: Writes,
+    /// Those that a command may fill; from its first call on, only those of them that recur.
+    filled: Vec<KeyLock>,
     /// Those that the group has not granted, once it has said so.
     refused: Option<Vec<KeyLock>>,
     /// Its commands that have no outcome.
@@ -94,13 +95,13 @@ impl PipelineLock {
         let parts = commands.iter().map(|command| {
             let (keeper, group) = (command.slot, cx.view.group_of(command.slot));
             let at = self.parts.iter().position(|part| part.group == group).unwrap_or_else(|| {
-                let (keys, writes, refused, in_flight, is_scattered, is_released) =
+                let (keys, filled, refused, in_flight, is_scattered, is_released) =
                     Default::default();
                 self.parts.push(Part {
                     group,
                     keeper,
                     keys,
-                    writes,
+                    filled,
                     refused,
                     in_flight,
                     is_scattered,
@@ -109,8 +110,8 @@ impl PipelineLock {
                 self.parts.len() - 1
             });
             self.parts[at].keys.extend_from_slice(pipeline.keys_of(command));
-            if !command.reads() {
-                self.parts[at].writes.add(command.pending.command.id, pipeline.keys_of(command));
+            if may_fill(command.pending.command) {
+                self.parts[at].filled.extend_from_slice(pipeline.keys_of(command));
             }
             self.bytes += command.call.len();
             at
@@ -126,21 +127,21 @@ impl PipelineLock {
         (self.began, self.deadline, self.awaited) = (cx.now, cx.now + PATIENCE, self.parts.len());
         let ticket = self.ticket.unwrap_or(u64::MAX - 1).to_le_bytes();
         for (part, at) in self.parts.iter_mut().zip(0..) {
-            KeyLock::normalize(&mut part.keys);
-            let mut keys = Vec::new();
+            // A lock that has queued asks twice, and its keys have lost their repeats by then.
+            if self.phase == Phase::Queued || self.ticket.is_none() {
+                part.filled = recurring(&mut part.keys, std::mem::take(&mut part.filled));
+                KeyLock::normalize(&mut part.keys);
+            }
+            let (mut keys, mut filled) = (Vec::new(), Vec::new());
             KeyLock::write_list(&part.keys, &mut keys);
+            KeyLock::write_list(&part.filled, &mut filled);
             let (call, shape) = match self.phase {
                 Phase::Queued => (
                     Verb::Await.call(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
                     Sequenced::Queue(self.nonce),
                 ),
                 _ => (
-                    Verb::Take.call(&[
-                        &self.nonce.to_le_bytes(),
-                        &ticket,
-                        &keys,
-                        &part.writes.recurring(),
-                    ]),
+                    Verb::Take.call(&[&self.nonce.to_le_bytes(), &ticket, &keys, &filled]),
                     Sequenced::Lock(self.nonce, at),
                 ),
             };

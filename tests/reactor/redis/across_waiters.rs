@@ -58,6 +58,7 @@ fn so_it_does_in_a_pipeline_across_groups() {
         [multi("RPUSH b x; INCR c"), multi("LPOP b; INCR c")].join("\r\n"),
         [multi("INCR c; RPUSH b x"), multi("INCR c; LPOP b")].join("\r\n"),
         multi("RPUSH b x; INCR c") + "\r\nDEL b c",
+        multi("RPUSH b x; INCR c"),
         "SET c 1\r\nSET d 1\r\nRPUSH b x\r\nSET e 1\r\nDEL b\r\nSET f 1\r\nSET g 1".to_owned(),
     ];
     for mut door in doors(3) {
@@ -65,7 +66,8 @@ fn so_it_does_in_a_pipeline_across_groups() {
         for wait in ["BLPOP a b 0", "BLPOP b 0"] {
             for pipeline in &pipelines {
                 block(&mut door, worker, wait);
-                let replies = door.call(writer, pipeline);
+                let replies = door.call(writer, &format!("{pipeline}\r\nEXISTS b {{a}}none"));
+                assert!(replies.ends_with(" :0"), "{wait}: {pipeline}: {replies}");
                 assert!(!replies.split(' ').any(|it| it.starts_with('-')), "{replies}");
                 assert_eq!(soon(&mut door, worker), "*2 $1 b $1 x", "{wait}: {pipeline}");
             }

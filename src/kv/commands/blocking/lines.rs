@@ -4,7 +4,6 @@ use sunstar_base::Slot;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
-use sunstar_store::table::records::LINE;
 
 use super::records::{KEPT_MS, place_of};
 use crate::calls::Outcome;
@@ -59,15 +58,15 @@ pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) 
     }
 }
 
-/// Marks a slot for as long as a watcher's lease lasts. Locks name keys by other hashes than lines do, so they cannot ask these.
-pub(super) fn note_watcher(space: &mut Keyspace<'_>, slot: Slot) {
-    let expiry = space.tables().now_ms(slot) + LEASE_MS;
-    space.tables_mut().live_cursor(slot, Name::of_record(&[LINE])).put_until(&[], expiry);
+/// The line in which all watchers of a slot stand too. Locks name keys by other hashes than lines do, so they cannot ask those
+/// of the keys.
+pub(super) fn line_of_slot(slot: Slot) -> u64 {
+    slot.number().into()
 }
 
-/// Whether a client may wait for a key of the slot, and for keys of other groups.
+/// Whether a client waits for a key of the slot, and for keys of other groups.
 pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
-    tables.live(slot, Name::of_record(&[LINE])).is_some()
+    tables.live(slot, Name::of_record(&place_of(line_of_slot(slot)).1)).is_some()
 }
 
 /// All waiters come back at the same moments, so that their renewals share log entries.

@@ -1,12 +1,10 @@
 //! Elements that are owed to waiting clients while several calls share one transaction.
 //!
-//! Waiters are served at its end, and not after each call. So no later call may take what an earlier one has brought.
+//! Waiters are served at its end, and not after each call. So no later call may use a key that an earlier one has filled
+//! for them.
 
-use std::collections::BTreeMap;
-
-use sunstar_base::Slot;
-use sunstar_base::scope::Scope;
-use sunstar_store::collection::Kind;
+use sunstar_store::indexes::{KeyLock, LockMode};
+use sunstar_store::table::Located;
 
 use super::lines::line_in;
 use crate::calls::Outcome;
@@ -14,44 +12,51 @@ use crate::calls::failure::limit;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::wait::line_of;
 
-#[derive(Default)]
 pub(crate) struct Owed {
-    /// How many of the created keys it has looked at.
-    seen: usize,
-    /// Those that somebody waits for, by their lines.
-    keys: BTreeMap<u64, Filled>,
-}
-
-struct Filled {
-    kind: Kind,
-    database: u8,
-    key: Vec<u8>,
-    length: usize,
+    /// Otherwise nothing is owed: the transaction has one call, or follows earlier rules.
+    is_shared: bool,
+    /// The keys that have been filled for somebody, sorted.
+    keys: Vec<KeyLock>,
+    /// How many of the transaction's created keys it has looked at.
+    created: usize,
 }
 
 impl Owed {
-    /// After each call. Fails if that has taken an element; the gateway then runs the calls one by one.
-    pub(crate) fn check(&mut self, space: &mut Keyspace<'_>) -> Outcome {
-        for &(kind, database, ref key) in space.created.iter().skip(self.seen) {
-            let line = line_of(kind, database, key);
-            if line_in(space, line).is_some() {
-                self.keys.entry(line).or_insert_with(|| Filled {
-                    kind,
-                    database,
-                    key: key.clone(),
-                    length: 0,
-                });
+    pub(crate) const fn new(is_shared: bool) -> Self {
+        Self { is_shared, keys: Vec::new(), created: 0 }
+    }
+
+    /// Runs the next call. Fails if that uses such a key; the gateway then runs the calls apart.
+    pub(crate) fn guard(
+        &mut self,
+        space: &mut Keyspace<'_>,
+        call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
+    ) -> Outcome {
+        let outcome = if self.keys.is_empty() { call(space) } else { self.run_beside(space, call) };
+        for (kind, database, key) in space.created.iter().skip(self.created) {
+            if self.is_shared && line_in(space, line_of(*kind, *database, key)).is_some() {
+                let key = KeyLock::of_key(Located::of_key(key), LockMode::Exclusive);
+                self.keys.insert(self.keys.partition_point(|&it| it < key), key);
             }
         }
-        self.seen = space.created.len();
-        for Filled { kind, database, key, length: before } in self.keys.values_mut() {
-            let length = space.within(Slot::of_key(key), Scope::of(*database), |space| {
-                space.collection(key, *kind).map_or(0, |it| it.len())
-            });
-            if length < std::mem::replace(before, length) {
-                return Err(limit("TRYAGAIN a waiting client goes first".to_owned()));
-            }
+        self.created = space.created.len();
+        outcome
+    }
+
+    fn run_beside(
+        &self,
+        space: &mut Keyspace<'_>,
+        call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
+    ) -> Outcome {
+        let earlier = space.usage.keys.take();
+        let outcome = call(space);
+        let used = space.usage.keys.replace(earlier);
+        let is_owed = used.iter().any(|key| key.conflict_with(&self.keys).is_some());
+        space.usage.keys.get_mut().extend(used);
+        if is_owed {
+            Err(limit("TRYAGAIN a waiting client goes first".to_owned()))
+        } else {
+            outcome
         }
-        Ok(())
     }
 }

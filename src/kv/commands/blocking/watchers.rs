@@ -12,7 +12,7 @@ use sunstar_store::table::records::WAITER;
 use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::locks::{LOCKS, READY};
 
-use super::lines::{forget, make_room, next_renewal, note_watcher, stand};
+use super::lines::{forget, line_of_slot, make_room, next_renewal, stand};
 use super::records::{ID_MAX, place_of};
 use super::reservations;
 use crate::calls::call::Call;
@@ -45,18 +45,18 @@ pub(crate) fn watch(
 ) -> Result<Option<usize>, Failure> {
     let watch =
         Watch::read(space, since, command).filter(|_| id.len() <= ID_MAX).ok_or(MALFORMED)?;
-    let lines: Vec<_> =
-        watch.keys.iter().map(|key| line_of(watch.kind, watch.call.scope.database, key)).collect();
-    let (name, slots) = (name_of(id), lines.iter().map(|&line| place_of(line).0));
+    let (name, slots) = (name_of(id), watch.keys.iter().map(|key| Slot::of_key(key)));
+    let own = watch.keys.iter().map(|key| line_of(watch.kind, watch.call.scope.database, key));
+    let mut lines: Vec<_> = own.chain(slots.clone().map(line_of_slot)).collect();
+    lines.dedup();
     slots.clone().try_for_each(|slot| space.check_served(slot))?;
     if space.record(&name).is_none() {
         make_room(space, &lines)?;
     }
-    slots.clone().for_each(|slot| note_watcher(space, slot));
     if space.tables().has_locks() {
         reservations::release(space, &name, slots);
     }
-    let ready = (0..lines.len())
+    let ready = (0..watch.keys.len())
         .find(|&at| !reservations::is_taken(space, watch.keys[at]) && watch.is_ready(space, at));
     if let Some(at) = ready {
         watch.reserve(space, &name, at);

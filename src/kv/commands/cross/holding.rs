@@ -110,7 +110,7 @@ fn grant(
     hold.remove(space);
     proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
-    let owed = proposal.terms.is_some_and(|it| it.is_shared).then(Owed::default);
+    let owed = Owed::new(proposal.terms.is_some_and(|it| it.is_shared));
     let (tried, usage) = space.using(proposal.usage(&hold), |space| {
         space.holding(bytes, |space| {
             hold.apply(space, |space| try_out(space, &requests, owed, reply))
@@ -153,7 +153,7 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
-    mut owed: Option<Owed>,
+    mut owed: Owed,
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
@@ -176,11 +176,10 @@ fn try_out(
             reply.ok();
             Ok(())
         } else {
-            call.run(space, &mut reply)
+            owed.guard(space, |space| call.run(space, &mut reply))
         };
         space.check_working_memory(receipt.copied() + 2 * reply.len())?;
         let outcome = whole::check_running(space, reply.len()).and(outcome);
-        let outcome = outcome.and_then(|()| owed.as_mut().map_or(Ok(()), |it| it.check(space)));
         if space.may_queue() {
             return Err(Failure::Held);
         }

@@ -188,10 +188,11 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
 /// Runs the calls of several clients, one after another. A limit undoes all of them.
 fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
-    let mut owed = Owed::default();
+    let mut owed = Owed::new(space.rules().locks_keys());
     for call in calls {
         let start = reply.len();
-        match space.call(&arguments_of(call).ok_or(MALFORMED)?, reply) {
+        let args = arguments_of(call).ok_or(MALFORMED)?;
+        match owed.guard(space, |space| space.call(&args, reply)) {
             Ok(()) => {}
             Err(failure) if failure.is_limit() => return Err(failure),
             Err(failure) => {
@@ -200,9 +201,6 @@ fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Out
             }
         }
         whole::check_reply(space, reply)?;
-        if space.rules().locks_keys() {
-            owed.check(space)?;
-        }
     }
     Ok(())
 }

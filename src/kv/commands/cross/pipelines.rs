@@ -25,7 +25,7 @@ const LAPSED: Failure = fixed(
 
 /// `LOCKS TAKE`. It waits for nobody, so anybody may wait for it.
 ///
-/// One command may fill a `recurring` key and another empty it. A client that waits for several groups could not be served between
+/// One command may fill a `recurring` key and another use it. A client that waits for several groups could not be served between
 /// the two, so it gets no such key where there may be one.
 pub(crate) fn take(
     space: &mut Keyspace<'_>,

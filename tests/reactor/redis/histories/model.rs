@@ -282,8 +282,14 @@ pub(super) fn with_sources(command: &str) -> String {
     lines.collect::<Vec<_>>().join("\r\n")
 }
 
-pub(super) fn uses(command: &str, key: &str) -> bool {
-    command.split([' ', ';']).any(|word| [key, "DBSIZE", "KEYS", "FLUSHDB"].contains(&word))
+/// Whether it matters to a command that the client in `wait` has been served from the key. A reader takes nothing, so no read
+/// can tell.
+pub(super) fn uses(command: &str, key: &str, wait: &str) -> bool {
+    let reads = |name| ["DBSIZE", "EXISTS", "KEYS", "WATCH", "XRANGE", "XREAD"].contains(&name);
+    command.split("; ").map(words).any(|words| {
+        !(wait.starts_with("XREAD") && reads(words[0]))
+            && words.iter().any(|word| [key, "DBSIZE", "KEYS", "FLUSHDB"].contains(word))
+    })
 }
 
 /// The timeout of a blocking command, if it has one.

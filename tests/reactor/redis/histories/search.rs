@@ -146,6 +146,10 @@ impl<'a> Search<'a> {
         let mut open: Vec<_> = self.open_calls(state).collect();
         open.sort_by_key(deadline);
         let horizon = deadline(&open[0]);
+        let wait_of = |client: usize| &self.calls[client][state.ended[client]].command;
+        let is_early = |call: &Call| {
+            woken.iter().any(|(key, &first)| uses(&call.command, key, wait_of(first)))
+        };
         open.retain(|&(client, call)| match self.served {
             Served::Eventually if model.is_ready(client) => true,
             _ if model.is_ready(client) && !model.is_overdue(client) => {
@@ -155,7 +159,7 @@ impl<'a> Search<'a> {
             _ if model.is_blocked(client) => {
                 timeout_ms(&call.command).is_some_and(|ms| call.sent + ms <= horizon)
             }
-            Served::BeforeTheKeyIsUsed if woken.keys().any(|key| uses(&call.command, key)) => false,
+            Served::BeforeTheKeyIsUsed if is_early(call) => false,
             _ => call.sent < horizon,
         });
         open

@@ -1,0 +1,27 @@
+//! Finds the keys that a pipeline may fill for a blocked client, and uses again.
+
+use sunstar_commands::{Command, Flags, Id};
+use sunstar_kv::KeyLock;
+
+/// Whether the command may bring what a blocked client waits for.
+#[inline]
+pub(super) fn may_fill(command: &Command) -> bool {
+    match command.id {
+        Id::Bitmap(_) | Id::Hash(_) | Id::HyperLogLog(_) | Id::Set(_) | Id::String(_) => false,
+        Id::MOVE | Id::RENAME | Id::RENAMENX => true,
+        id => command.has(Flags::DENYOOM) || !id.is_keyed(),
+    }
+}
+
+/// Those of the keys `filled` that come more than once among `all`, each of which is exclusive.
+pub(super) fn recurring(all: &mut [KeyLock], mut filled: Vec<KeyLock>) -> Vec<KeyLock> {
+    if !filled.is_empty() {
+        all.sort_unstable();
+    }
+    filled.retain(|&key| {
+        let (before, rest) = all.split_at(all.partition_point(|&it| it < key));
+        key.conflict_with(before).or_else(|| key.conflict_with(&rest[1..])).is_some()
+    });
+    KeyLock::normalize(&mut filled);
+    filled
+}
