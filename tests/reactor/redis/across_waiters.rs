@@ -162,6 +162,21 @@ fn one_entry_serves_all_readers_of_a_stream() {
 }
 
 #[test]
+fn a_reader_with_an_id_finds_its_entry_whenever_that_comes() {
+    for mut door in doors(3) {
+        let (reader, writer) = (door.connect_to(1), door.connect_to(2));
+        for step in 0..QUIET / 2 {
+            door.ask(reader, "XREAD BLOCK 0 STREAMS a b $ 0");
+            door.pass(step);
+            door.call(writer, "XADD b 1-1 f v");
+            let reply = "*1 *2 $1 b *1 *2 $3 1-1 *2 $1 f $1 v";
+            assert_eq!(soon(&mut door, reader), reply, "after {step} rounds");
+            assert_withdrawn(&mut door, writer, "XADD b 2-1 f v");
+        }
+    }
+}
+
+#[test]
 fn a_woken_waiter_takes_the_key_that_it_has_named_first() {
     for mut door in doors(1) {
         let (worker, writer) = (door.connect_to(1), door.connect_to(1));

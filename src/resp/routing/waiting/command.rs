@@ -6,7 +6,7 @@ use sunstar_base::{Micros, Slot, decimal};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::elements_of;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, NOTHING};
 use crate::plan::Work;
 use crate::protocol::{Args, INNER, keys};
 
@@ -15,6 +15,8 @@ const SHORTEST: &[u8] = b"0.001";
 
 /// So many seconds from now overflow a date in milliseconds.
 const ENDLESS: f64 = 9.223_37e15;
+
+type Ids = Vec<Vec<u8>>;
 
 /// A command that may wait.
 pub(crate) struct BlockingCommand<'a> {
@@ -110,7 +112,8 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// A transaction that reads the last entry of each stream that has `$`. They are read at one moment, or a reply could have
-    /// one half of a transaction and never the other.
+    /// one half of a transaction and never the other. If other streams have IDs, the command itself comes last: it does not
+    /// wait if these have entries at that moment.
     pub(super) fn last_entries(&self) -> Option<Work> {
         let (mut calls, mut work) = (Vec::new(), Work { is_transaction: true, ..Work::default() });
         for (key, _) in self
@@ -126,7 +129,28 @@ impl<'a> BlockingCommand<'a> {
             work.slots.push(Slot::of_key(key));
             work.key_counts.push(1);
         }
+        if !calls.is_empty() && self.has_ids() {
+            push_argument(&mut calls, &self.whole(&[]));
+            work.slots.extend(self.keys.iter().map(|key| Slot::of_key(key)));
+            work.key_counts.push(self.keys.len());
+        }
         (!calls.is_empty()).then(|| Work { calls: calls.into(), ..work })
+    }
+
+    /// From the reply to [`Self::last_entries`]: the IDs, and the command's own reply if it has found something. A wrong type is
+    /// left to a try, which may have another error to tell first.
+    pub(super) fn read_last_entries<'r>(&self, reply: &'r [u8]) -> Option<(Ids, Option<&'r [u8]>)> {
+        let id_in = |entries: &[u8]| {
+            let line = entries.split(|&byte| byte == b'\n').nth(3);
+            line.map_or(&b"0-0"[..], <[u8]>::trim_ascii_end).to_vec()
+        };
+        let mut replies = elements_of(reply)?;
+        let own = replies.pop_if(|_| self.has_ids()).filter(|it| *it != NOTHING && it[0] != b'-');
+        Some((replies.into_iter().map(id_in).collect(), own))
+    }
+
+    fn has_ids(&self) -> bool {
+        self.ids().any(|id| id != b"$")
     }
 
     /// For each key that it waits for, a read that shows whether something is there.
@@ -172,19 +196,6 @@ impl<'a> BlockingCommand<'a> {
         self.scope
             .around(&[call_of([self.command.name.to_ascii_uppercase()]), call_of(words)].concat())
     }
-}
-
-/// The IDs in the reply to [`BlockingCommand::last_entries`]. A wrong type is left to `XREAD` itself, which may have another
-/// error to tell first.
-pub(super) fn last_ids_in(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let id_in = |entries: &[u8]| {
-        entries
-            .split(|&byte| byte == b'\n')
-            .nth(3)
-            .map_or(&b"0-0"[..], <[u8]>::trim_ascii_end)
-            .to_vec()
-    };
-    Some(elements_of(reply)?.into_iter().map(id_in).collect())
 }
 
 /// The timeout of a read of streams. If it is malformed, the first try says so.

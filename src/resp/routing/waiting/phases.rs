@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_commands::Command;
 
-use super::command::{BlockingCommand, last_ids_in};
+use super::command::BlockingCommand;
 use super::tries::wait_in;
 use super::watchers::{self, News};
 use crate::blocking::new_name;
@@ -69,7 +69,15 @@ impl Router {
             }
             (_, Some(Err(error))) => state.fail(&error),
             (WaitPhase::Resolving, Some(Ok(reply))) => {
-                let Some(ids) = last_ids_in(&reply) else { return state.fail(UNREADABLE) };
+                let Some((ids, found)) = command.read_last_entries(&reply) else {
+                    return state.fail(UNREADABLE);
+                };
+                // Only a try is remembered, or tracked.
+                if let Some(found) =
+                    found.filter(|_| command.once.is_none() && state.tracking.is_none())
+                {
+                    return state.reply(|writer| write_encoded(found, writer));
+                }
                 for watcher in &mut wait.watchers {
                     watcher.command = command.watched(&watcher.positions, &ids);
                 }
