@@ -30,6 +30,9 @@ const LEGS: [&str; 2] = ["{leg0}", "{leg4}"];
 /// The time of the undisturbed group. No drawn date is near it, or near the cluster's.
 const NOW: WallTime = WallTime(1_700_000_000_000_000);
 
+/// Replies to commands with these words depend on the clocks. A deadline's date does too, because a lifetime is elapsed time.
+const TIMED: [&str; 6] = ["CLAIM", "FULL", "HEXPIRETIME", "HPEXPIRETIME", "HPTTL", "HTTL"];
+
 /// Its arguments are commands, each behind its length.
 const FILL: &str = "local at = 1
     while ARGV[at] do redis.call(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end";
@@ -230,8 +233,7 @@ impl Round {
             return Ok(());
         }
         let has_tip = |tip| self.sample.command.tips.contains(&Tip(tip));
-        let is_timed = |word: &String| ["FULL", "CLAIM", "HTTL", "HPTTL"].contains(&word.as_str());
-        let tells_times = self.sample.words.iter().any(is_timed);
+        let tells_times = self.sample.words.iter().any(|word| TIMED.contains(&word.as_str()));
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
             (Step::Command, ..) if has_tip("nondeterministic_output") || tells_times => true,
