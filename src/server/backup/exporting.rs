@@ -77,7 +77,9 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         // The first slot has the libraries, which decide the version in the header.
         let writer = writer.get_or_insert_with(|| {
             let libraries = content.libraries().into_iter().filter(|_| has_functions);
-            Writer::with_libraries(file.as_file(), libraries).for_redis_8_8(is_for_redis_8_8).for_valkey(matches.get_flag("for-valkey"))
+            Writer::with_libraries(file.as_file(), libraries)
+                .for_redis_8_8(is_for_redis_8_8)
+                .for_valkey(matches.get_flag("for-valkey"))
         });
         for database in content.databases() {
             writer.select(database);
@@ -85,7 +87,7 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
                 writer.string(key, &value, date(expiry)).map_err(unwritable)?;
             }
             for (key, mut value, expiry) in content.collections(database) {
- value.postpone(ahead);
+                value.postpone(ahead);
                 if !is_for_redis_8_8 && !is_warned && value.is_disputed() {
                     is_warned = true;
                     note(&format!(
