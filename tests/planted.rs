@@ -75,6 +75,8 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("HeldRunFrozen", &["redis::across_keyspace::a_held_run"]),
     ("MergedRepliesSwapped", &["redis::across::transactions_on_the_same"]),
     ("OwnDates", &["redis::across_time::"]),
+    ("RehearsedReadIgnored", &["redis::across_scripts::a_key_that_was_only_read"]),
+    ("RehearsalNotValidated", &["redis::across_scripts::reads_see"]),
     ("RoomPromisedTwice", &["memory::groups_"]),
     ("ImagesOutgrowRoom", &["memory::images::"]),
     ("FullMemoryRefusesFrames", &["refusals::"]),

@@ -134,6 +134,16 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
+    /// Whether a gateway runs scripts across groups itself, on copies of their keys.
+    pub const fn has_rehearsals(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether `SCAN` in a script can stop within a slot.
+    pub const fn scans_within_slots(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether a group runs no command that follows one which it cannot run now.
     pub const fn stops_chains(self) -> bool {
         self.0 >= Self::FIFTH.0

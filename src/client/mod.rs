@@ -66,6 +66,6 @@ pub use sunstar_tls::{ClientTls, TlsError};
 #[doc(hidden)]
 pub mod crossing {
     pub use sunstar_txn::coordinator::{
-        Buffer, Coordinator as Crossing, Course, Drafting, Event, Failure, Host, Miss, Told,
+        Buffer, Coordinator as Crossing, Event, Failure, Host, Told,
     };
 }

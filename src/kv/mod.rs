@@ -34,6 +34,7 @@
 //! **Calls and replies beyond a frame** travel in pieces, which wait in records: `commands/entry/stage`.
 //!
 //! **Transactions across groups** (`commands/cross`) lock keys, for which others then wait in a queue: `locks`.
+//! A gateway runs those whose commands depend on each other with these same handlers: `commands/rehearsal`.
 //!
 //! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
 //! nothing that is due is seen by a command or a read, and entries remove it little by little.
@@ -71,7 +72,8 @@ pub use self::api::lookups::Lookups;
 #[doc(hidden)]
 pub use self::calls::named_keys::{lock_of, named_keys};
 pub use self::commands::dispatch::only_shrinks;
-pub use self::commands::entry::draft::{Draft, Drafter};
+pub use self::commands::entry::draft::draft;
+pub use self::commands::rehearsal::{Rehearsal, Setting, Situation};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
 pub use self::machine::slices::{Sliced, Suspended};

@@ -83,4 +83,8 @@ sunstar_base::planted_bugs! {
     ReservationLeftBehind,
     /// Each slot of a transaction goes by its own clock.
     OwnDates,
+    /// A rehearsed transaction commits although a key that it has only read has changed.
+    RehearsedReadIgnored,
+    /// A rehearsal that only reads does not look at its keys a second time.
+    RehearsalNotValidated,
 }

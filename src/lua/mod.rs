@@ -25,7 +25,7 @@ mod reply;
 mod shebang;
 mod suspension;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 
 use interpreter::{Interpreter, LIMITS, Limits};
 pub use shebang::{Flags, flags_of};
@@ -59,7 +59,7 @@ pub trait Host {
         false
     }
 
-    /// Whether `redis.log` writes. It does not in a run whose replies are guessed.
+    /// Whether `redis.log` writes. At cluster version 4 it does not in a run whose replies are guessed.
     fn logs(&self) -> bool {
         true
     }
@@ -134,10 +134,13 @@ pub struct Function {
     pub flags: Flags,
 }
 
+/// Interpreters of one kind that a thread keeps. Opening one takes as long as a hundred short scripts.
+const SPARE_MAX: usize = 32;
+
 thread_local! {
-    /// By whether it collects garbage, and has a clock. Absent while it is in use: a script that starts while
-    /// another is suspended opens one of its own.
-    static SPARE: [Cell<Option<Box<Interpreter>>>; 4] = const { [const { Cell::new(None) }; 4] };
+    /// Those that are not in use, by whether they collect garbage, and have a clock. A script that is suspended keeps its own.
+    #[expect(clippy::vec_box, reason = "one is taken out for each call, and is large")]
+    static SPARE: RefCell<[Vec<Box<Interpreter>>; 4]> = RefCell::default();
 }
 
 /// Those of the newest cluster version.
@@ -145,17 +148,20 @@ const NEWEST: Limits = Limits { collects_garbage: true, has_clock: true, ..LIMIT
 
 fn with_interpreter<T>(limits: Limits, work: impl FnOnce(&mut Interpreter) -> T) -> T {
     let which = 2 * usize::from(limits.collects_garbage) + usize::from(limits.has_clock);
-    let spare = SPARE.with(|spare| spare[which].take());
+    let spare = SPARE.with_borrow_mut(|spare| spare[which].pop());
     let mut interpreter = spare.unwrap_or_else(|| Box::new(Interpreter::new(limits)));
     let result = work(&mut interpreter);
-    SPARE.with(|spare| spare[which].set(Some(interpreter)));
+    SPARE.with_borrow_mut(|spare| {
+        let has_room = spare[which].len() < SPARE_MAX;
+        spare[which].extend(has_room.then_some(interpreter));
+    });
     result
 }
 
 /// Closes this thread's interpreters. What they have cached changes no result, but collecting garbage walks over it, so it
 /// moves the ends of slices: a simulated run starts without.
 pub fn close_interpreters() {
-    SPARE.with(|spare| spare.iter().for_each(|interpreter| interpreter.set(None)));
+    SPARE.take();
 }
 
 /// Runs a script or function as part of the meter's current call, and returns its reply or error in stored RESP3.

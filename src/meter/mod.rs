@@ -18,7 +18,7 @@ mod task;
 
 use std::cell::Cell;
 
-pub use task::{Progress, Task, around_pauses};
+pub use task::{Progress, Task, around_pauses, pause};
 
 /// Bytes that are copied, compared or hashed in the time of one instruction.
 const BYTES_PER_INSTRUCTION: u64 = 16;
@@ -130,7 +130,7 @@ pub fn charge(work: u64) {
         spent >= meter.slice_end.get()
     });
     if is_over {
-        task::pause();
+        pause();
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{METER, terms, used};
 const STACK_BYTES: usize = 4 << 20;
 
 /// Stacks that a thread keeps for later tasks.
-const SPARE_STACKS_MAX: usize = 2;
+const SPARE_STACKS_MAX: usize = 32;
 
 scoped_thread_local!(
     /// Suspends the running task.
@@ -115,10 +115,10 @@ pub fn around_pauses<T>(keep: &dyn Fn(&dyn Fn()), work: impl FnOnce() -> T) -> T
     PAUSE.with(|pause| PAUSE.set(&|| keep(pause), work))
 }
 
-/// Suspends the running task, if there is one.
+/// Suspends the running task, if there is one and it is not cancelled.
 #[cold]
 #[inline(never)]
-pub(crate) fn pause() {
+pub fn pause() {
     if PAUSE.is_set() && !METER.with(|meter| meter.is_cancelled.get()) {
         // The inner scope sets this task's function again when the task goes on.
         PAUSE.with(|pause| PAUSE.set(&go_on, pause));

@@ -83,6 +83,11 @@ impl<'a> Answer<'a> {
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
     }
 
+    /// The primary's fence, which follows `Aborted` in the answer to `COMMIT`.
+    pub fn fence(bytes: &[u8]) -> Option<u64> {
+        take_word(&mut bytes.strip_prefix(&[7])?)
+    }
+
     /// `None` if the bytes are something else, such as a reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (&(mut sign), mut rest) = bytes.split_first()?;

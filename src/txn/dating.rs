@@ -67,6 +67,12 @@ impl Validity {
         }
     }
 
+    /// That of a slot which goes by another date. Its dates say nothing to the others.
+    #[must_use]
+    pub fn apart(self) -> Self {
+        Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
+    }
+
     /// Whether a key had expired by the time that all were locked.
     pub const fn has_lapsed(self) -> bool {
         self.expiry <= self.locked_at

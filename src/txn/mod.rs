@@ -8,6 +8,8 @@
 //!             ──RUN─────────────────▶ each other slot;  then FORGET at the primary
 //! ```
 //!
+//! A call whose commands depend on each other's replies is [rehearsed](rehearsal) instead of tried.
+//!
 //! Stored calls and released fields have words of their own:
 //!
 //! | There | Means |
@@ -23,6 +25,8 @@ pub mod dating;
 pub mod encoding;
 pub mod locks;
 mod planted;
+mod reads;
+pub mod rehearsal;
 mod slot_ranges;
 mod step;
 pub mod traces;
@@ -30,6 +34,7 @@ mod transaction;
 
 pub use answer::{Answer, FOREIGN, STRAYED};
 pub use planted::PLANTED_BUGS;
+pub use reads::{READS, ReadKeys};
 pub use slot_ranges::SlotRanges;
 pub use step::{CLAIMED_MAX, CROSS, EACH, RUNS, Step, WITHIN};
 pub use transaction::{NO_FENCE, Transaction, Unfinished};

@@ -59,9 +59,15 @@ pub enum Step {
     Age,
     /// Reads many slots, once the claims have ended that it has found at first.
     Past,
+    /// Reads for a rehearsal: tells of keys, and executes commands on copies of them.
+    Ask,
+    /// Locks a rehearsal's keys, and tells whether they are as it has found them.
+    Prepare,
+    /// The same at the primary, where its writes then stand, and decide the transaction.
+    Commit,
 }
 
-const NAMES: [(Step, &[u8]); 15] = [
+const NAMES: [(Step, &[u8]); 18] = [
     (Step::Local, b"LOCAL"),
     (Step::Peek, b"PEEK"),
     (Step::Stamp, b"STAMP"),
@@ -77,6 +83,9 @@ const NAMES: [(Step, &[u8]); 15] = [
     (Step::Release, b"RELEASE"),
     (Step::Age, b"AGE"),
     (Step::Past, b"PAST"),
+    (Step::Ask, b"ASK"),
+    (Step::Prepare, b"PREPARE"),
+    (Step::Commit, b"COMMIT"),
 ];
 
 impl Step {

@@ -20,8 +20,7 @@ pub struct Transaction {
     pub fence: u64,
     /// How long others leave it alone before they end it.
     pub lease_ms: u32,
-    /// How often further clients' calls have joined it. They must not run at a time before they were sent, so each hold
-    /// takes its time anew when this changes.
+    /// A hold takes its time anew when this changes. Only gateways of cluster version 4 count here.
     pub joins: u8,
 }
 

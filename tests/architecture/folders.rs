@@ -31,6 +31,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "cross",
             "transactions",
             "scripts",
+            "rehearsal",
             "entry",
         ],
     ),

@@ -3,6 +3,7 @@
 use sunstar_base::Slot;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{Command, Flags, Id};
+use sunstar_txn::{READS, ReadKeys};
 
 use super::arguments::Args;
 use super::failure::{Outcome, unknown_command};
@@ -78,6 +79,26 @@ impl<'a> Call<'a> {
 }
 
 impl Keyspace<'_> {
+    /// If a call begins with `READS`: notes from now on what its scripts read. Returns the rest.
+    #[inline]
+    pub(crate) fn maybe_note_reads<'a, 'b>(&mut self, args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
+        match args {
+            [READS, _, ..] if self.rules().has_rehearsals() => {
+                self.read_keys = Some(ReadKeys::default());
+                &args[1..]
+            }
+            _ => args,
+        }
+    }
+
+    /// Ends the reply of such a call.
+    #[inline]
+    pub(crate) fn tell_reads(&mut self, reply: &mut Reply) {
+        if let Some(keys) = self.read_keys.take() {
+            reply.encoded(&keys.into_bytes());
+        }
+    }
+
     /// Looks a call up and executes it.
     pub(crate) fn call(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         Call::resolve(self, args).run(self, reply)

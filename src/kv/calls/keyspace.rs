@@ -1,5 +1,6 @@
 //! The keys as commands see them: nothing that is due, nothing outside the scope of the call.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -17,6 +18,7 @@ use sunstar_store::encoding::content_hash;
 use sunstar_store::slots::{KeyCursor, Mark, SlotTables};
 use sunstar_store::string::{LongString, Text};
 use sunstar_store::table::{Entry, Name};
+use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
@@ -53,6 +55,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) brings_data: bool,
     /// Whether a script runs the current command.
     pub(crate) is_scripted: bool,
+    /// What its scripts have read, if its client wants to know.
+    pub(crate) read_keys: Option<ReadKeys>,
     /// The sources that the call's scripts name.
     pub(crate) sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// Whether a blocking command may wait.
@@ -75,6 +79,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) diverts: bool,
     /// While it does so: what it asks of other slots than its own.
     pub(crate) remote: Option<Box<Remote>>,
+    /// At a gateway, which has no keys: what its dispatcher needs to get at them (`commands/rehearsal`).
+    pub(crate) rehearsal: Option<Box<dyn Any>>,
     /// The slots that stand for the whole keyspace, while a transaction works on one of its runs.
     pub(crate) run: Option<RangeInclusive<Slot>>,
     /// Bytes that such a transaction puts before the call's reply.
@@ -149,6 +155,7 @@ impl<'a> Keyspace<'a> {
             working_bytes: 0,
             brings_data: false,
             is_scripted: false,
+            read_keys: None,
             sources: BTreeMap::new(),
             attempt: Attempt::Only,
             positions: Vec::new(),
@@ -160,6 +167,7 @@ impl<'a> Keyspace<'a> {
             staged_value: None,
             diverts: false,
             remote: None,
+            rehearsal: None,
             run: None,
             reply_head: 0,
             usage: Usage::new(Role::Command),
@@ -470,6 +478,15 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
         self.note_created(key, collection.kind());
         self.cursor(key).put_collection(collection, expiry);
+    }
+
+    /// Sets a key to the value of an entry whose slot's time is so many milliseconds behind.
+    pub(crate) fn store_copy(&mut self, key: &[u8], (entry, expiry): (&Entry, u64), behind: i64) {
+        if let Some(kind) = entry.kind() {
+            self.note_created(key, kind);
+        }
+        let expiry = if expiry == 0 { 0 } else { expiry.saturating_add_signed(behind).max(1) };
+        self.cursor(key).put_copy(entry, behind, expiry);
     }
 
     /// Has the waiters of a key served after the call.

@@ -106,7 +106,7 @@ impl Keyspace<'_> {
 
     #[inline]
     fn reply_bound(&self, may_be_long: bool, room: usize) -> Bound {
-        let bound = Bound::of(may_be_long.then(|| self.tables().bytes()));
+        let bound = Bound::of(may_be_long.then(|| self.state().data_bytes()));
         if !self.counts_working_memory() {
             return bound;
         }

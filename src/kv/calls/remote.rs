@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A reply depends on the slot's earlier requests, so it counts only if those were the same too. A request without a
-//! reply is noted, and the call goes on with a guess, to find further ones. All that it does is then undone.
+//! reply is noted, and the call goes on without, to find further ones. All that it does is then undone.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use sunstar_txn::SlotRanges;
 use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 
 use super::failure::{Failure, fixed_limit, limit, worded};
-use super::hints::Hints;
+use super::version4::hints::Hints;
 
 /// What stands in a receipt for a limit that the request has met. Its words follow.
 pub(crate) const LIMIT: u8 = 0;
@@ -45,11 +45,11 @@ pub(crate) struct Remote {
     pub(crate) runs: Option<SlotRanges>,
     /// The call has met a command on the whole keyspace, and has no runs.
     pub(crate) needs_runs: bool,
-    /// It has met a command that a draft does not help, such as one that asks for the time.
+    /// It has met a command that a draft does not help.
     pub(crate) needs_home: bool,
     /// A script has asked for the time.
     pub(crate) has_told_time: bool,
-    /// In an entry they begin empty, so that all replicas guess alike.
+    /// Of a script, which only clusters of version 4 and their clients have tried at a home.
     pub(crate) hints: Hints,
 }
 
@@ -151,9 +151,9 @@ impl Remote {
             .collect()
     }
 
-    /// The same in the order of their first use.
-    pub(crate) fn needs_by_first_use(&self, wants_all: bool) -> Vec<(Slot, Vec<u8>)> {
-        let mut needs: Vec<_> = self.asked().filter(|(_, it)| wants_all || it.differs()).collect();
+    /// All of them, in the order of their first use.
+    pub(crate) fn needs_by_first_use(&self) -> Vec<(Slot, Vec<u8>)> {
+        let mut needs: Vec<_> = self.asked().collect();
         needs.sort_by_key(|(_, it)| it.first_use);
         needs.into_iter().map(|(slot, it)| (slot, it.requests.clone())).collect()
     }

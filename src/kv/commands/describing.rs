@@ -6,7 +6,7 @@ use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::{CROSS, EACH, RUNS, Step, WITHIN};
+use sunstar_txn::{CROSS, EACH, READS, RUNS, Step, WITHIN};
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -47,6 +47,7 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
         [] => "a malformed call".to_owned(),
         [SOURCES | RUNS, _, call @ ..]
         | [CROSS, b"LOCAL", call @ ..]
+        | [READS, call @ ..]
         | [CROSS, WITHIN, _, call @ ..]
         | [b"BLOCK", b"START", _, call @ ..] => inner(call),
         [b"ONCE", _, _, _, call @ ..] => format!("ONCE {}", inner(call)),
@@ -59,6 +60,10 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
             format!("CROSS {}: {}", shown(step), inner(call))
         }
         [CROSS, b"HOLD", _, requests, ..] => format!("CROSS HOLD: {}", describe_all(requests)),
+        [CROSS, step @ b"PREPARE", _, body, ..] | [CROSS, step @ b"COMMIT", _, _, _, body, ..] => {
+            let writes = arguments_of(body).and_then(|it| it.get(3).copied());
+            format!("CROSS {}: {}", shown(step), describe_all(writes.unwrap_or_default()))
+        }
         [name @ (CROSS | STAGE | b"BLOCK"), step, ..] => format!("{} {}", shown(name), shown(step)),
         [EACH, calls @ ..] => describe_each(calls.iter().copied(), depth),
         [b"EXEC", watched, rest @ ..] => {
@@ -83,6 +88,7 @@ pub(super) fn describe_all(mut requests: &[u8]) -> String {
 
 /// Nothing of the check of a watched key, which changes no key.
 fn describe_command(all: &[&[u8]]) -> Option<String> {
+    let ([b"INSTALL", _, _, _, _, all @ ..] | [b"VACATE", _, all @ ..] | all) = all;
     let command = Command::executed_for(all).filter(|it| it.accepts(all.len()))?;
     let name = match command.id {
         Id::CALL_EXEC => return None,

@@ -33,6 +33,7 @@ mod keyspace;
 mod load;
 pub(crate) mod native;
 mod notifications;
+pub(crate) mod rehearsal;
 mod scripts;
 mod streams;
 mod strings;

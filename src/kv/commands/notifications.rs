@@ -14,7 +14,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
 /// `PUBLISH` and `SPUBLISH`. The reply is part of the state, so it cannot count subscribers.
-pub(super) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     // Only the message can travel in pieces.
     if args[1].len() > VALUE_MAX {
         return Err(fixed_limit("ERR the name of the channel exceeds 1 MiB"));

@@ -142,6 +142,7 @@ impl Machine {
         self.state_mut().served.clear();
         self.state_mut().overruns.clear();
         self.state_mut().held_replies.get_mut().expire(clock.0 / 1_000);
+        self.state_mut().scratches.get_mut().expire(clock.0 / 1_000);
         self.tell_moment();
         self.tables_mut().remove_due(DUE_PER_ENTRY);
     }

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot, SlotSet};
-use sunstar_store::collection::Collection;
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::Moment;
 use sunstar_store::table::records::{DECISION, HOLD, LOCK, decision_name};
@@ -66,12 +65,7 @@ impl Decisions {
         let mut state = State::new(&SlotSet::full());
         state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
         for entry in content.table().entries() {
-            let mut cursor = state.tables.raw_cursor(slot, entry.name());
-            match (entry.collection().map(Collection::into_owned), entry.long()) {
-                (Some(collection), _) => cursor.put_collection(collection, entry.expiry()),
-                (_, Some(string)) => cursor.put_long(string.clone(), entry.expiry()),
-                _ => cursor.put_until(entry.value(), entry.expiry()),
-            }
+            state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }
         let origin = Origin { group: GroupId(0), place: Place { index: Index::ZERO, position: 0 } };
         let bounds = (origin, &Limits::STANDARD, Room::UNLIMITED);

@@ -5,6 +5,7 @@ pub(crate) mod applied;
 pub(crate) mod held_replies;
 pub(crate) mod metadata;
 pub(crate) mod reply_parts;
+pub(crate) mod scratches;
 pub(crate) mod session;
 pub(crate) mod sources;
 pub(crate) mod transactions;
@@ -16,6 +17,7 @@ use sunstar_base::SlotSet;
 use sunstar_store::slots::{Ownership, Savepoint, SlotTables};
 
 use self::held_replies::HeldReplies;
+use self::scratches::Scratches;
 use self::sources::Sources;
 use crate::api::allowance::Room;
 use crate::api::lookups::Lookups;
@@ -43,6 +45,10 @@ pub(crate) struct State {
     pub(crate) read_reply_max: u64,
     /// Long replies to reads.
     pub(crate) held_replies: RefCell<HeldReplies>,
+    /// Copies of keys on which gateways rehearse.
+    pub(crate) scratches: RefCell<Scratches>,
+    /// In a rehearsal, whose keys are elsewhere: the bytes that they may have, and by how much their nominal cost has grown.
+    pub(crate) distant: (u64, i64),
 }
 
 /// A point within a call to which it can go back.
@@ -55,8 +61,12 @@ pub(crate) struct CallSavepoint {
 impl State {
     /// A state without keys that serves these slots.
     pub(crate) fn new(served: &SlotSet) -> Self {
+        Self::of(SlotTables::new(Ownership::new(served)))
+    }
+
+    pub(crate) fn of(tables: SlotTables) -> Self {
         Self {
-            tables: SlotTables::new(Ownership::new(served)),
+            tables,
             sources: Sources::default(),
             read_sources: RefCell::default(),
             lookups: Cell::default(),
@@ -67,7 +77,21 @@ impl State {
             read_room: Room::UNLIMITED,
             read_reply_max: u64::MAX,
             held_replies: RefCell::default(),
+            scratches: RefCell::default(),
+            distant: (0, 0),
         }
+    }
+
+    /// Bytes of the data that a call may meet.
+    #[inline]
+    pub(crate) const fn data_bytes(&self) -> u64 {
+        self.tables.bytes() + self.distant.0
+    }
+
+    /// The same by the count of [`SlotTables::nominal_bytes`].
+    #[inline]
+    pub(crate) const fn nominal_bytes(&self) -> i64 {
+        self.tables.nominal_bytes() + self.distant.1
     }
 
     /// What changes from now on can be undone by itself.

@@ -1,10 +1,11 @@
 //! One core's broker: fans requests out, and adds their answers up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{CoreId, NodeId, PeerCore, Time};
+use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Packet, Request};
 
 use super::stream::{Parcel, RESEND_AFTER, Stream};
@@ -13,6 +14,9 @@ use super::stream::{Parcel, RESEND_AFTER, Stream};
 pub(super) const REMOTE_FLIGHT: usize = 256 << 10;
 /// The same within the node.
 const LOCAL_FLIGHT: usize = 1 << 20;
+
+/// How long a core's replies wait for a script's message to arrive. Other clients wait too, so it is less than a publisher's patience.
+const ORDER_PATIENCE: Micros = Micros::from_millis(100);
 
 /// Whom a broker exchanges packets with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +62,8 @@ pub(crate) struct Broker {
     /// The newest batch of each other node's core and, once it is served, its answers.
     received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
     pub(super) setting: Notifications,
+    /// The batches with messages of scripts that may not have arrived everywhere, and until when that is waited for.
+    scripted: VecDeque<(u64, Time)>,
     /// When `flush` is due.
     due: Option<Time>,
     /// To be sent.
@@ -78,14 +84,32 @@ impl Broker {
             streams: VecMap::new(),
             received: VecMap::new(),
             setting: Notifications::default(),
+            scripted: VecDeque::new(),
             due: None,
             packets: Vec::new(),
             outcomes: Vec::new(),
         }
     }
 
-    pub(crate) const fn deadline(&self) -> Option<Time> {
-        self.due
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.due.into_iter().chain(self.scripted.front().map(|&(_, until)| until)).min()
+    }
+
+    /// The batch that was just submitted has a script's message.
+    pub(super) fn note_scripted(&mut self, now: Time) {
+        self.scripted.push_back((self.numbered, now + ORDER_PATIENCE));
+    }
+
+    /// The numbers of such batches that a gateway which answers has yet to get.
+    #[inline]
+    pub(crate) fn undelivered(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
+        let &(last, _) = self.scripted.back()?;
+        let awaited = self.streams.values().filter_map(Stream::first_awaited).min();
+        let is_over = |&mut (number, until): &mut (u64, Time)| {
+            until <= now || awaited.is_none_or(|awaited| number < awaited)
+        };
+        while self.scripted.pop_front_if(is_over).is_some() {}
+        Some(self.scripted.front()?.0..=last)
     }
 
     /// Sends requests to all gateways of this node and of these other `nodes`.

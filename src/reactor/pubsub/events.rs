@@ -58,6 +58,9 @@ impl Broker {
                 self.submit_to(nodes, now, None, audience(event), std::mem::take(&mut batch));
             }
         }
+        if events.iter().any(|event| matches!(event, Event::Message { .. })) {
+            self.note_scripted(now);
+        }
     }
 }
 

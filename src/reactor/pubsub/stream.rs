@@ -189,6 +189,11 @@ impl Stream {
         self.flight.is_some() || !self.parcels.is_empty()
     }
 
+    /// The number of its oldest parcel, unless the destination does not answer.
+    pub(super) fn first_awaited(&self) -> Option<u64> {
+        self.parcels.front().filter(|_| !self.is_stalled).map(|parcel| parcel.id.number)
+    }
+
     /// Whether the destination knows all there is.
     pub(super) fn is_done(&self) -> bool {
         self.parcels.is_empty() && self.lost.is_none()

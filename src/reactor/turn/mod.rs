@@ -178,7 +178,7 @@ impl Reactor {
         core.broker.review(&mut core.peers, &core.map, now, effects);
         core.snapshots.send(&mut core.peers);
         core.peers.take(effects);
-        core.outbox.take(effects);
+        core.outbox.take(core.broker.undelivered(now), effects);
         effects.core_sends.append(&mut core.forwards);
         self.administration.take(effects);
         self.placement.take(effects);

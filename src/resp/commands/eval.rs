@@ -11,7 +11,6 @@ use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
-use sunstar_base::sources::Name;
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
@@ -34,14 +33,13 @@ pub(crate) struct Script {
     pub(crate) way: Way,
     /// If the call only names it.
     pub(crate) source: Option<Source>,
-    name: Option<Name>,
 }
 
 impl Script {
     /// The work that is this script's call, on the keys of these slots and perhaps on others.
     pub(super) fn into_work(self, call: Rope, slots: Vec<Slot>) -> Work {
         let mut work = Work::command(call, slots, self.way == Way::Read);
-        (work.may_divert, work.script) = (true, self.name);
+        work.may_divert = true;
         self.source.into_iter().for_each(|source| work.sources.add(0, source));
         work
     }
@@ -63,7 +61,7 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     };
     let way = script.way;
     let slot = match keys::slot_of(declared_keys(command, args)) {
-        _ if gateway.router.follows_keys(&gateway.cx, state.mode()) => {
+        _ if gateway.router.spreads_scripts(&gateway.cx, state) => {
             let mut slots: Vec<_> = declared_keys(command, args).map(Slot::of_key).collect();
             slots.extend(slots.is_empty().then(|| gateway.cx.any_slot(state.mode())));
             let work =
@@ -122,7 +120,7 @@ pub(super) fn write_script_call(
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
     let way = if reads { Way::Read } else { Way::Write };
-    Ok(Script { way, source: is_named.then_some(Source { name, text: source }), name: Some(name) })
+    Ok(Script { way, source: is_named.then_some(Source { name, text: source }) })
 }
 
 /// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments that follow
@@ -141,7 +139,7 @@ pub(crate) fn write_queued_script<'a>(
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
-            Some((Script { way: Way::Read, source: None, name: None }, args.within(args.len())))
+            Some((Script { way: Way::Read, source: None }, args.within(args.len())))
         }
     }
 }

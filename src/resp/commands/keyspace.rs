@@ -194,7 +194,7 @@ impl Matches {
             return Err(UNREADABLE.to_owned());
         };
         let keys = self.found.as_mut().expect("no step follows an error");
-        if steps.is_crowded && keys.len() > CROWDED_KEYS_MAX {
+        if steps.room == 0 && keys.len() > CROWDED_KEYS_MAX {
             return Err(NO_ROOM.to_owned());
         }
         keys.push(reply.slice(reader.position()..reply.len()));

@@ -15,7 +15,7 @@ use crate::blocking::block;
 use crate::connection::{Connection, Shape};
 use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
-use crate::plan::{Way, Work};
+use crate::plan::{Way, Work, has_dependencies};
 use crate::protocol::{Args, INNER, NOT_AN_INTEGER, Unfit, Verdict, keys, unknown, wrong_arity};
 use crate::routing::{BlockingCommand, has_patterns};
 
@@ -77,11 +77,12 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     call.extend_from_slice(&gateway.cx.calls.buffer);
     let rest = args.within(INNER + if inner.runs_script() { 2 } else { 1 });
     if may_cross {
+        let has_dependencies = !inner.runs_script() && has_dependencies(inner, &slots[1..]);
         let work = match script {
             Some(script) => script.into_work(rope_of(call, rest), slots),
             None => Work::command(rope_of(call, rest), slots, false),
         };
-        let work = Work { reads: false, may_divert, home: Some(slot), ..work };
+        let work = Work { reads: false, may_divert, has_dependencies, home: Some(slot), ..work };
         return gateway.router.spread(&mut gateway.cx, state, command, work);
     }
     if let Some(script) = script {

@@ -31,11 +31,12 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let (Gateway { router, cx, .. }, work) = (&*gateway, &transaction.work);
     let (size, has_groups) = (work.size(), cx.view.map.groups.len() > 1);
     let may_cross = has_groups && work.slots.windows(2).any(|pair| pair[0] != pair[1])
-        || work.may_divert && router.follows_keys(cx, state.mode());
+        || work.may_divert && router.spreads_scripts(cx, state);
     // Outside a chain it could overtake an earlier write that follows a moving slot.
     let is_alone = may_cross && !router.may_chain(cx, state.mode(), work)
         || has_groups && !state.multi.watched.is_empty()
         || work.is_wide
+        || work.may_divert && router.tracks_scripts(cx, state)
         || work.needs_pacing()
         || cx.is_staged(size + state.multi.watched.bytes);
     let reach = match work.slots.first() {

@@ -145,6 +145,21 @@ impl Burst {
         self.has_room(way) && self.merged.is_some_and(|riders| crosses || riders < RIDERS_MAX)
     }
 
+    /// Whether its commands, or those that are about to begin one, are for several groups.
+    pub(crate) const fn is_scattered(&self) -> bool {
+        self.is_merged() || self.in_flight == 0 && self.scatters
+    }
+
+    /// A script has to wait for its end. If only the order is the cause, the next burst is scattered.
+    pub(crate) fn note_apart(&mut self, reach: Reach) {
+        self.scatters |= self.is_merged() || self.is_deferred || !self.goes_with(reach);
+    }
+
+    /// One of its scripts has needed another group.
+    pub(crate) const fn note_scattered(&mut self) {
+        self.scatters = true;
+    }
+
     /// Such work has just begun.
     pub(crate) fn note_merged(&mut self, crosses: bool) {
         self.merged = Some(if crosses { 0 } else { self.merged.unwrap_or(0) + 1 });

@@ -23,6 +23,7 @@ impl Connection {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
             tracking.is_all_stale = !tracking.reads.is_empty();
+            tracking.script.iter_mut().for_each(|meanwhile| meanwhile.is_any = true);
             return self.invalidate(None);
         };
         tracking.stale.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));

@@ -10,6 +10,9 @@ use sunstar_wire::resp::{Protocol, Writer};
 /// Places of a client's own writes that are remembered, at most.
 const OWN_MAX: usize = 4_096;
 
+/// So many keys that change while a script runs are told apart.
+const CHANGED_MAX: usize = 16_384;
+
 /// Of which keys a client is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -46,13 +49,32 @@ pub(crate) struct Tracking {
     /// What the commands in flight read. The client is told of changes behind the replies: nobody knows which
     /// came first.
     pub(crate) reads: BTreeSet<Vec<u8>>,
-    /// Of that, what may have changed.
+    /// While a script is in flight, whose keys only its reply tells.
+    pub(crate) script: Option<Meanwhile>,
+    /// What its last script has read, until the tracker knows.
+    pub(crate) untracked: Vec<Vec<u8>>,
+    /// Of what they read, what may have changed.
     pub(super) stale: BTreeSet<Vec<u8>>,
     /// Anything may have.
     pub(super) is_all_stale: bool,
     /// Where it wrote lately, if it is not to be told of that.
     own: BTreeSet<(GroupId, Index, u32)>,
     pub(crate) writes: OwnWrites,
+}
+
+/// What has changed since a script was sent.
+#[derive(Debug, Default)]
+pub(crate) struct Meanwhile {
+    keys: BTreeSet<Vec<u8>>,
+    /// Any key may have.
+    pub(super) is_any: bool,
+}
+
+impl Meanwhile {
+    pub(crate) fn add(&mut self, key: &[u8]) {
+        self.is_any |= self.keys.len() >= CHANGED_MAX;
+        self.keys.extend((!self.is_any).then(|| key.to_vec()));
+    }
 }
 
 impl Tracking {
@@ -68,6 +90,8 @@ impl Tracking {
             is_said: false,
             named: Vec::new(),
             reads: BTreeSet::new(),
+            script: None,
+            untracked: Vec::new(),
             stale: BTreeSet::new(),
             is_all_stale: false,
             own: BTreeSet::new(),
@@ -100,6 +124,24 @@ impl Tracking {
         }
     }
 
+    /// Whether it is told of what the command being executed reads, whichever keys those are.
+    pub(crate) fn wants_reads(&self) -> bool {
+        !self.is_broadcast() && self.wants(&[])
+    }
+
+    /// Its script has ended, and has read these keys. `None`: too many to be named.
+    pub(crate) fn end_script(&mut self, keys: Option<Vec<&[u8]>>) {
+        let meanwhile = self.script.take().unwrap_or_default();
+        self.is_all_stale |= keys.is_none();
+        for key in keys.into_iter().flatten() {
+            if meanwhile.is_any || meanwhile.keys.contains(key) {
+                self.stale.insert(key.to_vec());
+            } else if self.reads.insert(key.to_vec()) {
+                self.untracked.push(key.to_vec());
+            }
+        }
+    }
+
     /// The command being executed reads a key.
     pub(crate) fn name(&mut self, key: &[u8]) {
         if self.wants(key) {
@@ -118,6 +160,7 @@ impl Tracking {
     pub(crate) fn note(&mut self, CarriedOut { by, is_named }: CarriedOut) {
         if !is_named {
             self.stale.extend(self.reads.iter().cloned());
+            self.script.iter_mut().for_each(|meanwhile| meanwhile.is_any = true);
         }
         if let Some(place) = by.filter(|_| self.no_loop) {
             // Of what is forgotten here, it is told.

@@ -26,18 +26,18 @@ impl Connection {
         if prefetch.popped.is_some() {
             return false;
         }
-        let is_resolving = phase == Some(WaitPhase::Resolving);
+        let is_read = matches!(phase, Some(WaitPhase::Resolving | WaitPhase::Confirming));
         // Under `ONCE`, the null array is a timeout that is remembered.
         let may_go_on = called.id != Id::ONCE && phase != Some(WaitPhase::Concluding);
         prefetch.outcome = match outcome {
             Some(Ok(reply))
-                if is_resolving || **reply == *ABORTED || **reply == *NOTHING && may_go_on =>
+                if is_read || **reply == *ABORTED || **reply == *NOTHING && may_go_on =>
             {
                 Some(Ok(reply.to_vec()))
             }
             // What may have been executed is for the client to repeat.
             Some(Err(error))
-                if is_outage(error) || error == UNCERTAIN && (is_resolving || called.reads()) =>
+                if is_outage(error) || error == UNCERTAIN && (is_read || called.reads()) =>
             {
                 Some(Err(error.clone()))
             }

@@ -38,7 +38,9 @@ pub(crate) enum WaitPhase {
     Trying {
         is_whole: bool,
     },
-    /// The same at its timeout.
+    /// At its timeout, one read of all its lists shows whether any is there.
+    Confirming,
+    /// The command runs once more at its timeout.
     Concluding,
     Watching,
     /// A group is down, or knows no watchers.

@@ -10,7 +10,7 @@ use super::loading::Service;
 use super::messages::{Content, Message, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{Connection, Connections, PART_BYTES};
-use crate::node::{Listeners, Mode, Settings, View};
+use crate::node::{Listeners, Mode, Parameter, Settings, View};
 use crate::plan::Steps;
 use crate::protocol::{Budget, Verdict};
 use crate::stats::Stats;
@@ -162,7 +162,8 @@ impl Context {
         let (when, rules) =
             ((self.now, self.wall_time()), (self.version, self.calls.core.call_max()));
         let mut steps = Steps::new(&self.view, mode, database, when, rules);
-        steps.is_crowded = self.budget.room() == 0;
+        steps.room = self.budget.room();
+        steps.string_max = self.stats.parameters.size(Parameter::ArgumentMax);
         steps
     }
 

@@ -155,7 +155,8 @@ impl Gateway {
             end_wait_across(&mut self.cx, state.waiting.across.take());
         }
         if state.tracking.is_some() {
-            self.tracker.note_reads(state, called, args, verdict);
+            let scripts_tell = self.router.tracks_scripts(&self.cx, state);
+            self.tracker.note_reads(state, (called, args), verdict, scripts_tell);
         }
         if state.replies.mode != ReplyMode::Off {
             let skips = std::mem::take(&mut state.replies.skips_next);

@@ -12,7 +12,7 @@ mod watch;
 pub(crate) use reach::{Reach, Reached, Way};
 pub(crate) use reply::ExecReply;
 pub(crate) use sources::{Source, Sources};
-pub(crate) use split::{ABORTED, Split, Work};
+pub(crate) use split::{ABORTED, Split, Work, has_dependencies};
 pub(crate) use spread::Spread;
 pub(crate) use steps::{Merged, Request, Step, Steps};
 pub(crate) use transaction::{Calls, Exec, Multi, Route, Transaction};

@@ -9,9 +9,9 @@ use std::{iter, mem};
 
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::{Scope, unscoped};
-use sunstar_base::sources::Name;
-use sunstar_base::{Slot, WallTime, decimal};
+use sunstar_base::{ClusterVersion, Slot, WallTime, decimal};
 use sunstar_commands::{Command, Id};
+use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
 use super::sources::Sources;
@@ -58,8 +58,6 @@ pub(crate) struct Work {
     pub(crate) woken: Option<WallTime>,
     /// What it asks of one slot may follow from the replies of another.
     pub(crate) has_dependencies: bool,
-    /// The name of the script, if that is all it is.
-    pub(crate) script: Option<Name>,
     /// The slot in which it has to run, as `ONCE` has where it keeps its record.
     pub(crate) home: Option<Slot>,
     /// For what a transaction has copied, once that is much.
@@ -116,11 +114,18 @@ impl Work {
     /// Takes note of its last command, whose keys it has by now.
     pub(crate) fn note_command(&mut self, command: &Command) {
         let slots = &self.slots[self.slots.len() - self.key_counts.last().unwrap_or(&0)..];
-        self.has_dependencies |= only_one(slots).is_none()
-            && !matches!(
-                command.id,
-                Id::DEL | Id::EXISTS | Id::MGET | Id::MSET | Id::TOUCH | Id::UNLINK
-            );
+        self.has_dependencies |= has_dependencies(command, slots);
+    }
+
+    /// How a transaction across groups finds out what it needs. Only a primary knows for whom a key is reserved.
+    pub(crate) const fn method(&self, version: ClusterVersion) -> Method {
+        if self.is_try || !self.may_divert && !self.has_dependencies {
+            Method::Drafted
+        } else if version.has_rehearsals() {
+            Method::Rehearsed
+        } else {
+            Method::Tried
+        }
     }
 
     /// Bytes of it as one call, or a few more.
@@ -148,6 +153,15 @@ impl Work {
         call.append(&self.bare());
         call
     }
+}
+
+/// Whether what a command on keys of these slots asks of one may follow from the replies of another.
+pub(crate) fn has_dependencies(command: &Command, slots: &[Slot]) -> bool {
+    slots.iter().any(|&slot| slot != slots[0])
+        && !matches!(
+            command.id,
+            Id::DEL | Id::EXISTS | Id::MGET | Id::MSET | Id::TOUCH | Id::UNLINK
+        )
 }
 
 impl Split {
@@ -313,7 +327,7 @@ impl Split {
         steps: &Steps<'_>,
     ) -> Result<(), String> {
         self.replied += reply.len();
-        if self.reads && steps.is_crowded && self.replied > WINDOW {
+        if self.reads && steps.room == 0 && self.replied > WINDOW {
             return Err(NO_ROOM.to_owned());
         }
         let replies = if self.is_transaction { elements_of(reply) } else { Some(vec![&reply[..]]) };

@@ -17,8 +17,6 @@ pub(crate) struct Spread {
     pub(crate) reach: Reach,
     /// One group seems to have all that it needs, and is asked first.
     pub(crate) is_local: bool,
-    /// It is a script that keeps to one slot, so a pipeline's lock can cover it.
-    pub(crate) may_defer: bool,
     /// The commands behind it wait if it turns out to need other groups.
     pub(crate) stops_chain: bool,
     /// It happens at one moment, whichever groups have its keys.
@@ -33,6 +31,8 @@ pub(crate) struct Spread {
     pub(crate) is_proven: Rc<Cell<bool>>,
     /// The transaction has commands without keys too, and the connection answers them all in order.
     pub(crate) is_queued: bool,
+    /// Its reply is followed by the keys that its scripts have read.
+    pub(crate) tells_reads: bool,
     /// It is long, and alone in its burst, so its parts need not all be sent at once.
     pub(crate) is_paced: bool,
     pub(crate) split: Option<Split>,

@@ -2,8 +2,8 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_base::sources::Name;
 use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
+use sunstar_txn::coordinator::Method;
 
 use super::sources::Sources;
 use crate::node::{Mode, View};
@@ -30,8 +30,10 @@ pub(crate) struct Steps<'a> {
     mode: Mode,
     /// That of `read` and `write`; at first the connection's.
     pub(crate) database: u8,
-    /// The budget is used up: no more long replies may be collected.
-    pub(crate) is_crowded: bool,
+    /// What is left of the budget. Without any, no more long replies may be collected.
+    pub(crate) room: usize,
+    /// The node's `proto-max-bulk-len`.
+    pub(crate) string_max: usize,
     /// A later command of its connection has begun.
     pub(crate) is_followed: bool,
     /// None is to begin before it ends.
@@ -49,7 +51,7 @@ pub(crate) struct Request {
     pub(crate) step: Step,
     pub(crate) call: Rope,
     pub(crate) reads: bool,
-    /// It is sent after so long.
+    /// It is sent after so long. An empty call only ends then.
     pub(crate) pause: Micros,
     /// If it is no call of one slot, but a transaction across groups that may be merged with others.
     pub(crate) merged: Option<Box<Merged>>,
@@ -60,10 +62,9 @@ pub(crate) struct Request {
 pub(crate) struct Merged {
     pub(crate) slots: Vec<Slot>,
     pub(crate) sources: Sources,
-    pub(crate) may_divert: bool,
-    pub(crate) script: Option<Name>,
-    /// It is a script that drafts are good for, so it may join a transaction that has begun.
-    pub(crate) may_join: bool,
+    pub(crate) method: Method,
+    /// It has watched keys or a record of `ONCE`. No copy has those, so it cannot be rehearsed behind other work.
+    pub(crate) has_records: bool,
     pub(crate) home: Option<Slot>,
     pub(crate) is_pipelined: bool,
 }
@@ -76,14 +77,15 @@ impl<'a> Steps<'a> {
         (now, wall): (Time, WallTime),
         (version, call_max): (ClusterVersion, usize),
     ) -> Self {
-        let (is_crowded, is_followed, is_kept_alone) = (false, false, false);
+        let (is_followed, is_kept_alone) = (false, false);
         Self {
             view,
             now,
             wall,
             mode,
             database,
-            is_crowded,
+            room: usize::MAX,
+            string_max: usize::MAX,
             is_followed,
             is_kept_alone,
             version,
@@ -96,11 +98,7 @@ impl<'a> Steps<'a> {
     /// Adds a reply that is to be kept to the bytes that its command has `collected`, unless there is no room for it.
     pub(crate) fn collect(&self, reply: Shared, collected: &mut usize) -> Result<Shared, String> {
         *collected += reply.len();
-        if self.is_crowded && *collected > CROWDED_MAX {
-            Err(NO_ROOM.to_owned())
-        } else {
-            Ok(reply)
-        }
+        if self.room == 0 && *collected > CROWDED_MAX { Err(NO_ROOM.to_owned()) } else { Ok(reply) }
     }
 
     /// Lets no later command of the connection begin. Returns false if that is too late.
@@ -130,9 +128,9 @@ impl<'a> Steps<'a> {
         });
     }
 
-    /// The same of a write that is to wait first.
-    pub(crate) fn send_after(&mut self, pause: Micros, step: Step, call: Rope) {
-        self.requests.push(Request { step, call, reads: false, pause, merged: None });
+    /// The same of one that is to wait first.
+    pub(crate) fn send_after(&mut self, pause: Micros, step: Step, call: Rope, reads: bool) {
+        self.requests.push(Request { step, call, reads, pause, merged: None });
     }
 
     /// A whole transaction across groups, which may share its rounds with others on the same keys.

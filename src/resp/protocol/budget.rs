@@ -56,6 +56,14 @@ impl Budget {
     }
 }
 
+impl Charge {
+    /// Another one, of the same budget.
+    pub(crate) fn another(&self, bytes: usize) -> Self {
+        self.used.iter().for_each(|used| used.set(used.get() + bytes));
+        Self { used: self.used.clone(), bytes }
+    }
+}
+
 impl Drop for Charge {
     fn drop(&mut self) {
         if let Some(used) = &self.used {

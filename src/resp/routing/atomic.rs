@@ -9,13 +9,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, SlotSet};
 use sunstar_client::Rejection;
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
-use sunstar_txn::{Answer, STRAYED, Step as Kind};
+use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
 
-use super::coordination::{Coordination, Habit, Stay};
+use super::coordination::Coordination;
 use super::crossing::{Crossing, Told, Whose};
 use super::merger::APART;
 
@@ -41,10 +42,10 @@ pub(super) struct Atomic {
     shared: Rc<Coordination>,
     /// It has the work, and makes the reply of its outcome.
     spread: Spread,
-    /// Of a script that is sent by itself.
-    habit: Option<Habit>,
     phase: Phase,
     has_reply: bool,
+    /// It has left the group of its pipeline, and has held up the commands behind it.
+    has_strayed: bool,
 }
 
 #[derive(Debug)]
@@ -77,15 +78,14 @@ struct Peek {
 
 impl Atomic {
     pub(super) fn begin(shared: Rc<Coordination>, spread: Spread, steps: &mut Steps<'_>) -> Self {
-        let is_alone = spread.reach.way == Way::Node && !spread.stops_chain;
-        let habit = spread.work.script.map(|name| shared.habit_of(&name));
-        let mut atomic = Self { shared, spread, habit, phase: Phase::Local, has_reply: false };
+        let mut atomic =
+            Self { shared, spread, phase: Phase::Local, has_reply: false, has_strayed: false };
         let work = &atomic.spread.work;
-        let leaves = is_alone && atomic.habit.as_ref().is_some_and(Habit::expects_to_leave);
         if atomic.spread.is_pipelined {
             atomic.cross(steps);
-        } else if atomic.spread.is_local && !leaves {
+        } else if atomic.spread.is_local {
             let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
+            call.end().extend(atomic.head());
             let is_across = work.is_wide || work.slots.iter().any(|&slot| slot != work.slots[0]);
             Scope { is_across, ..Scope::default() }.write(call.end());
             call.append(&work.bare());
@@ -101,40 +101,31 @@ impl Atomic {
         self.spread.outcome.as_ref()
     }
 
+    /// What precedes the work.
+    fn head(&self) -> Vec<u8> {
+        call_of(self.spread.tells_reads.then_some(READS))
+    }
+
     fn cross(&mut self, steps: &mut Steps<'_>) {
+        let method = self.spread.work.method(steps.version);
         if std::mem::take(&mut self.spread.may_merge) {
-            let work @ &Work { may_divert, script, home, .. } = &self.spread.work;
-            let (slots, sources) = (work.slots.clone(), work.sources.clone());
-            let may_join = home.is_none() && self.habit.as_ref().is_some_and(Habit::is_drafted);
-            steps.merge(
-                work.bare(),
-                Merged {
-                    slots,
-                    sources,
-                    may_divert,
-                    script,
-                    may_join,
-                    home,
-                    is_pipelined: self.spread.is_pipelined,
-                },
-            );
+            let Spread { ref work, is_pipelined, .. } = self.spread;
+            let (slots, sources, home) = (work.slots.clone(), work.sources.clone(), work.home);
+            let has_records = home.is_some() || !work.watched.is_empty();
+            let merged = Merged { slots, sources, method, has_records, home, is_pipelined };
+            steps.merge(work.bare(), merged);
             (self.spread.split, self.phase) = (None, Phase::Merged);
             return;
         }
+        let mut call = Rope::from(self.head());
         let work = &mut self.spread.work;
-        let call = (work.sources.head(), work.bare());
+        call.append(&work.bare());
+        let call = (work.sources.head(), call);
         work.calls = Rope::default();
         // The whole keyspace needs runs, which only the home asks for.
         let home = work.home.or(work.is_wide.then(|| self.shared.most_contested(&work.slots)));
-        let scripts = work.may_divert.then_some(work.script).into_iter();
-        let crossing = Crossing::begin(
-            self.shared.clone(),
-            call,
-            (&work.slots, home),
-            scripts,
-            work.woken.map_or(Whose::One, Whose::Woken),
-            steps,
-        );
+        let how = (method, work.woken.map_or(Whose::One, Whose::Woken));
+        let crossing = Crossing::begin(self.shared.clone(), call, (&work.slots, home), how, steps);
         (self.spread.split, self.phase) = (None, Phase::Crossing(Box::new(crossing)));
     }
 
@@ -160,14 +151,8 @@ impl Atomic {
 
     fn take_local(&mut self, outcome: Told, steps: &mut Steps<'_>) -> Option<Told> {
         match outcome.as_ref().map(|bytes| (bytes, Answer::read(bytes))) {
-            Ok((bytes, Some(Answer::Committed(_, reply)))) => {
-                let place = if bytes[0] == STRAYED { Stay::Group } else { Stay::Slot };
-                self.habit.iter().for_each(|habit| habit.note(place));
-                return Some(Ok(bytes.share(reply)));
-            }
-            Ok((_, Some(Answer::Foreign))) => {
-                self.habit.iter().for_each(|habit| habit.note(Stay::Nowhere));
-            }
+            Ok((bytes, Some(Answer::Committed(_, reply)))) => return Some(Ok(bytes.share(reply))),
+            Ok((_, Some(Answer::Foreign))) => self.has_strayed = steps.is_followed,
             Ok(_) => return Some(Err(UNREADABLE.to_owned())),
             // The group is about to take up the cluster's version, for which a transaction waits.
             Err(error) if is_unknown_call(error) => {}
@@ -179,6 +164,20 @@ impl Atomic {
         }
         self.cross(steps);
         None
+    }
+
+    /// Takes the keys off the end of the reply, and tells the connection of them.
+    fn take_reads(&mut self, state: &mut Connection) {
+        let told = self.spread.outcome.clone().and_then(Result::ok);
+        let mut keys = Some(Vec::new());
+        if let Some((bytes, (reply, read))) =
+            told.as_ref().and_then(|it| Some((it, ReadKeys::split(it)?)))
+        {
+            (self.spread.outcome, keys) = (Some(Ok(bytes.share(reply))), read);
+        }
+        if let Some(tracking) = &mut state.tracking {
+            tracking.end_script(keys);
+        }
     }
 
     fn take_peeked(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
@@ -204,6 +203,11 @@ impl Atomic {
             }
         } else if peek.is_second_round {
             self.shared.count(|it| it.reads += 1);
+            // A wait looks at the outcome, and no client gets it.
+            if let Some(split) = self.spread.split.take_if(|_| self.spread.work.is_try) {
+                let joined = split.join().map(|replies| replies[0].with_flat(<[u8]>::to_vec));
+                self.spread.outcome = Some(joined.map(Shared::from));
+            }
             self.has_reply = true;
         } else {
             peek.is_second_round = true;
@@ -312,6 +316,12 @@ impl EncodedMultiStep for Atomic {
     fn finish(&mut self, state: &mut Connection) {
         if self.spread.work.is_try && !state.ends_wait(self.spread.outcome.as_ref()) {
             return;
+        }
+        if self.spread.tells_reads {
+            self.take_reads(state);
+        }
+        if self.has_strayed && self.spread.work.may_divert {
+            state.burst.note_scattered();
         }
         self.spread.finish(state);
     }

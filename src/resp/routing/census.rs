@@ -71,14 +71,11 @@ impl Router {
         if !state.takes(Way::Node) {
             return Verdict::Wait;
         }
+        let work = Work { reads: true, ..work_everywhere(state, args) };
         let mut census = Census {
             shared: self.coordination.clone(),
             survey: Survey::new(job, cx.steps(state.mode(), state.modes.database), ask),
-            whole: self.plan(
-                cx,
-                state.mode(),
-                Work { reads: true, ..work_everywhere(state, args) },
-            ),
+            whole: self.plan(cx, state, work),
             phase: Phase::Before,
             difference: 0,
             bytes: 0,

@@ -2,27 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
-use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Slot, Time, WallTime};
-use sunstar_kv::Drafter;
-use sunstar_txn::coordinator::Drafting;
 
 use crate::node::{Settings, View};
+use crate::protocol::Charge;
 use crate::stats::CrossTotals;
-
-/// A script that has stayed within its slot so often, and has never left its group, may run under a pipeline's lock.
-const LOCAL_RUNS: u8 = 16;
-
-/// One that has left its group is not tried within it for so many runs.
-const CROSSING_RUNS: u8 = 15;
-
-/// One whose drafts have misled it is drafted with more care, or not at all, for so many runs.
-const CAREFUL_RUNS: u8 = u8::MAX;
-
-/// Beyond so many scripts, what is known of them is forgotten.
-const SCRIPTS_MAX: usize = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct Coordination {
@@ -31,8 +16,8 @@ pub(crate) struct Coordination {
     random: RefCell<fastrand::Rng>,
     /// How often each slot was found held. A home is mostly not held, so the most contested slot makes the best one.
     conflicts: RefCell<BTreeMap<Slot, u64>>,
-    habits: RefCell<BTreeMap<Name, Habit>>,
-    pub(super) drafter: RefCell<Drafter>,
+    /// An empty part of the budget, from which rehearsals take theirs.
+    pub(super) charge: Charge,
     /// The last fence that each slot has told, unless that was 0.
     pub(super) fences: RefCell<BTreeMap<Slot, u64>>,
     /// What is added to this core's time for the date that the groups go by, in microseconds.
@@ -42,37 +27,15 @@ pub(crate) struct Coordination {
     totals: Cell<CrossTotals>,
 }
 
-/// What the earlier runs of a script have shown.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Habit(Rc<Runs>);
-
-#[derive(Debug, Default)]
-struct Runs {
-    /// Counts up from 0 while it keeps to the keys of one group, and down from the top once it has left it.
-    staying: Cell<u8>,
-    /// How it is drafted, and for how many more runs.
-    drafting: Cell<(Drafting, u8)>,
-}
-
-/// Where a run of a script has found all its keys.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Stay {
-    Slot,
-    Group,
-    Nowhere,
-}
-
 impl Coordination {
-    pub(crate) fn new(settings: &Settings, view: &View) -> Self {
+    pub(crate) fn new(settings: &Settings, view: &View, charge: Charge) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (conflicts, habits, drafter, fences, date_offset, last_since, totals) =
-            Default::default();
+        let (conflicts, fences, date_offset, last_since, totals) = Default::default();
         Self {
             patience: settings.patience,
             random,
             conflicts,
-            habits,
-            drafter,
+            charge,
             fences,
             date_offset,
             last_since,
@@ -119,10 +82,6 @@ impl Coordination {
         contested.min().or(slots.first().copied()).unwrap_or_default()
     }
 
-    pub(super) fn is_contested(&self, slot: Slot) -> bool {
-        self.conflicts.borrow().contains_key(&slot)
-    }
-
     /// A pause of up to `longest`, so that those who have met do not meet again.
     pub(super) fn pause(&self, longest: Micros) -> Micros {
         Micros(self.random.borrow_mut().u64(..=longest.0))
@@ -141,54 +100,5 @@ impl Coordination {
         let mut totals = self.totals.get();
         change(&mut totals);
         self.totals.set(totals);
-    }
-
-    pub(crate) fn habit_of(&self, script: &Name) -> Habit {
-        let mut habits = self.habits.borrow_mut();
-        if habits.len() > SCRIPTS_MAX {
-            habits.clear();
-        }
-        habits.entry(*script).or_default().clone()
-    }
-}
-
-impl Habit {
-    pub(super) fn next_drafting(&self) -> Drafting {
-        let (drafting, runs) = self.0.drafting.get();
-        self.0.drafting.set((drafting, runs.saturating_sub(1)));
-        if runs > 0 { drafting } else { Drafting::default() }
-    }
-
-    pub(super) fn is_drafted(&self) -> bool {
-        !matches!(self.0.drafting.get(), (Drafting::Never, 1..))
-    }
-
-    pub(super) fn draft_as(&self, drafting: Drafting) {
-        self.0.drafting.set((drafting, CAREFUL_RUNS));
-    }
-
-    pub(super) fn is_local(&self) -> bool {
-        self.0.staying.get() == LOCAL_RUNS
-    }
-
-    pub(super) fn has_left(&self) -> bool {
-        self.0.staying.get() > LOCAL_RUNS
-    }
-
-    /// Whether this run is to save the round in which it would find out that it has to leave.
-    pub(super) fn expects_to_leave(&self) -> bool {
-        let leaves = self.0.staying.get() > u8::MAX - CROSSING_RUNS;
-        self.0.staying.set(self.0.staying.get() - u8::from(leaves));
-        leaves
-    }
-
-    pub(super) fn note(&self, stay: Stay) {
-        let runs = self.0.staying.get();
-        self.0.staying.set(match stay {
-            Stay::Slot => runs + u8::from(runs < LOCAL_RUNS),
-            Stay::Group if runs > LOCAL_RUNS => runs,
-            Stay::Group => 0,
-            Stay::Nowhere => u8::MAX,
-        });
     }
 }

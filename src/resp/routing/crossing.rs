@@ -2,16 +2,17 @@
 
 use std::rc::Rc;
 
-use sunstar_base::sources::Name;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
-use sunstar_txn::coordinator::{Buffer, Coordinator, Drafting, Event, Failure, Host, Miss, Start};
-use sunstar_txn::{Answer, Unfinished};
+use sunstar_kv::{Rehearsal, Setting, Situation};
+use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure, Host, Method, Start};
+use sunstar_txn::rehearsal::{Bodies, Cue};
+use sunstar_txn::{Answer, SlotRanges, Transaction, Unfinished};
 
-use super::coordination::{Coordination, Habit};
+use super::coordination::Coordination;
 use super::fourth_version::Probes;
 use crate::plan::{Step, Steps};
-use crate::protocol::{Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
+use crate::protocol::{Charge, Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
 
 const ENDLESS: &str = "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same \
                        {tag}. Nothing was executed";
@@ -21,6 +22,9 @@ const HELD: &str = "TRYAGAIN another transaction holds one of the keys. Nothing 
 /// A node splits work as soon as it learns that the version is too low, so the next try has another outcome.
 const TOO_OLD: &str = "TRYAGAIN atomic work across groups needs cluster version 4, which a group lacks. Nothing was executed";
 
+/// What a group of cluster version 4 says of a later step.
+const UNKNOWN_STEP: &str = "ERR Protocol error: malformed call";
+
 /// What its client is told.
 pub(super) type Told = Result<Shared, String>;
 
@@ -29,9 +33,8 @@ pub(super) type Told = Result<Shared, String>;
 pub(super) struct Crossing {
     shared: Rc<Coordination>,
     machine: Coordinator<Rope, String>,
-    /// Of its scripts, which learn from its course, and how it has begun.
-    habits: Vec<Habit>,
-    drafting: Drafting,
+    /// Of this attempt, with the memory that it holds.
+    rehearsal: Option<(Rehearsal, Charge)>,
     /// Once it needs runs in a cluster whose commits have limits.
     probes: Option<Probes>,
     /// Bytes of all receipts so far.
@@ -51,32 +54,28 @@ pub(super) enum Whose {
 struct Leader<'a, 'b> {
     shared: &'a Coordination,
     steps: &'a mut Steps<'b>,
+    rehearsal: &'a mut Option<(Rehearsal, Charge)>,
 }
 
 impl Crossing {
     /// `call`: with what precedes the step that brings it. `slots`: those that it is known to need, and the home that it is
-    /// bound to. `scripts`: for each part that may use keys which it does not name, its script if that is all it is.
+    /// bound to.
     pub(super) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
-        scripts: impl Iterator<Item = Option<Name>>,
-        whose: Whose,
+        (method, whose): (Method, Whose),
         steps: &mut Steps<'_>,
     ) -> Self {
-        let habit_of = |name: Option<Name>| name.map(|it| shared.habit_of(&it)).unwrap_or_default();
-        let habits: Vec<_> = scripts.map(habit_of).collect();
-        let drafting = habits.iter().map(Habit::next_drafting).max().unwrap_or(Drafting::Once);
-        // No draft knows the record that `ONCE` keeps at the primary.
-        let drafting =
-            if slots.1.is_some() && !habits.is_empty() { Drafting::Never } else { drafting };
         let (since, is_woken) = match whose {
             Whose::Woken(since) => (since, true),
             Whose::One | Whose::Several => (shared.next_since(steps.now, steps.wall), false),
         };
-        let how = Start { since, drafting, is_woken, is_shared: whose == Whose::Several };
-        let machine = Coordinator::begin(call, slots, how, &mut Leader { shared: &shared, steps });
-        Self { shared, machine, habits, drafting, probes: None, collected: 0 }
+        let how = Start { since, method, is_woken, is_shared: whose == Whose::Several };
+        let mut rehearsal = None;
+        let mut leader = Leader { shared: &shared, steps, rehearsal: &mut rehearsal };
+        let machine = Coordinator::begin(call, slots, how, &mut leader);
+        Self { shared, machine, rehearsal, probes: None, collected: 0 }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
@@ -85,15 +84,9 @@ impl Crossing {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let machine = Coordinator::take_over(left, &mut Leader { shared: &shared, steps });
-        Self {
-            shared,
-            machine,
-            habits: Vec::new(),
-            drafting: Drafting::Never,
-            probes: None,
-            collected: 0,
-        }
+        let mut leader = Leader { shared: &shared, steps, rehearsal: &mut None };
+        let machine = Coordinator::take_over(left, &mut leader);
+        Self { shared, machine, rehearsal: None, probes: None, collected: 0 }
     }
 
     /// A step has its outcome. Returns the reply, once.
@@ -103,7 +96,10 @@ impl Crossing {
         mut outcome: Told,
         steps: &mut Steps<'_>,
     ) -> Option<Told> {
-        if matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_))) {
+        let is_receipt =
+            matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
+        // A rehearsal keeps no receipt, and counts what it does keep.
+        if is_receipt && self.rehearsal.is_none() {
             outcome = outcome.and_then(|receipt| steps.collect(receipt, &mut self.collected));
         }
         if let Some(probes) = &mut self.probes {
@@ -113,49 +109,34 @@ impl Crossing {
         {
             self.probes = Some(Probes::default());
         }
-        let mut leader = Leader { shared: &self.shared, steps };
+        let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
         let told = self.machine.take(slot, outcome.map_err(failure_of), &mut leader)?;
-        if let Some(better) = self.better_drafting() {
-            self.habits.iter().for_each(|habit| habit.draft_as(better));
-        }
-        Some(told.map_err(words_of))
+        let own = self.rehearsal.take().and_then(|(rehearsal, _)| rehearsal.into_reply());
+        Some(
+            told.map_err(words_of).and_then(|told| own.map_or(Ok(told), |own| own.map(Into::into))),
+        )
     }
 
-    /// Whether further scripts may join it just now.
-    pub(super) fn is_open(&self) -> bool {
-        self.machine.is_open()
-    }
-
-    /// Whether any work may, because it has no locks and is to begin again.
+    /// Whether further work may join it, because it has no locks and is to begin again.
     pub(super) const fn is_yielding(&self) -> bool {
         self.machine.is_yielding()
     }
 
-    /// They have: this is the call of all.
+    /// Some has: this is the call of all.
     pub(super) fn extend(&mut self, call: (Vec<u8>, Rope)) {
         self.machine.extend(call);
     }
 
-    /// What would have cost it fewer rounds or conflicts.
-    fn better_drafting(&self) -> Option<Drafting> {
-        let course = self.machine.course();
-        // Without drafts, so short a transaction might not have held its home.
-        let is_in_the_way = course.rounds <= 2 && self.shared.is_contested(course.home);
-        match self.drafting {
-            _ if course.miss == Some(Miss::NoDraft) => Some(Drafting::Never),
-            Drafting::HomeFree if course.miss.is_some() && course.rounds > 1 => {
-                Some(Drafting::HomeHeld)
-            }
-            Drafting::HomeHeld if course.miss.is_some() || is_in_the_way => Some(Drafting::Never),
-            _ => None,
-        }
+    /// Whether it has ended, and its keys are free again.
+    pub(super) const fn has_released(&self) -> bool {
+        self.machine.has_released()
     }
 }
 
 fn failure_of(error: String) -> Failure<String> {
     if error == UNCERTAIN {
         Failure::Uncertain(error)
-    } else if is_unknown_call(&error) {
+    } else if is_unknown_call(&error) || error == UNKNOWN_STEP {
         Failure::TooOld
     } else {
         Failure::Refused(error)
@@ -195,7 +176,11 @@ impl Host<Rope> for Leader<'_, '_> {
     }
 
     fn send(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after(pause, Step { slot, part: 0 }, call);
+        self.steps.send_after(pause, Step { slot, part: 0 }, call, false);
+    }
+
+    fn read(&mut self, pause: Micros, slot: Slot, call: Rope) {
+        self.steps.send_after(pause, Step { slot, part: 0 }, call, true);
     }
 
     fn range_starts(&self) -> Vec<Slot> {
@@ -203,16 +188,32 @@ impl Host<Rope> for Leader<'_, '_> {
         ranges.into_iter().filter_map(|(first, ..)| Slot::new(first)).collect()
     }
 
-    fn draft(
-        &mut self,
-        call: &Rope,
-        receipts: &Rope,
-        wants_all: bool,
-    ) -> Option<Vec<(Slot, Shared)>> {
-        let (call, mut drafter) =
-            (call.with_flat(<[u8]>::to_vec), self.shared.drafter.borrow_mut());
-        let needs = receipts.with_flat(|receipts| drafter.draft(call, receipts, wants_all))?;
-        Some(needs.into_iter().map(|(slot, requests)| (slot, requests.into())).collect())
+    fn draft(&mut self, call: &Rope) -> Option<Bodies> {
+        call.with_flat(sunstar_kv::draft)
+    }
+
+    fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
+        let &mut Steps { string_max, call_max, .. } = self.steps;
+        let setting = Setting {
+            nonce: it.nonce,
+            home: it.home,
+            ranges: ranges.cloned(),
+            string_max,
+            call_max,
+        };
+        let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
+        *self.rehearsal = Some((rehearsal, Charge::default()));
+    }
+
+    fn rehearse(&mut self, receipts: Bodies, has_locks: bool) -> Cue {
+        let (rehearsal, charge) = self.rehearsal.as_mut().expect("it has begun");
+        let &mut Steps { now, room, .. } = self.steps;
+        let cue = rehearsal.resume(receipts, Situation { now, has_locks, room });
+        *charge = self.shared.charge.another(rehearsal.memory());
+        if matches!(cue, Cue::Done) {
+            self.shared.count(|it| it.reads += 1);
+        }
+        cue
     }
 
     fn seems_down(&self, slot: Slot) -> bool {

@@ -34,9 +34,8 @@ impl Router {
         if !self.is_atomic(state.mode()) {
             return self.begin_steps(cx, state, Way::Node, stepwise, ask);
         }
-        let whole = self
-            .plan(cx, state.mode(), work_everywhere(state, args))
-            .expect("atomic work is not split");
+        let work = work_everywhere(state, args);
+        let whole = self.plan(cx, state, work).expect("atomic work is not split");
         let (mut steps, mut later) =
             (cx.steps(state.mode(), 0), cx.steps(state.mode(), state.modes.database));
         ask(&mut later);

@@ -2,8 +2,7 @@
 //!
 //! Left to themselves they would wait for each other's locks. So one core has at most one transaction in
 //! flight for a key. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
-//! The more clients compete, the more each round carries. Scripts mostly take several rounds, so a script may also join
-//! others that wait for their first holds. Otherwise two clients would take turns, and each would wait for all rounds of both.
+//! The more clients compete, the more each round carries.
 //!
 //! ```text
 //! waiting ── its keys are free ───▶ `crossing` of all that share keys ──┬─ committed ─▶ each gets its reply
@@ -16,10 +15,10 @@ use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::{Map, Set};
-use sunstar_base::sources::Name;
 use sunstar_base::{ConnectionId, Slot, Time};
 use sunstar_kv::{KeyLock, LockMode, named_keys};
 use sunstar_txn::EACH;
+use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
 use super::crossing::{Told, Whose};
@@ -32,9 +31,12 @@ use crate::protocol::{Rope, UNCERTAIN, is_outage};
 const CALL_MAX: usize = 64 << 10;
 const CALLS_MAX: usize = 512 << 10;
 
-/// The weight of all that go together, at most. A script weighs more, because each further round runs all of them again.
+/// The weight of all that go together, at most. A script weighs more, because a conflict runs all of them again.
 const WEIGHT_MAX: usize = 1_024;
-const SCRIPT_WEIGHT: usize = 32;
+const SCRIPT_WEIGHT: usize = 4;
+
+/// Batches that are rehearsed at a time, at most. Each has a stack, and may have an interpreter.
+const REHEARSED_MAX: usize = 256;
 
 const LATE: &str = "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed";
 
@@ -47,6 +49,10 @@ pub(crate) struct Merger {
     waiting: Vec<Member>,
     /// What those in flight need.
     taken: Map<Need, SharedBatch>,
+    /// What those that are decided have needed, and how many of them still have their locks.
+    releasing: Map<Need, usize>,
+    /// How many of those in flight are rehearsed.
+    rehearsed: usize,
     /// Some of those that wait may be able to go.
     has_changed: bool,
     pub(super) news: Rc<News>,
@@ -54,7 +60,7 @@ pub(crate) struct Merger {
 
 /// What one transaction of a core has at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Need {
+pub(super) enum Need {
     Key(KeyLock),
     /// The next place in a client's pipeline.
     Pipeline(ConnectionId),
@@ -64,6 +70,8 @@ enum Need {
 #[derive(Debug, Default)]
 pub(super) struct News {
     pub(super) decided: RefCell<Vec<(Batch, Told)>>,
+    /// What one of them has needed until its last lock went.
+    pub(super) released: RefCell<Vec<Need>>,
     /// One of them takes members again.
     pub(super) has_opened: Cell<bool>,
 }
@@ -87,6 +95,9 @@ pub(super) struct Batch {
     members: Vec<Member>,
     bytes: usize,
     weight: usize,
+    /// The one that suits all of them.
+    pub(super) method: Method,
+    has_records: bool,
     /// The one that some of them are bound to.
     pub(super) home: Option<Slot>,
     pub(super) entry: Entry,
@@ -104,7 +115,6 @@ pub(super) enum Entry {
     Anybody,
     /// It has chosen its primary.
     Unbound,
-    Scripts,
     #[default]
     Nobody,
 }
@@ -145,20 +155,22 @@ impl Merger {
         self.has_changed
             || !self.taken.is_empty()
                 && (self.news.has_opened.get() || !self.news.decided.borrow().is_empty())
+            || !self.releasing.is_empty() && !self.news.released.borrow().is_empty()
     }
 
     /// Frees the keys of a batch that is decided, and returns its members with their outcomes. Its `RUN`s have been sent,
-    /// and the next holds follow them on the same channels.
+    /// and the next holds follow them on the same channels. Reads do not, so a rehearsal waits until they are answered.
     ///
     /// If it has waited in vain, so would those behind it. They fail too, unless they came after `late`.
     pub(super) fn end(&mut self, batch: Batch, told: Told, late: Time) -> Vec<(Member, Told)> {
-        let needs = || batch.members.iter().flat_map(|member| &member.needs);
-        for need in needs() {
-            self.taken.remove(need);
+        self.rehearsed -= usize::from(batch.method == Method::Rehearsed);
+        for need in batch.needs() {
+            self.taken.remove(&need);
+            *self.releasing.entry(need).or_default() += 1;
         }
         let mut doomed = Vec::new();
         if told.as_ref().is_err_and(|it| is_outage(it) || it == UNCERTAIN) {
-            let stuck: Set<_> = needs().collect();
+            let stuck: Set<_> = batch.needs().collect();
             let is_doomed = |it: &mut Member| {
                 it.since <= late && it.needs.iter().any(|need| stuck.contains(need))
             };
@@ -194,6 +206,10 @@ impl Merger {
     pub(super) fn take_batches(&mut self) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.news.has_opened.set(false);
+        for need in self.news.released.take() {
+            let count = self.releasing.remove(&need).expect("its batch has ended");
+            self.releasing.extend((count > 1).then_some((need, count - 1)));
+        }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         for member in std::mem::take(&mut self.waiting) {
             let needs = &member.needs;
@@ -202,7 +218,14 @@ impl Merger {
             let fits = |batch: &SharedBatch| {
                 batch.borrow().has_room(&member) && shared.all(|other| Rc::ptr_eq(other, batch))
             };
-            if found.as_ref().is_none_or(fits) && !needs.iter().any(|need| wanted.contains(need)) {
+            let is_rehearsed = member.work.method == Method::Rehearsed;
+            let is_early = is_rehearsed
+                && (self.rehearsed >= REHEARSED_MAX
+                    || needs.iter().any(|need| self.releasing.contains_key(need)));
+            if found.as_ref().is_none_or(fits)
+                && !is_early
+                && !needs.iter().any(|need| wanted.contains(need))
+            {
                 let batch = found.unwrap_or_else(|| {
                     let new =
                         Rc::new(RefCell::new(Batch { entry: Entry::Anybody, ..Batch::default() }));
@@ -210,7 +233,9 @@ impl Merger {
                     new
                 });
                 self.taken.extend(needs.iter().map(|&need| (need, batch.clone())));
-                batch.borrow_mut().add(member);
+                let mut batch = batch.borrow_mut();
+                self.rehearsed += usize::from(is_rehearsed && batch.method != Method::Rehearsed);
+                batch.add(member);
             } else {
                 wanted.extend(needs.iter().copied());
                 self.waiting.push(member);
@@ -222,19 +247,22 @@ impl Merger {
 
 impl Member {
     fn weight(&self) -> usize {
-        self.work.slots.len() + if self.work.may_divert { SCRIPT_WEIGHT } else { 0 }
+        self.work.slots.len() + if self.work.method == Method::Drafted { 0 } else { SCRIPT_WEIGHT }
     }
 }
 
 impl Batch {
     fn has_room(&self, member: &Member) -> bool {
+        let method = self.method.max(member.work.method);
         let is_open = match self.entry {
             Entry::Anybody => true,
-            Entry::Unbound => member.work.home.is_none() || self.home.is_some(),
-            Entry::Scripts => member.work.may_join,
+            Entry::Unbound => {
+                (member.work.home.is_none() || self.home.is_some()) && method == self.method
+            }
             Entry::Nobody => false,
         };
         is_open
+            && !(method == Method::Rehearsed && (self.has_records || member.work.has_records))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
@@ -245,6 +273,8 @@ impl Batch {
         self.bytes += member.call.len();
         self.weight += member.weight();
         self.home = self.home.or(member.work.home);
+        self.method = self.method.max(member.work.method);
+        self.has_records |= member.work.has_records;
         self.members.push(member);
         self.has_grown = true;
     }
@@ -257,9 +287,8 @@ impl Batch {
         self.members.iter().flat_map(|member| member.work.slots.iter().copied())
     }
 
-    /// For each member that may use keys which it does not name: its script, if that is all it is.
-    pub(super) fn scripts(&self) -> impl Iterator<Item = Option<Name>> {
-        self.members.iter().filter(|it| it.work.may_divert).map(|it| it.work.script)
+    pub(super) fn needs(&self) -> impl Iterator<Item = Need> {
+        self.members.iter().flat_map(|member| member.needs.iter().copied())
     }
 
     /// Its call, if that has changed since this was last asked.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use sunstar_base::Time;
 
 use super::crossing::{Crossing, Told};
-use super::merger::{Entry, News, SharedBatch};
+use super::merger::{Entry, Need, News, SharedBatch};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
@@ -18,6 +18,8 @@ struct Flight {
     crossing: Crossing,
     batch: SharedBatch,
     news: Rc<News>,
+    /// Of its members, from its decision until its keys are free.
+    needs: Vec<Need>,
 }
 
 impl Router {
@@ -45,14 +47,14 @@ impl Router {
                 self.coordination.clone(),
                 batch.take_call().expect("it is new"),
                 (&slots, batch.home),
-                batch.scripts(),
-                batch.whose(),
+                (batch.method, batch.whose()),
                 &mut steps,
             );
             batch.entry = entry_of(&crossing);
             drop(batch);
             let (requests, news) = (steps.into_requests(), self.merger.news.clone());
-            self.send_unawaited(cx, Flight { crossing, batch: shared, news }, requests);
+            let flight = Flight { crossing, batch: shared, news, needs: Vec::new() };
+            self.send_unawaited(cx, flight, requests);
         }
     }
 }
@@ -64,7 +66,11 @@ impl EncodedMultiStep for Flight {
             self.crossing.extend(call);
         }
         if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
-            return self.news.decided.borrow_mut().push((std::mem::take(&mut batch), told));
+            self.needs.extend(batch.needs());
+            self.news.decided.borrow_mut().push((std::mem::take(&mut batch), told));
+        }
+        if self.crossing.has_released() {
+            self.news.released.borrow_mut().append(&mut self.needs);
         }
         batch.entry = entry_of(&self.crossing);
         self.news.has_opened.update(|it| it || self.crossing.is_yielding());
@@ -74,11 +80,5 @@ impl EncodedMultiStep for Flight {
 }
 
 fn entry_of(crossing: &Crossing) -> Entry {
-    if crossing.is_open() {
-        Entry::Scripts
-    } else if crossing.is_yielding() {
-        Entry::Unbound
-    } else {
-        Entry::Nobody
-    }
+    if crossing.is_yielding() { Entry::Unbound } else { Entry::Nobody }
 }

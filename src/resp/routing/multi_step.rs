@@ -63,32 +63,6 @@ impl Router {
         Verdict::Begun
     }
 
-    /// The same where the first step is a write that the burst defers.
-    pub(super) fn defer_request(
-        &mut self,
-        cx: &Context,
-        state: &mut Connection,
-        command: &'static Command,
-        job: impl EncodedMultiStep + 'static,
-        Request { step, call, .. }: Request,
-    ) -> Verdict {
-        let (number, database) = (self.begun, state.modes.database);
-        self.begun += 1;
-        let shape = Shape::Step { number, step };
-        let pending = state.begin_call(command, (Way::Write.at(step.slot), shape), cx.now);
-        let in_burst = state.burst.reached.len();
-        let in_flight = InFlight {
-            job: Box::new(job),
-            mode: state.mode(),
-            database,
-            awaited: 1,
-            is_answered: false,
-            in_burst,
-        };
-        self.multi_steps.insert(number, in_flight);
-        state.defer(pending, (step.slot, None), |calls| call.write_to(calls))
-    }
-
     /// Begins steps that no client has asked for.
     pub(super) fn send_unawaited(
         &mut self,
@@ -199,6 +173,9 @@ fn note_rest(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
 
 fn submit(cx: &mut Context, number: u64, request: Request, pending: Pending) -> Result<(), String> {
     let Request { step, call, reads, .. } = request;
+    if call.is_empty() {
+        return Err(String::new());
+    }
     let ticket = cx.submit_call(step.slot, call, reads).map_err(|error| format!("ERR {error}"))?;
     let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
     cx.put_in_flight(ticket, Pending { shape: Shape::Step { number, step }, reach, ..pending });

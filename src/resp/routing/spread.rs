@@ -12,6 +12,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
 use sunstar_commands::{Command, Flags};
+use sunstar_txn::coordinator::Method;
 
 use super::atomic::Atomic;
 use super::keyed::{call_for, has_patterns, may_wait};
@@ -70,12 +71,13 @@ impl Router {
         command: &'static Command,
         work: Work,
     ) -> Verdict {
-        match self.plan(cx, state.mode(), work) {
+        match self.plan(cx, state, work) {
             Some(spread)
-                if !self.pipelines(cx, state, &spread.work)
-                    && !is_deferred(cx, state, &spread)
-                    && !state.takes(spread.reach) =>
+                if !self.pipelines(cx, state, &spread.work) && !state.takes(spread.reach) =>
             {
+                if spread.work.may_divert {
+                    state.burst.note_apart(spread.reach);
+                }
                 Verdict::Wait
             }
             Some(spread) => self.send_spread(cx, state, command, spread),
@@ -84,17 +86,17 @@ impl Router {
     }
 
     /// How work is to be done; `None` if it is rejected.
-    pub(super) fn plan(&self, cx: &Context, mode: Mode, work: Work) -> Option<Spread> {
+    pub(super) fn plan(&self, cx: &Context, state: &mut Connection, work: Work) -> Option<Spread> {
+        let (mode, tells_reads) = (state.mode(), work.may_divert && self.tracks_scripts(cx, state));
+        if let Some(tracking) = state.tracking.as_mut().filter(|_| tells_reads) {
+            tracking.script.get_or_insert_default();
+        }
         let (way, may_split) = (if work.reads { Way::Read } else { Way::Write }, !self.is_strict);
         let is_atomic = self.is_atomic(mode);
         let is_chained = self.may_chain(cx, mode, &work);
-        let stays = |name| self.coordination.habit_of(&name).is_local();
-        let may_defer = !work.reads
-            && work.slots.iter().all(|&slot| slot == work.slots[0])
-            && work.script.is_some_and(stays);
         // What takes a second round outside a chain is alone, or the commands behind it would overtake it.
         let (split, is_alone) = if is_atomic {
-            let is_simple = is_chained || work.reads || may_defer;
+            let is_simple = is_chained || work.reads;
             (None, work.is_wide || work.is_try || !is_simple && self.follows_keys(cx, mode))
         } else if cx.view.is_one_group(&work.slots) {
             (None, !self.is_proven.get() || cx.view.map.groups.len() > 1)
@@ -109,9 +111,9 @@ impl Router {
             (Some(split?), !work.watched.is_empty())
         };
         let is_paced = work.needs_pacing() || cx.is_staged(work.size());
-        let reach = if is_alone || is_paced {
+        let reach = if is_alone || is_paced || tells_reads {
             Way::Node.into()
-        } else if is_chained || may_defer {
+        } else if is_chained {
             way.at(work.slots[0])
         } else {
             way.into()
@@ -122,12 +124,12 @@ impl Router {
             is_local: work.woken.is_none() && is_local(cx, &work),
             work,
             reach,
-            may_defer,
             stops_chain: is_chained && cx.version.stops_chains(),
             is_atomic,
             falls_back: may_split && is_alone,
             is_proven: self.is_proven.clone(),
             is_queued: false,
+            tells_reads,
             is_paced,
             split,
             outcome: None,
@@ -137,12 +139,10 @@ impl Router {
 
     /// Whether work is expected to be one call, which may go with the other commands for its group.
     pub(crate) fn may_chain(&self, cx: &Context, mode: Mode, work: &Work) -> bool {
-        let has_left = |name| self.coordination.habit_of(&name).has_left();
         self.order(cx, mode) == Order::Group
             && !work.is_try
             && !work.slots.is_empty()
             && is_local(cx, work)
-            && (cx.has_one_owner || !work.script.is_some_and(has_left))
     }
 
     /// Whether work shares its transaction across groups with the other commands of its burst. That takes two rounds for all.
@@ -151,12 +151,12 @@ impl Router {
         let way = if work.reads { Way::Read } else { Way::Write };
         !cx.has_one_owner
             && self.is_atomic(state.mode())
-            && !(work.may_divert || work.has_dependencies || work.is_try || work.slots.is_empty())
+            && !(work.is_try || work.slots.is_empty() || work.method(cx.version) == Method::Tried)
             && work.home.is_none()
             && work.watched.is_empty()
             && state.tracking.is_none()
             && may_merge(work)
-            && state.burst.merges(way, !is_local(cx, work))
+            && state.burst.merges(way, crosses(cx, state, work))
             && !work.slots.iter().any(|&slot| cx.view.seems_down(slot))
     }
 
@@ -169,8 +169,8 @@ impl Router {
     ) -> Verdict {
         let mut steps = cx.steps(state.mode(), 0);
         if !spread.is_queued && self.pipelines(cx, state, &spread.work) {
-            let (way, crosses) =
-                (if spread.work.reads { Way::Read } else { Way::Write }, !spread.is_local);
+            let way = if spread.work.reads { Way::Read } else { Way::Write };
+            let crosses = crosses(cx, state, &spread.work);
             let job = Atomic::begin(
                 self.coordination.clone(),
                 Spread { is_pipelined: true, ..spread },
@@ -181,16 +181,11 @@ impl Router {
             return verdict;
         }
         if spread.is_atomic {
-            let (reach, is_deferred) = (spread.reach, is_deferred(cx, state, &spread));
-            spread.stops_chain &= !is_deferred;
+            let reach = spread.reach;
             // Its invalidations are ordered by the outcomes of its own calls.
             spread.may_merge &= state.tracking.is_none();
             let job = Atomic::begin(self.coordination.clone(), spread, &mut steps);
-            let mut requests = steps.into_requests();
-            return match requests.pop_if(|_| is_deferred) {
-                Some(only) => self.defer_request(cx, state, command, job, only),
-                None => self.send_requests(cx, state, (command, reach), job, requests),
-            };
+            return self.send_requests(cx, state, (command, reach), job, steps.into_requests());
         }
         if let Some(split) = &mut spread.split {
             split.send_next(spread.is_paced, &mut steps);
@@ -260,10 +255,10 @@ fn is_local(cx: &Context, work: &Work) -> bool {
     cx.has_one_owner && (is_simple || cx.version.commits_without_limits())
 }
 
-fn is_deferred(cx: &Context, state: &mut Connection, spread: &Spread) -> bool {
-    spread.may_defer
-        && spread.reach.way == Way::Write
-        && cx.defers(state, spread.reach, || spread.work.size())
+/// Whether work is better off in a transaction across groups. No pipeline's lock can cover a script, which may use any key. So
+/// scripts that come together for several groups share one, where they keep their order.
+fn crosses(cx: &Context, state: &Connection, work: &Work) -> bool {
+    !is_local(cx, work) || work.may_divert && state.burst.is_scattered()
 }
 
 /// A command on the whole keyspace. With one home for all of them, they do not hold each other's.

@@ -61,7 +61,7 @@ impl Router {
             begun: 0,
             delayed: Vec::new(),
             popped: Vec::new(),
-            coordination: Rc::new(Coordination::new(&cx.settings, &cx.view)),
+            coordination: Rc::new(Coordination::new(&cx.settings, &cx.view, cx.budget.charge(0))),
             merger: Merger::default(),
             sequencer: Sequencer::default(),
             sightings: BTreeMap::new(),
@@ -97,10 +97,24 @@ impl Router {
         }
     }
 
-    /// Whether a script or a `SORT` is to follow its keys into other groups.
+    /// Whether a script or a `SORT` may find its keys in other groups.
     #[inline]
     pub(crate) fn follows_keys(&self, cx: &Context, mode: Mode) -> bool {
         self.is_atomic(mode) && cx.view.map.groups.len() > 1
+    }
+
+    /// Whether the client's scripts are to tell which keys they have read. Otherwise their declared keys stand for those.
+    #[inline]
+    pub(crate) fn tracks_scripts(&self, cx: &Context, state: &Connection) -> bool {
+        state.tracking.as_ref().is_some_and(|tracking| tracking.wants_reads())
+            && self.is_atomic(state.mode())
+            && cx.version.has_rehearsals()
+    }
+
+    /// Whether the client's scripts are atomic work, also if they declare keys of one slot only.
+    #[inline]
+    pub(crate) fn spreads_scripts(&self, cx: &Context, state: &Connection) -> bool {
+        self.follows_keys(cx, state.mode()) || self.tracks_scripts(cx, state)
     }
 }
 

@@ -26,7 +26,7 @@ impl Router {
         };
         if work.is_wide
             || state.burst.is_merged()
-            || work.may_divert && self.follows_keys(cx, state.mode())
+            || work.may_divert && self.spreads_scripts(cx, state)
         {
             work.slots.extend(work.slots.is_empty().then_some(slot));
         } else if work.slots.iter().all(|&other| other == slot) {
@@ -39,7 +39,7 @@ impl Router {
             return Err(CROSS_SLOT.to_owned());
         }
         let spread =
-            self.plan(cx, state.mode(), Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
+            self.plan(cx, state, Work { is_transaction: true, ..work }).ok_or(CROSS_SLOT)?;
         Ok(Some(Route::Spread(Box::new(spread))))
     }
 

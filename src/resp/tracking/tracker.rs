@@ -9,7 +9,8 @@
 //! **Nothing is lost.** A key is noted before it is read. If it changes while the read is in flight, its client
 //! is told behind the reply. So it is if the reply comes from a group of whose changes this node does not hear.
 //! When it hears of a group no longer, when the slots of one leave, or when anything else happened that cannot be
-//! named, all clients are told to forget all.
+//! named, all clients are told to forget all. What a script reads is known only afterwards, so its client keeps a list of all
+//! that changes meanwhile.
 //!
 //! **Bounds.** What was read is noted up to [`BYTES_MAX`]. Past it clients are told to forget other keys.
 //!
@@ -40,6 +41,8 @@ pub(crate) struct Tracker {
     clients: BTreeSet<ConnectionId>,
     /// Of those, who is told of keys whoever reads them.
     listeners: BTreeSet<ConnectionId>,
+    /// And whose scripts read keys that are not noted yet.
+    scripting: BTreeSet<ConnectionId>,
     readers: Readers,
     /// Cores of the node with such clients.
     cores: VecSet<u16>,
@@ -165,12 +168,16 @@ impl Tracker {
     pub(crate) fn note_reads(
         &mut self,
         state: &mut Connection,
-        called: Option<&'static Command>,
-        args: Args<'_>,
+        (called, args): (Option<&'static Command>, Args<'_>),
         verdict: Verdict,
+        scripts_tell: bool,
     ) {
         let Some(tracking) = &mut state.tracking else { return };
-        if let Some(called) = called.filter(|it| it.has(Flags::READONLY) || it.runs_script()) {
+        self.scripting.extend(tracking.script.is_some().then_some(state.id));
+        let tells_keys = |it: &&Command| {
+            if it.runs_script() { !scripts_tell } else { it.has(Flags::READONLY) }
+        };
+        if let Some(called) = called.filter(tells_keys) {
             keys::of(called, args).for_each(|key| tracking.name(key));
         }
         if state.multi.queued.is_some() {
@@ -210,11 +217,27 @@ impl Tracker {
     /// Tells clients what changed; whether there was anything to be told.
     #[inline]
     pub(crate) fn tell_changes(&mut self, cx: &mut Context) -> bool {
+        if !self.scripting.is_empty() {
+            self.note_scripts(cx);
+        }
         let is_due = !self.due.is_empty() || !self.owed.is_empty();
         if is_due {
             self.invalidate_copies(cx);
         }
         is_due
+    }
+
+    /// Notes what scripts have read that have ended.
+    #[inline(never)]
+    fn note_scripts(&mut self, cx: &mut Context) {
+        for client in std::mem::take(&mut self.scripting) {
+            let state = cx.connections.get_mut(client);
+            let Some(tracking) = state.and_then(|it| it.tracking.as_mut()) else { continue };
+            self.scripting.extend(tracking.script.is_some().then_some(client));
+            for key in std::mem::take(&mut tracking.untracked) {
+                self.read(&key, client);
+            }
+        }
     }
 
     #[inline(never)]
@@ -244,6 +267,12 @@ impl Tracker {
 
     /// Finds out who is to be told of a key.
     fn key_changed(&mut self, cx: &mut Context, key: &[u8], by: Option<(GroupId, Index, u32)>) {
+        for &client in &self.scripting {
+            let tracking = cx.connections.get_mut(client).and_then(|it| it.tracking.as_mut());
+            if let Some(tracking) = tracking.filter(|it| !it.did(by)) {
+                tracking.script.iter_mut().for_each(|meanwhile| meanwhile.add(key));
+            }
+        }
         let tracking_of = |client: &ConnectionId| cx.connections.get(*client)?.tracking.as_deref();
         for reader in self.readers.take(key) {
             match tracking_of(&reader) {

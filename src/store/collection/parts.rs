@@ -109,12 +109,12 @@ impl Form {
     /// Whether the value has a stream's groups, its count of removed entries, or fields with deadlines.
     pub(crate) fn needs_version_5(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return false };
-        matches!(kind, Kind::Stream | Kind::Hash)
-            && changes(kind, value).any(|change| match change {
-                Change::Put(item) if kind == Kind::Stream => stream::is_of_groups(item.into()),
-                Change::Put(item) | Change::Remove(item) => is_timed(kind, item.order),
-                Change::Chunk(chunk) => is_timed(kind, chunk.outline.order),
-            })
+        match kind {
+            Kind::Hash => has_deadlines(value),
+            Kind::Stream => changes(kind, value)
+                .any(|it| matches!(it, Change::Put(item) if stream::is_of_groups(item.into()))),
+            _ => false,
+        }
     }
 
     /// The form of a value from outside, if the value is well-formed.
@@ -312,6 +312,22 @@ impl Large {
             }
         }
     }
+}
+
+/// Whether a part of a hash has a field with a deadline. That shows without hashing the names.
+fn has_deadlines(mut part: &[u8]) -> bool {
+    while let [change, rest @ ..] = part {
+        if matches!(*change, PUT | REMOVE) {
+            let mut run = Run { kind: Kind::Hash, rest };
+            part = if run.next().is_some() { run.rest } else { &[] };
+            continue;
+        }
+        match take_change(Kind::Hash, &mut part) {
+            Some(Change::Chunk(chunk)) if !is_timed(Kind::Hash, chunk.outline.order) => {}
+            change => return change.is_some(),
+        }
+    }
+    false
 }
 
 fn sum_of(kind: Kind, part: &[u8]) -> u64 {

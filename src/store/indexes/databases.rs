@@ -23,7 +23,7 @@ pub type Size = (u64, u64);
 pub(crate) type Sizes = [Size; DATABASES as usize];
 
 /// Follows from the content of the tables, so it is in no snapshot.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Databases {
     /// By stored number. Number 0 is not counted, so that it costs nothing.
     pub(crate) sizes: BTreeMap<Slot, Sizes>,

@@ -40,9 +40,16 @@ pub(crate) struct Expiries {
     count: usize,
     /// Of slots that were dropped, to be freed in steps. No part of the state.
     discarded: Vec<Soonest>,
+    /// Nothing is filed, because its tables are given up before anything is freed.
+    is_off: bool,
 }
 
 impl Expiries {
+    /// One that files nothing.
+    pub(crate) fn off(offsets: Offsets) -> Self {
+        Self { offsets, is_off: true, ..Self::default() }
+    }
+
     /// A key of `slot` has the expiry `new` in the place of `old`; 0 is none.
     #[inline]
     pub(crate) fn replace(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64)) {
@@ -61,6 +68,9 @@ impl Expiries {
 
     /// The row counts as so many `keys`.
     fn replace_row(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64), keys: usize) {
+        if self.is_off {
+            return;
+        }
         let before = self.first_of(slot);
         if old != 0 {
             self.remove(slot, (old, hash), keys);

@@ -135,6 +135,15 @@ impl KeyCursor<'_> {
         self.rewrite(|entry| entry.load(form, value, meta, lazy_free));
     }
 
+    /// Sets the key to the value of an entry, in constant time if that is large and no field's deadline is `postponed`.
+    pub fn put_copy(&mut self, entry: &Entry, postponed_ms: i64, expiry: u64) {
+        match (entry.collection(), entry.long()) {
+            (Some(it), _) => self.put_collection(it.postponed(postponed_ms), expiry),
+            (_, Some(string)) => self.put_long(string.clone(), expiry),
+            _ => self.put_until(entry.value(), expiry),
+        }
+    }
+
     /// Sets the key to a collection. An empty one removes it.
     pub fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
         self.put_collection_as(collection, Meta { version: self.tables.moment.version, expiry });

@@ -5,7 +5,7 @@ use sunstar_base::limits::DATABASES;
 
 use super::tables::SlotTables;
 use crate::indexes::{ORDER, Order, Size};
-use crate::table::{Located, Name};
+use crate::table::{Entry, Located, Name};
 
 impl SlotTables {
     /// The numbers under which the slot stores its databases.
@@ -27,6 +27,19 @@ impl SlotTables {
     #[inline(never)]
     pub fn stored_name<'a>(&self, slot: Slot, name: Name<'a>) -> Name<'a> {
         Name { database: self.order(slot).stored(name.database), ..name }
+    }
+
+    /// What a key holds in each database that has it, be it due.
+    pub fn in_databases<'a>(
+        &'a self,
+        slot: Slot,
+        key: &[u8],
+    ) -> impl Iterator<Item = (u8, &'a Entry)> {
+        let is_plain = self.databases.orders == 0 && !self.databases.sizes.contains_key(&slot);
+        (0..if is_plain { 1 } else { DATABASES }).filter_map(move |database| {
+            let name = Name { database, ..Name::of_key(key) };
+            Some((database, self.stored_at(Located { slot, hash: name.hash() }, name)?))
+        })
     }
 
     /// Keys of a database in a slot, including those that are due.

@@ -86,9 +86,7 @@ impl SlotTables {
     /// What is stored under a client's key, be it due, if anything in its slot has a deadline.
     pub fn expiring(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
         self.expiries.first(slot)?;
-        let (at, name) = self.locate(Located { slot, hash: name.hash() }, name);
-        let table = self.table(slot)?;
-        table.entry(table.find(at.hash, name)?)
+        self.stored_at(Located { slot, hash: name.hash() }, name)
     }
 
     /// The time of `slot` by the log alone.

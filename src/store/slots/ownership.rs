@@ -91,6 +91,11 @@ impl Ownership {
         Self { served, moving, hash }
     }
 
+    /// All slots, for tables whose hash nobody compares.
+    pub(super) fn unhashed() -> Self {
+        Self { served: SlotSet::full(), moving: BTreeMap::new(), hash: 0 }
+    }
+
     /// Whether commands for the slot are executed here.
     #[inline]
     pub(crate) fn serves(&self, slot: Slot) -> bool {

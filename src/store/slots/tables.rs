@@ -21,7 +21,7 @@ use crate::effects::{Changes, Recorder};
 use crate::indexes::{
     ClaimIndex, Databases, Expiries, LockIndex, LockKind, Offsets, PreparedIndex,
 };
-use crate::table::{Entry, Located, Name, Sums, Table};
+use crate::table::{Entry, Located, Name, Sums, Table, scan_rank};
 
 /// Slots, and keys of each, that an average goes by, at most.
 const SAMPLES_MAX: usize = 16;
@@ -122,6 +122,26 @@ impl SlotTables {
             changes: None,
             recorder: Recorder::default(),
             expired: 0,
+        }
+    }
+
+    /// Empty tables with all slots, to try commands on. What is due there is hidden, and never freed.
+    pub fn scratch() -> Self {
+        Self { expiries: Expiries::off(Offsets::default()), ..Self::new(Ownership::unhashed()) }
+    }
+
+    /// The same with these keys, which they share until either side writes.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        Self {
+            pages: self.share(),
+            keys: self.keys,
+            bytes: self.bytes,
+            records: self.records,
+            marks: self.marks,
+            expiries: Expiries::off(self.offsets().clone()),
+            databases: self.databases.clone(),
+            ..Self::new(Ownership::unhashed())
         }
     }
 
@@ -418,6 +438,36 @@ impl SlotTables {
         self.table(slot).map_or(0, |table| table.scan(cursor, meet))
     }
 
+    /// About `count` entries of a slot from `cursor` on, each with the cursor behind it, and whether more may follow. Unlike
+    /// the steps of [`Self::scan`] they follow from the content alone, so replicas agree on them.
+    pub fn scan_exactly(
+        &self,
+        slot: Slot,
+        cursor: u32,
+        count: usize,
+    ) -> (Vec<(u32, &Entry)>, bool) {
+        let Some(table) = self.table(slot) else { return (Vec::new(), false) };
+        let (mut found, mut next) = (Vec::new(), cursor);
+        loop {
+            meter::pace(4);
+            next = table.scan(next, |entry| found.push((scan_rank(entry), entry)));
+            if next == 0 || found.len() > count {
+                found.retain(|&(rank, _)| rank >= cursor.reverse_bits());
+            }
+            if next == 0 || found.len() > count {
+                break;
+            }
+        }
+        found.sort_unstable_by_key(|&(rank, entry)| (rank, entry.key(), entry.name().database));
+        // No cursor lies between entries of one rank, or behind the highest.
+        let last = (found.len() > count).then(|| found[count.max(1) - 1].0);
+        found.retain(|&(rank, _)| last.is_none_or(|last| rank <= last));
+        for (rank, _) in &mut found {
+            *rank = rank.saturating_add(1).reverse_bits();
+        }
+        (found, last.is_some_and(|last| last < u32::MAX))
+    }
+
     /// The hash of the content of one slot.
     pub fn slot_content_hash(&self, slot: Slot) -> u64 {
         self.table(slot).map_or(0, |table| table.sums().content)
@@ -497,10 +547,15 @@ impl SlotTables {
     /// The same where it is known where to look.
     #[inline]
     pub fn live_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
+        self.stored_at(at, name).filter(|entry| !self.is_gone(at.slot, entry))
+    }
+
+    /// What is there under that name, be it due.
+    #[inline]
+    pub(super) fn stored_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
         let (at, name) = self.locate(at, name);
         let table = self.table(at.slot)?;
-        let entry = table.entry(table.find(at.hash, name)?)?;
-        (!self.is_gone(at.slot, entry)).then_some(entry)
+        table.entry(table.find(at.hash, name)?)
     }
 
     /// The keys of a slot, if there ever were any.

@@ -138,10 +138,10 @@ impl Entry {
         self.timed_hash().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
     }
 
-    /// Its hash, if some field has a deadline.
+    /// Its hash, if some field has a deadline. Those in a record go by the clock of the slot that it comes from, and do not count.
     #[inline]
     pub(crate) fn timed_hash(&self) -> Option<&Large> {
-        if self.kind() != Some(Kind::Hash) {
+        if self.kind() != Some(Kind::Hash) || self.is_record() {
             return None;
         }
         self.large().filter(|hash| hash.has_deadlines())
@@ -272,6 +272,13 @@ impl Entry {
         string.discard_into(lazy_free);
         self.set(&[], meta);
         self.bytes.set_beside(Beside::String(string));
+    }
+
+    /// One without a name that holds a value of one [part](Self::part).
+    pub fn of_part(form: Form, value: &[u8]) -> Self {
+        let mut entry = Self::EMPTY;
+        entry.load(form, value, Meta::default(), LazyFree::default());
+        entry
     }
 
     /// Takes in the value of a record in a snapshot or a piece.

@@ -381,6 +381,11 @@ fn hash_at(entries: &Chunks<Entry>, position: usize) -> u32 {
     found_by(entries.get(position).expect("a position that was found").hash())
 }
 
+/// Scans meet entries in this order, however many buckets the index has.
+pub(crate) fn scan_rank(entry: &Entry) -> u32 {
+    found_by(entry.hash()).reverse_bits()
+}
+
 /// The bits of a key's hash by which it is found.
 #[inline]
 fn found_by(hash: u64) -> u32 {

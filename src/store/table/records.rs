@@ -9,7 +9,7 @@ use sunstar_base::locked_key::{LockedKey, bytes_of};
 /// What the name of a mark begins with.
 pub(crate) const MARK: u8 = b'?';
 
-/// What the name of a staged call or reply begins with.
+/// What the name of a staged call, reply or value begins with.
 pub const STAGED: u8 = b'&';
 
 /// What the name of a waiting client's record begins with.
@@ -46,6 +46,11 @@ pub fn decision_name(nonce: u64) -> [u8; 9] {
     let mut name = [DECISION; 9];
     name[1..].copy_from_slice(&nonce.to_le_bytes());
     name
+}
+
+/// The name of the value with this number that the transaction with this nonce has staged in a slot.
+pub fn staged_value_name(nonce: u64, number: u32) -> Vec<u8> {
+    [&[STAGED][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
 }
 
 /// The name of the hold of a slot, or of a range that ends at `last`.

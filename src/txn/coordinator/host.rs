@@ -5,6 +5,10 @@ use std::ops::Deref;
 
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
+use crate::rehearsal::{Bodies, Cue};
+use crate::slot_ranges::SlotRanges;
+use crate::transaction::Transaction;
+
 /// Sends the steps, and supplies time and chance.
 pub trait Host<B: Buffer> {
     /// The present moment.
@@ -30,16 +34,24 @@ pub trait Host<B: Buffer> {
         Vec::new()
     }
 
-    /// Runs `call` with these receipts and without any keys. Returns what a `TRY` would probably need if no slot were
-    /// its primary, beginning with the slot that is used first. `wants_all`: also of slots whose receipts fit.
-    /// `None` if it cannot tell.
-    fn draft(
-        &mut self,
-        _call: &B,
-        _receipts: &B,
-        _wants_all: bool,
-    ) -> Option<Vec<(Slot, B::Piece)>> {
+    /// The same of a read.
+    fn read(&mut self, pause: Micros, slot: Slot, call: B) {
+        self.send(pause, slot, call);
+    }
+
+    /// Runs `call` without any keys. Returns what a `TRY` would need if no slot were its primary, beginning with the slot
+    /// that is used first. `None` if it cannot tell.
+    fn draft(&mut self, _call: &B) -> Option<Bodies> {
         None
+    }
+
+    /// Puts a new rehearsal of `call` in the place of the last. With ranges, all of them are locked for it.
+    fn begin_rehearsal(&mut self, _call: &B, _: &Transaction, _: Option<&SlotRanges>) {}
+
+    /// Lets the rehearsal go on with the receipts that it has asked for. After `Pause` the coordinator sends an empty call,
+    /// which is to end in any way once its pause is over.
+    fn rehearse(&mut self, _receipts: Bodies, _has_locks: bool) -> Cue {
+        unreachable!("this host has asked for no rehearsal")
     }
 
     /// Whether the group of a slot may be unable to answer.
@@ -61,18 +73,16 @@ pub trait Host<B: Buffer> {
     fn note(&mut self, _: Event) {}
 }
 
-/// How a transaction uses its host's drafts, each of which saves it a `TRY`.
+/// How a transaction finds out what it needs of other slots than its primary. Each way does for the calls of those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Drafting {
-    /// Only before the first prepares: its requests depend on no reply.
-    Once,
-    /// Until they need nothing more. The primary is held only from the second round on, so its replies are guessed at first.
+pub enum Method {
+    /// The host drafts the call, which saves the first try. That is for calls whose requests depend on no reply.
     #[default]
-    HomeFree,
-    /// The same, but the primary is held at once.
-    HomeHeld,
-    /// Not at all.
-    Never,
+    Drafted,
+    /// The primary tries it, and tells.
+    Tried,
+    /// The host rehearses it, and the primary never sees it. The host has the reply.
+    Rehearsed,
 }
 
 /// How a transaction begins.
@@ -81,37 +91,17 @@ pub struct Start {
     /// Its age, which decides conflicts.
     pub since: WallTime,
     /// How it finds its requests.
-    pub drafting: Drafting,
+    pub method: Method,
     /// It is the command of a blocked client that has waited since then, and for which a key is reserved.
     pub is_woken: bool,
     /// Its call is an `EACH`.
     pub is_shared: bool,
 }
 
-/// How the last attempt of a transaction has gone.
-#[derive(Clone, Copy, Debug)]
-pub struct Course {
-    /// Where it has run.
-    pub home: Slot,
-    /// How often it has waited for prepares.
-    pub rounds: u32,
-    /// Why it has stopped drafting, if the call was the cause.
-    pub miss: Option<Miss>,
-}
-
-/// How drafts have failed a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Miss {
-    /// The primary has needed other requests.
-    Misled,
-    /// The host could not draft the call.
-    NoDraft,
-}
-
 /// The bytes of a call. A gateway shares long parts between calls instead of copying them.
 pub trait Buffer: Debug + Default + From<Vec<u8>> {
     /// The bytes of an answer, or a part of them.
-    type Piece: Debug + Deref<Target = [u8]>;
+    type Piece: Debug + Deref<Target = [u8]> + From<Vec<u8>>;
 
     /// `part`, which was borrowed from `piece`.
     fn share(piece: &Self::Piece, part: &[u8]) -> Self::Piece;

@@ -9,6 +9,7 @@
 //! ```
 //!
 //! A host that can *draft* the call finds its requests without asking the primary. Then only the last `Trying` is left.
+//! One that rehearses it says itself what each round is to ask (`rehearsed`), and `Trying` is the commit.
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). Whatever is left undone here, the resolver of some node finishes.
@@ -17,6 +18,7 @@
 
 mod conflicts;
 mod host;
+mod rehearsed;
 #[cfg(test)]
 mod tests;
 
@@ -30,11 +32,12 @@ use crate::answer::Answer;
 use crate::dating::{Terms, Timing, Validity};
 use crate::locks::ticket_of;
 use crate::planted::{Mistake, makes};
+use crate::rehearsal::{Bodies, CHANGED, Plan};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
 use crate::transaction::{NO_FENCE, Transaction, Unfinished};
 
-pub use host::{Buffer, Course, Drafting, Event, Failure, Host, Miss, Start};
+pub use host::{Buffer, Event, Failure, Host, Method, Start};
 
 /// So long others leave a new transaction alone, and a microsecond more for each so many bytes.
 const LEASE: Micros = Micros::from_secs(2);
@@ -52,7 +55,7 @@ const DOUBLINGS_MAX: u32 = 6;
 /// Bytes of requests that are in flight together, about. Each step has the usual time for its outcome.
 const WINDOW: usize = 4 << 20;
 
-/// An attempt may wait for other slots so often. After so long, only the first few times.
+/// An attempt that its primary tries may wait for other slots so often. After so long, only the first few times.
 const ROUNDS_MAX: u32 = 1_000;
 const TIME_MAX: Micros = Micros::from_secs(10);
 const ROUNDS_MIN: u32 = 16;
@@ -60,8 +63,7 @@ const ROUNDS_MIN: u32 = 16;
 /// The same time of one that holds ranges. All other clients wait for it, and are to get their turn before they give up.
 const RANGES_TIME_MAX: Micros = Micros::from_secs(2);
 
-/// An attempt has so many rounds of drafts at most, each of so many bytes of call or receipts.
-const DRAFTS_MAX: u32 = 16;
+/// Bytes of a call that is drafted, at most.
 const DRAFT_BYTES_MAX: usize = 512 << 10;
 
 /// The answer to a step, or the reply to the transaction.
@@ -77,11 +79,9 @@ pub struct Coordinator<B: Buffer, E> {
     is_bound: bool,
     /// If the call uses the whole keyspace: what it holds instead of slots. Each is known by its first slot.
     ranges: Option<SlotRanges>,
-    /// Becomes `Never` once the drafts have failed it, and `miss` then says how.
-    drafting: Drafting,
-    miss: Option<Miss>,
-    /// Calls have joined it since its prepares were sent.
-    has_grown: bool,
+    /// `Drafted` becomes `Tried` once a draft has failed it.
+    method: Method,
+    rehearsal: Rehearsing,
     transaction: Transaction,
     /// With its date, which was the groups' at `dated_at`.
     terms: Terms,
@@ -99,6 +99,8 @@ pub struct Coordinator<B: Buffer, E> {
     /// Those of them that have said so.
     locked: BTreeSet<Slot>,
     receipts: BTreeMap<Slot, B::Piece>,
+    /// What this round's requests are.
+    step: Step,
     /// Requests that have no receipt yet, those of them that are not sent, and the bytes of the others.
     requests: BTreeMap<Slot, B::Piece>,
     unsent: VecDeque<Slot>,
@@ -107,10 +109,26 @@ pub struct Coordinator<B: Buffer, E> {
     conflicts: Conflicts,
 }
 
+/// How far this attempt's rehearsal has come.
+#[derive(Debug, Default)]
+struct Rehearsing {
+    has_begun: bool,
+    /// For its next turn.
+    receipts: Bodies,
+    /// From its end to the commit. It keeps only the primary's part.
+    plan: Option<Plan>,
+    /// When all its locks were last given a lease.
+    renewed_at: Time,
+}
+
 #[derive(Debug)]
 enum Phase<E> {
     Trying,
     Preparing,
+    /// Its rehearsal lets the host do other work.
+    Paused,
+    /// Its rehearsal has its reply, and nothing to commit.
+    Rehearsed,
     /// This attempt is over once the steps in flight are. With an error, so is the transaction.
     Failing(Option<Failure<E>>, Slot),
     /// It keeps its locks, and waits for those of others.
@@ -121,6 +139,8 @@ enum Phase<E> {
     Resolving,
     /// The slots are being released for good. Whether the decision can go then.
     Ending(bool),
+    /// It is going.
+    Forgetting,
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -128,7 +148,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn begin(
         (sources, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
-        Start { since, drafting, is_woken, is_shared }: Start,
+        Start { since, method, is_woken, is_shared }: Start,
         host: &mut impl Host<B>,
     ) -> Self {
         let transaction = Transaction {
@@ -144,7 +164,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let ticket = ticket_of(since.0, transaction.nonce);
         let terms = Terms { ticket, is_woken, is_shared, ..idle.terms };
         let mut coordinator =
-            Self { sources, call, is_bound: primary.is_some(), drafting, terms, lease, ..idle };
+            Self { sources, call, is_bound: primary.is_some(), method, terms, lease, ..idle };
         coordinator.propose_date(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
@@ -165,9 +185,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
             call,
             is_bound: false,
             ranges: None,
-            drafting: Drafting::Never,
-            miss: None,
-            has_grown: false,
+            method: Method::Tried,
+            rehearsal: Rehearsing::default(),
+            step: Step::Hold,
             transaction,
             terms: Terms::default(),
             dated_at: now,
@@ -188,39 +208,24 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Whether its call may be [replaced](Self::extend) just now: a script waits for its first prepares, and is drafted again
-    /// afterwards.
-    pub fn is_open(&self) -> bool {
-        matches!(
-            (&self.phase, self.drafting),
-            (Phase::Preparing, Drafting::HomeFree | Drafting::HomeHeld)
-        ) && (self.attempts, self.rounds) == (0, 1)
-    }
-
-    /// Whether it has no locks, and is to begin again. Its call may then be replaced too.
+    /// Whether it has no locks, and is to begin again. Its call may then be [replaced](Self::extend).
     pub const fn is_yielding(&self) -> bool {
         matches!(self.phase, Phase::Yielding(_)) && self.ranges.is_none()
+    }
+
+    /// Whether it has ended, and no slot has yet to hear of that.
+    pub const fn has_released(&self) -> bool {
+        matches!(self.phase, Phase::Ending(_)) && self.in_flight == 0
+            || matches!(self.phase, Phase::Forgetting)
     }
 
     /// Replaces the call by one that further clients have joined.
     ///
     /// # Panics
-    /// If it is not open: a bug of ours.
+    /// If it is not yielding: a bug of ours.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B)) {
-        assert!(
-            self.is_open() || self.is_yielding(),
-            "round {} of attempt {}",
-            self.rounds,
-            self.attempts
-        );
-        (self.sources, self.call, self.has_grown) = (sources, call, true);
-        self.terms.is_shared = true;
-    }
-
-    /// For a host that learns how to draft the next one.
-    pub fn course(&self) -> Course {
-        let rounds = self.rounds.saturating_sub(self.transaction.joins.into());
-        Course { home: self.transaction.home, rounds, miss: self.miss }
+        assert!(self.is_yielding(), "round {} of attempt {}", self.rounds, self.attempts);
+        (self.sources, self.call, self.terms.is_shared) = (sources, call, true);
     }
 
     /// A step has its outcome. Returns the reply, once.
@@ -241,7 +246,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Phase::Queued | Phase::Yielding(_) => {
                 self.conflicts.note_answer(outcome.ok().as_deref());
             }
-            Phase::Failing(..) => {}
+            Phase::Failing(..) | Phase::Paused | Phase::Rehearsed | Phase::Forgetting => {}
         }
         self.go_on(host)
     }
@@ -253,7 +258,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 Phase::Preparing | Phase::Trying if let Some(slot) = self.conflicts.first() => {
                     self.wait(slot, host);
                 }
-                Phase::Preparing => self.begin_round(Micros(0), host),
+                Phase::Preparing | Phase::Paused => self.begin_round(Micros(0), host),
+                Phase::Rehearsed => {
+                    self.end(&[], host);
+                    return Some(Ok(Vec::new().into()));
+                }
                 Phase::Queued => self.ask_again(host),
                 Phase::Failing(Some(error), _) => {
                     self.end(&[], host);
@@ -265,68 +274,56 @@ impl<B: Buffer, E> Coordinator<B, E> {
                     self.phase = Phase::Yielding(primary);
                 }
                 Phase::Yielding(primary) => self.begin_again(primary, host),
-                Phase::Ending(true) => self.send(self.transaction.home, Step::Forget, host),
-                Phase::Ending(false) => break,
+                Phase::Ending(true) => {
+                    self.phase = Phase::Forgetting;
+                    self.send(self.transaction.home, Step::Forget, host);
+                }
+                Phase::Ending(false) | Phase::Forgetting => break,
                 Phase::Trying | Phase::Resolving => unreachable!("their one step is in flight"),
             }
         }
         None
     }
 
-    /// Prepares what a draft needs, or else asks the primary.
+    /// Lets the rehearsal go on, or prepares what a draft needs, or else asks the primary.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        let needs = self.draft(host);
-        if std::mem::take(&mut self.has_grown) {
-            // Even one that fits has a time before the new calls were sent.
-            self.receipts.clear();
-            self.transaction.joins += 1;
-            self.propose_date(host);
+        if self.method == Method::Rehearsed {
+            return self.rehearse(pause, host);
         }
-        let Some(mut needs) = needs else { return self.attempt(pause, host) };
-        if self.rounds == 0 && self.attempts == 0 && !self.is_bound && !needs.is_empty() {
+        let Some(mut needs) = self.draft(host) else { return self.attempt(pause, host) };
+        if self.attempts == 0 && !self.is_bound && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
         let primary = self.transaction.home;
-        let needs_others = needs.iter().any(|&(slot, _)| slot != primary);
-        let depends_on_replies = needs_others && self.rounds > u32::from(self.transaction.joins);
-        if self.drafting != Drafting::HomeHeld && !depends_on_replies {
-            needs.retain(|&(slot, _)| slot != primary);
-        }
+        needs.retain(|&(slot, _)| slot != primary);
         if needs.is_empty() {
             return self.attempt(pause, host);
         }
-        let mut slots = needs.iter().map(|&(slot, _)| slot).chain([primary]);
-        if self.rounds == 0 && slots.any(|slot| host.seems_down(slot)) {
-            // Only the primary could release the locks, so they would stop slots of healthy groups until it is back. Another
-            // slot may be needed only by a wrong guess.
-            self.drafting = Drafting::Never;
+        if needs.iter().map(|&(slot, _)| slot).chain([primary]).any(|slot| host.seems_down(slot)) {
+            // Only the primary could release the locks, so they would stop slots of healthy groups until it is back.
+            self.stop_drafting();
             return self.attempt(pause, host);
         }
-        if self.rounds == 0 {
-            self.transaction.fence = host.fence_of(primary);
-        }
-        self.prepare(needs, pause, host);
+        self.transaction.fence = host.fence_of(primary);
+        self.begin_step(Step::Hold, needs, pause, host);
     }
 
-    fn draft(&mut self, host: &mut impl Host<B>) -> Option<Vec<(Slot, B::Piece)>> {
-        if self.drafting == Drafting::Never || self.drafting == Drafting::Once && self.rounds > 0 {
+    fn draft(&mut self, host: &mut impl Host<B>) -> Option<Bodies> {
+        if self.method != Method::Drafted || self.rounds > 0 {
             return None;
         }
-        let (mut call, mut receipts) = (B::from(self.sources.clone()), B::default());
-        add_receipts(&mut receipts, self.receipts.values());
-        call.add_all(&self.call);
-        let fits = self.rounds < DRAFTS_MAX && call.size().max(receipts.size()) <= DRAFT_BYTES_MAX;
-        let needs = if fits { host.draft(&call, &receipts, self.has_grown) } else { None };
+        let fits = self.call.size() <= DRAFT_BYTES_MAX;
+        let needs = if fits { host.draft(&self.call) } else { None };
         if needs.is_none() {
-            self.stop_drafting(Miss::NoDraft);
+            self.stop_drafting();
         }
         needs
     }
 
-    fn stop_drafting(&mut self, miss: Miss) {
-        if std::mem::replace(&mut self.drafting, Drafting::Never) != Drafting::Never {
-            self.miss = Some(miss);
+    fn stop_drafting(&mut self) {
+        if self.method == Method::Drafted {
+            self.method = Method::Tried;
         }
     }
 
@@ -401,31 +398,30 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Needs(fence, needs)) => {
                 self.participants.extend((self.rounds > 0).then_some(primary));
                 self.locked.extend((self.rounds > 0).then_some(primary));
-                let timing = Timing::of(&bytes);
-                if timing.is_none_or(|it| self.terms.holds_at(it.date)) {
-                    self.stop_drafting(Miss::Misled);
-                }
-                self.drafting = Drafting::Never;
-                if let Some(timing) = timing {
+                self.stop_drafting();
+                if let Some(timing) = Timing::of(&bytes) {
                     self.adopt_date(timing, host);
                 }
                 self.transaction.fence = fence;
                 host.note(Event::Fenced(primary, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
-                self.prepare(needs.collect(), Micros(0), host);
+                self.begin_step(Step::Hold, needs, Micros(0), host);
             }
-            Some(Answer::NeedsRuns) if self.ranges.is_none() => {
-                // It waits for all who hold slots of its ranges, so none of them may wait for it.
-                (self.is_bound, self.transaction.since) = (true, 0);
-                self.ranges = Some(SlotRanges::new([], primary));
-                self.stop_drafting(Miss::Misled);
-                self.phase = Phase::Failing(None, primary);
+            Some(Answer::Receipt(CHANGED)) => {
+                self.participants.insert(primary);
+                self.locked.insert(primary);
+                host.note(Event::Met(primary));
+                (self.rehearsal.plan, self.phase) = (None, Phase::Preparing);
             }
+            Some(Answer::NeedsRuns) if self.ranges.is_none() => self.need_ranges(),
             Some(Answer::Busy(_)) => self.meet_lock(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
-                // Only a `TRY` tells the new fence.
-                self.drafting = Drafting::Never;
+                match Answer::fence(&bytes) {
+                    Some(fence) => host.note(Event::Fenced(primary, fence)),
+                    // Only a `TRY` without one tells it.
+                    None => self.stop_drafting(),
+                }
                 self.lease = Micros(2 * self.lease.0);
                 let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
                 self.phase = Phase::Failing(error, primary);
@@ -433,6 +429,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
             _ => return Some(self.doubt(Failure::Unreadable, host)),
         }
         self.go_on(host)
+    }
+
+    /// It waits for all who hold slots of its ranges, so none of them may wait for it.
+    fn need_ranges(&mut self) {
+        let primary = self.transaction.home;
+        (self.is_bound, self.transaction.since) = (true, 0);
+        self.ranges = Some(SlotRanges::new([], primary));
+        self.stop_drafting();
+        self.phase = Phase::Failing(None, primary);
     }
 
     fn is_endless(&self, now: Time) -> bool {
@@ -452,13 +457,20 @@ impl<B: Buffer, E> Coordinator<B, E> {
         Err(error)
     }
 
-    fn prepare(&mut self, needs: Vec<(Slot, B::Piece)>, pause: Micros, host: &mut impl Host<B>) {
+    /// Begins a round in which each of these slots gets the step, with its body.
+    fn begin_step(
+        &mut self,
+        step: Step,
+        bodies: impl IntoIterator<Item = (Slot, impl Into<B::Piece>)>,
+        pause: Micros,
+        host: &mut impl Host<B>,
+    ) {
         // Other slots were held for it, so it has got further.
         if self.rounds > 0 {
             self.conflicts.note_progress();
         }
-        self.rounds += 1;
-        self.requests = needs.into_iter().collect();
+        (self.rounds, self.step) = (self.rounds.saturating_add(1), step);
+        self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
         self.begin_requests(pause, host);
     }
 
@@ -480,15 +492,23 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
         self.renew(host.now());
         let (mut call, requests) =
-            (B::from(Step::Hold.on_terms(&self.transaction, &self.terms)), &self.requests[&slot]);
+            (B::from(self.step.on_terms(&self.transaction, &self.terms)), &self.requests[&slot]);
         add_length(&mut call, requests.len());
         call.add_piece(requests);
+        self.add_last_slot(&mut call, slot);
+        self.in_flight += 1;
+        if self.step == Step::Ask {
+            return host.read(pause, slot, call);
+        }
+        self.participants.insert(slot);
+        host.send(pause, slot, call);
+    }
+
+    /// If `slot` stands for a range.
+    fn add_last_slot(&self, call: &mut B, slot: Slot) {
         if let Some(ranges) = &self.ranges {
             call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
         }
-        self.participants.insert(slot);
-        self.in_flight += 1;
-        host.send(pause, slot, call);
     }
 
     fn prepared(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
@@ -498,7 +518,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
             // The primary may never have asked for that, such as a write that finds no memory.
             Err(Failure::Refused(_)) if self.may_be_misled(host) => {
-                self.stop_drafting(Miss::Misled);
+                self.stop_drafting();
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
@@ -507,8 +527,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
         match Answer::read(&bytes) {
             Some(Answer::Receipt(receipt)) => {
                 self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                self.receipts.insert(slot, B::share(&bytes, receipt));
-                self.locked.insert(slot);
+                match (self.step, &mut self.rehearsal.plan) {
+                    (Step::Hold, _) => _ = self.receipts.insert(slot, B::share(&bytes, receipt)),
+                    _ if receipt.is_empty() => {}
+                    (_, Some(plan)) => {
+                        plan.is_stale = true;
+                        host.note(Event::Met(slot));
+                    }
+                    (_, None) => self.rehearsal.receipts.push((slot, receipt.to_vec())),
+                }
+                self.locked.extend((self.step != Step::Ask).then_some(slot));
                 if let Some(timing) = Timing::of(&bytes) {
                     host.note(Event::Dated(timing.now, self.sent_at));
                     self.terms.validity = self.terms.validity.and(timing.validity);
@@ -537,7 +565,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// A refusal that has taken long is that of a group which does not serve, and would only take as long again.
     fn may_be_misled(&self, host: &impl Host<B>) -> bool {
-        self.drafting != Drafting::Never && host.now().since(self.began).0 < host.patience().0 / 4
+        self.method == Method::Drafted && host.now().since(self.began).0 < host.patience().0 / 4
     }
 
     /// A step has had no effect. A group takes up a cluster version a moment after a gateway hears of it.
@@ -562,6 +590,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // Whoever waits for a lock that is overdue must not pass the delay on to its other keys.
         let yields =
             self.conflicts.must_yield || self.locked.is_empty() || self.conflicts.is_overdue;
+        // A rehearsal that has no locks to give up keeps what it has done.
+        if self.step == Step::Ask && self.participants.is_empty() && self.rounds > 1 {
+            self.phase = Phase::Queued;
+            let calls = self.conflicts.queue(self.terms.ticket, false);
+            return self.send_all(calls, host);
+        }
         if yields {
             self.drop_all(host);
         }
@@ -573,10 +607,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn ask_again(&mut self, host: &mut impl Host<B>) {
         let pause = if self.conflicts.is_in_vain { PAUSE } else { Micros(0) };
-        if self.requests.is_empty() {
-            self.attempt(pause, host);
-        } else {
+        if !self.requests.is_empty() {
             self.begin_requests(pause, host);
+        } else if self.method == Method::Rehearsed {
+            self.rehearse(pause, host);
+        } else {
+            self.attempt(pause, host);
         }
     }
 
@@ -585,8 +621,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let primary = if self.is_bound { own } else { host.choose_home(&[primary, own]) };
         let nonce = host.nonce();
         self.transaction =
-            Transaction { nonce, home: primary, fence: NO_FENCE, joins: 0, ..self.transaction };
-        (self.rounds, self.has_grown, self.receipts, self.requests) = Default::default();
+            Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
+        (self.rounds, self.rehearsal, self.receipts, self.requests) = Default::default();
         self.propose_date(host);
         if let Some(ranges) = &mut self.ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
@@ -615,7 +651,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Has these slots run, and releases all others.
     fn end(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::Ending(!slots.is_empty());
-        (self.call, self.receipts, self.requests) = Default::default();
+        (self.call, self.rehearsal, self.receipts, self.requests) = Default::default();
         for slot in slots {
             self.participants.remove(slot);
             self.send(*slot, Step::Run, host);

@@ -43,7 +43,7 @@ fn a_host_that_was_suspended_asks_for_no_lease_of_that_length() {
         (Vec::new(), call_of(["DEL", "a", "b"])),
         Start {
             since: sunstar_base::WallTime(1),
-            drafting: Drafting::Never,
+            method: Method::Tried,
             is_woken: false,
             is_shared: false,
         },

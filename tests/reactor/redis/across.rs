@@ -1,6 +1,6 @@
 //! Commands, transactions and scripts on keys of several groups. `a`, `b` and `c` lie in three.
 
-use sunstar::base::{ClusterVersion, GroupId, Micros, NodeId, Slot};
+use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use crate::front_door::Door;
@@ -102,41 +102,6 @@ fn a_script_follows_its_keys_and_runs_once() {
         failed.starts_with("-WRONGTYPE") && failed.ends_with(":0"),
         "as in Redis, its writes stay: {failed}"
     );
-    let endless =
-        "EVAL \"while redis.call('exists', 'c') ~= 1 do end return redis.call('get', 'c')\" 1 a";
-    assert_eq!(door.say(client, endless), "$2 14", "only a guess makes it loop");
-}
-
-#[test]
-fn a_script_that_loops_across_groups_ends_and_changes_nothing() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
-    // Each guess ends the loop, so each round finds only one more request.
-    let script = "local n = 2 + redis.call('exists', 'a') \
-        while redis.call('incrby', 'b', 2) == n do n = n + 2 end";
-    door.ask(client, &format!("EVAL \"{script}\" 1 a"));
-    door.pass(30);
-    // Slow rounds reach the limit of time long before that of their number.
-    let heard = (0..1_000).find_map(|_| {
-        door.cluster.now = door.cluster.now + Micros::from_millis(100);
-        door.pass(1);
-        Some(door.heard(client)).filter(|heard| !heard.is_empty())
-    });
-    assert!(heard.as_ref().is_some_and(|it| it.starts_with("-ERR too many steps")), "{heard:?}");
-    assert_eq!(outcome(&mut door), ABSENT);
-}
-
-#[test]
-fn a_script_that_surprises_a_pipeline_of_several_groups_is_refused_rather_than_overtaken() {
-    let mut door = Door::atomic(1);
-    let client = door.connect(1);
-    let script = |key: &str| format!("EVAL \"return redis.call('incr', ARGV[1])\" 1 a {key}\r\n");
-    door.say(client, &script("a").repeat(20));
-    // So the next pipeline is deferred, and is no chain.
-    door.say(client, "GET a\r\nGET b\r\nGET c");
-    let pipeline = format!("{}SET b 10", script("b"));
-    assert!(door.say(client, &pipeline).starts_with("-TRYAGAIN"));
-    assert_eq!(door.say(client, &format!("{pipeline}\r\nGET b")), ":11 +OK $2 10");
 }
 
 #[test]

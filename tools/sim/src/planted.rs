@@ -154,6 +154,8 @@ const ACROSS_GROUPS: &[&str] = &[
     "HeldPopWaits",
     "CommitMeetsLimit",
     "AbsentKeyUnlocked",
+    "RehearsedReadIgnored",
+    "RehearsalNotValidated",
 ];
 
 /// The lasting fault under which a mistake shows, if no storm shows it.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::{Micros, Slot, Time, WallTime};
-use sunstar_txn::coordinator::{Coordinator, Drafting, Failure, Host, Start};
+use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 
 use super::attempt::{Attempt, has_marks, pairs_of};
 use super::exchange::{Call, Exchange, Round, refusal, reply_of};
@@ -146,7 +146,7 @@ fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
         outbox.send(Micros(0), slot, call);
         return Way::Plain;
     }
-    let how = Start { since: wall, drafting: Drafting::Never, is_woken: false, is_shared: false };
+    let how = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
     Way::TwoPhase(Box::new(Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox)))
 }
 

@@ -9,13 +9,13 @@ use crate::calls::reply::Reply;
 use crate::locks::conflicts::Conflict;
 use crate::locks::queue::Wanted;
 
-pub(super) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
+pub(crate) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
     reply.encoded(&answer.to_bytes());
     Ok(())
 }
 
 /// Writes what precedes the call's own reply, and returns its length. It does not count towards that reply's limit.
-pub(super) fn begin_committed(
+pub(crate) fn begin_committed(
     space: &mut Keyspace<'_>,
     slots: Vec<Slot>,
     reply: &mut Reply,
@@ -26,7 +26,7 @@ pub(super) fn begin_committed(
 }
 
 /// `Busy` or `Draining`, and what the coordinator is to wait for.
-pub(super) fn refuse(
+pub(crate) fn refuse(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,
     conflict: Conflict,

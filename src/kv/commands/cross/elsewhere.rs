@@ -1,23 +1,22 @@
 //! A command of a transaction that has a key outside its home: it becomes requests, each for the keys of one slot.
 //!
-//! Commands go to the data where they can: `LMOVE` is a pop and a push, whatever the length of its lists. Those that
-//! combine whole values have them brought (`guests`).
-//!
-//! Where a reply has to be guessed, nothing that follows will stand. It serves only to find the next requests.
+//! `LMOVE` is a pop and a push, whatever the length of its lists. A rehearsal takes commands apart in the same way, and has
+//! every reply. A home may lack one: then nothing that follows will stand, and it goes on only to find the next requests.
 
 use sunstar_base::Slot;
-use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 
 use super::replies::{body_of, bulk_in, number_in};
 use super::requests::{ask, ask_at};
-use super::{guesses, guests, values};
+use super::version4::{guests, values};
+use super::workbench::check_syntax;
 use crate::calls::arguments::is;
-use crate::calls::failure::{Failure, WRONG_TYPE, fixed};
+use crate::calls::failure::{Failure, WRONG_TYPE};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::version4::guesses;
 use crate::calls::wait::Attempt;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Handler, Outcome};
 use crate::commands::keys::sort;
 use crate::commands::streams::check_apart;
 use crate::commands::strings::several::Assignments;
@@ -30,31 +29,43 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         space.check_key_length(key)?;
     }
     let start = reply.len();
-    let sorts_here = matches!(args.id(), Id::SORT | Id::SORT_RO)
-        && (sort::has_patterns(args) || sort::is_ordered_for_script(space, args));
+    let sorts_here = is_sorted_by_caller(space, args);
     let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
-    if sorts_here || !has_one_slot && !suits_drafts(args.id(), space.is_scripted) {
+    if sorts_here || !has_one_slot && !suits_drafts(args.id()) {
         space.remote.iter_mut().for_each(|remote| remote.needs_home = true);
     }
     match args.id() {
         _ if sorts_here => guests::run(space, args, reply),
         _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
-        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up(space, args, reply),
-        Id::MGET => get_all(space, &keys, reply),
-        Id::MSET | Id::MSETEX | Id::MSETNX => set_all(space, args, reply),
-        Id::RENAME | Id::RENAMENX | Id::COPY => copy(space, args, reply),
-        Id::LMOVE | Id::BLMOVE | Id::RPOPLPUSH | Id::BRPOPLPUSH => move_element(space, args, reply),
-        Id::SMOVE => move_member(space, args, reply),
-        Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX => pop_first(space, args, 1, reply),
-        Id::LMPOP | Id::ZMPOP => pop_first(space, args, 2, reply),
-        Id::BLMPOP | Id::BZMPOP => pop_first(space, args, 3, reply),
-        Id::XREAD | Id::XREADGROUP => read_streams(space, args, keys.len(), reply),
-        _ => guests::run(space, args, reply),
+        Id::RENAME | Id::RENAMENX | Id::COPY => values::copy(space, args, reply),
+        id => taken_apart(id).unwrap_or(guests::run)(space, args, reply),
     }?;
     if reply.len() == start {
         reply.null();
     }
     Ok(())
+}
+
+/// What makes a command on several slots into commands on one. `None` if it needs whole values.
+pub(crate) fn taken_apart(id: Id) -> Option<Handler> {
+    Some(match id {
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up,
+        Id::MGET => get_all,
+        Id::MSET | Id::MSETEX | Id::MSETNX => set_all,
+        Id::LMOVE | Id::BLMOVE | Id::RPOPLPUSH | Id::BRPOPLPUSH => move_element,
+        Id::SMOVE => move_member,
+        Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX => pop_first::<1>,
+        Id::LMPOP | Id::ZMPOP => pop_first::<2>,
+        Id::BLMPOP | Id::BZMPOP => pop_first::<3>,
+        Id::XREAD | Id::XREADGROUP => read_streams,
+        _ => return None,
+    })
+}
+
+/// Whether it is a `SORT` that the slot of its source cannot execute by itself.
+pub(crate) fn is_sorted_by_caller(space: &Keyspace<'_>, args: Args<'_>) -> bool {
+    matches!(args.id(), Id::SORT | Id::SORT_RO)
+        && (sort::has_patterns(args) || sort::is_ordered_for_script(space, args))
 }
 
 /// `SORT` whose named keys are at hand. Its patterns may still name keys that are elsewhere.
@@ -69,17 +80,15 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     outcome
 }
 
-/// Whether a draft saves a command on several slots a round. Not if its requests follow from replies, unless a script is
-/// drafted again anyway; and never if it moves whole values, of which those at home need not travel.
-const fn suits_drafts(id: Id, is_scripted: bool) -> bool {
+/// Whether a draft saves a command on several slots a round. Not if its requests follow from replies.
+const fn suits_drafts(id: Id) -> bool {
     match id {
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET | Id::MSETEX => true,
-        Id::MSETNX | Id::LMOVE | Id::RPOPLPUSH | Id::SMOVE | Id::LMPOP | Id::ZMPOP => is_scripted,
         // Their gateway has found the last key filled, and has made its slot the primary.
-        Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP => {
-            !is_scripted
-        }
-        _ => false,
+        id => matches!(
+            id,
+            Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP
+        ),
     }
 }
 
@@ -118,9 +127,9 @@ fn add_up(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-fn get_all(space: &mut Keyspace<'_>, keys: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.array(keys.len());
-    for key in keys {
+fn get_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.array(args.len() - 1);
+    for key in &args[1..] {
         match ask(space, &[b"MGET", key])? {
             Some(told) => reply.encoded(body_of(&told)),
             None => reply.null(),
@@ -147,44 +156,6 @@ fn set_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     Ok(())
 }
 
-/// `RENAME`, `RENAMENX` and `COPY`.
-fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (from, to, moves) = (args[1], args[2], args.id() != Id::COPY);
-    let (mut replaces, mut database) = (args.id() == Id::RENAME, space.scope.database);
-    if !moves {
-        guests::check_syntax(space, args)?;
-        let mut options = args[3..].iter();
-        while let Some(option) = options.next() {
-            match options.clone().next().filter(|_| is(option, "DB")) {
-                Some(number) => database = database_of(number).map_err(fixed)?,
-                None => replaces |= is(option, "REPLACE"),
-            }
-        }
-    }
-    let is_taken = !replaces
-        && space
-            .in_database(database, |space| ask(space, &[b"EXISTS", to]))?
-            .is_some_and(|it| number_in(&it) > 0);
-    let Some(value) = values::fetch(space, from)? else { return Ok(()) };
-    let copies = value.is_some() && !is_taken;
-    match value {
-        None if moves => return Err(fixed("ERR no such key")),
-        Some(value) if copies => {
-            space.in_database(database, |space| values::store(space, to, Some(&value)))?;
-            if moves {
-                ask(space, &[b"DEL", from])?;
-            }
-        }
-        _ => {}
-    }
-    if args.id() == Id::RENAME {
-        reply.ok();
-    } else {
-        reply.integer(copies.into());
-    }
-    Ok(())
-}
-
 /// Whether a key holds this type; `None` if it is not there, or that has to be guessed.
 fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
     let told = ask(space, &[b"TYPE", key])?.filter(|told| told != b"+none\r\n");
@@ -192,7 +163,7 @@ fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<b
 }
 
 fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    guests::check_syntax(space, args)?;
+    check_syntax(space, args)?;
     let (from_left, to_left) = match args[3..] {
         [from, to, ..] => (is(from, "LEFT"), is(to, "LEFT")),
         _ => (false, true),
@@ -222,10 +193,14 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
     Ok(())
 }
 
-/// A pop from the first of several keys that is there. They begin at the argument `first`, behind their number if they
+/// A pop from the first of several keys that is there. They begin at the argument `FIRST`, behind their number if they
 /// have one.
-fn pop_first(space: &mut Keyspace<'_>, args: Args<'_>, first: usize, reply: &mut Reply) -> Outcome {
-    guests::check_syntax(space, args)?;
+fn pop_first<const FIRST: usize>(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    check_syntax(space, args)?;
     let keys: Vec<_> = args.keys().collect();
     let mut chosen = None;
     for &key in &keys {
@@ -238,9 +213,9 @@ fn pop_first(space: &mut Keyspace<'_>, args: Args<'_>, first: usize, reply: &mut
         reply.null_array();
         return Ok(());
     };
-    let mut rest = [&args[1..first], &[key], &args[first + keys.len()..]].concat();
-    if first > 1 {
-        rest[first - 2] = b"1";
+    let mut rest = [&args[1..FIRST], &[key], &args[FIRST + keys.len()..]].concat();
+    if let Some(count) = FIRST.checked_sub(2) {
+        rest[count] = b"1";
     }
     pass_on(space, (args, key), &rest, reply)
 }
@@ -255,12 +230,8 @@ fn is_source(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<boo
         .is_some_and(|is_right| is_right || space.attempt != Attempt::Last))
 }
 
-fn read_streams(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    count: usize,
-    reply: &mut Reply,
-) -> Outcome {
+fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let count = args.keys().count();
     if args.id() == Id::XREADGROUP {
         // An error must come before the first delivery.
         check_apart(space, args, |space, words| ask(space, words).map(drop))?;

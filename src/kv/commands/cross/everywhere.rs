@@ -53,12 +53,22 @@ fn ask_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     for first in [home].into_iter().chain(runs.firsts().filter(|&first| first != home)) {
         replies.extend(ask(space, first, args)?);
     }
+    merge(space, args.id(), &replies, reply)
+}
+
+/// Makes one reply of those of all runs.
+pub(crate) fn merge(
+    space: &Keyspace<'_>,
+    id: Id,
+    replies: &[Vec<u8>],
+    reply: &mut Reply,
+) -> Outcome {
     let sum = || replies.iter().map(|told| count_in(told)).sum();
-    match args.id() {
+    match id {
         Id::DBSIZE => reply.count(sum()),
         Id::KEYS => {
             reply.array(sum());
-            for told in &replies {
+            for told in replies {
                 reply.encoded(body_of(told));
             }
         }

@@ -2,10 +2,10 @@
 
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
-use sunstar_store::indexes::{KeyLock, LockKind};
+use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_store::slots::Moment;
-use sunstar_store::table::Entry;
 use sunstar_store::table::records::hold_name;
+use sunstar_store::table::{Entry, Located};
 use sunstar_txn::encoding::{take, take_argument, take_word};
 use sunstar_txn::{Answer, Transaction};
 
@@ -17,7 +17,7 @@ use crate::state::transactions::transaction_of;
 
 /// All that a command's effect depends on, besides its keys. It stays the same from a receipt to the commit.
 #[derive(Clone, Copy)]
-pub(super) struct ExecutionContext {
+pub(crate) struct ExecutionContext {
     /// The slot's time, and what is added to it for a date.
     now_ms: u64,
     date_ahead_ms: i64,
@@ -26,44 +26,69 @@ pub(super) struct ExecutionContext {
     string_max: u64,
 }
 
-pub(super) struct Hold {
-    pub(super) transaction: Transaction,
+pub(crate) struct Hold {
+    pub(crate) transaction: Transaction,
     /// Until then, in the slot's time, its gateway is taken to be at work.
-    pub(super) until_ms: u64,
-    pub(super) circumstances: ExecutionContext,
+    pub(crate) until_ms: u64,
+    pub(crate) circumstances: ExecutionContext,
     /// If it holds a run that begins at its slot: where that ends.
-    pub(super) last: Option<Slot>,
+    pub(crate) last: Option<Slot>,
     /// What it has locked; `None` if that is its whole run or, before cluster version 5, its whole slot.
-    pub(super) keys: Option<Vec<KeyLock>>,
+    pub(crate) keys: Option<Vec<KeyLock>>,
     /// It has had its keys before this step. No part of the record.
-    pub(super) is_renewed: bool,
+    pub(crate) is_renewed: bool,
     /// The requests that may change something, each as an argument.
-    pub(super) writes: Vec<u8>,
+    pub(crate) writes: Vec<u8>,
 }
 
 impl ExecutionContext {
-    pub(super) fn of(space: &Keyspace<'_>) -> Self {
+    pub(crate) fn of(space: &Keyspace<'_>) -> Self {
         let (place, string_max) = (space.origin.place, space.string_max as u64);
         Self { now_ms: space.now_ms(), date_ahead_ms: space.date_ahead(), place, string_max }
     }
 
-    pub(super) const fn date(self) -> u64 {
+    /// That of a rehearsal in a slot whose time is so many milliseconds behind the date.
+    pub(crate) const fn at(date: u64, date_ahead_ms: i64, (seed, string_max): (u64, u64)) -> Self {
+        // The index 0 stands for a hold that has no circumstances yet.
+        let place = Place { index: Index(seed | 1), position: 0 };
+        Self { now_ms: date.saturating_sub_signed(date_ahead_ms), date_ahead_ms, place, string_max }
+    }
+
+    pub(crate) const fn now_ms(self) -> u64 {
+        self.now_ms
+    }
+
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
+        let Self { now_ms, date_ahead_ms, place, string_max } = self;
+        let words = [now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
+        out.extend(words.into_iter().flat_map(u64::to_le_bytes));
+        out.extend(place.position.to_le_bytes());
+    }
+
+    pub(crate) fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
+        let (index, string_max) = (Index(take_word(bytes)?), take_word(bytes)?);
+        let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
+        Some(Self { now_ms, date_ahead_ms, place, string_max })
+    }
+
+    pub(crate) const fn date(self) -> u64 {
         self.now_ms.saturating_add_signed(self.date_ahead_ms)
     }
 
-    pub(super) const fn set_date(&mut self, date: u64) {
+    pub(crate) const fn set_date(&mut self, date: u64) {
         self.now_ms = date.saturating_sub_signed(self.date_ahead_ms);
     }
 
     /// Whether commands have found a key expired that others would still find.
-    pub(super) fn is_premature(self, space: &Keyspace<'_>, usage: &Usage) -> bool {
+    pub(crate) fn is_premature(self, space: &Keyspace<'_>, usage: &Usage) -> bool {
         let (last, _) = usage.expiries.get();
         last != 0
             && self.now_ms.min(last.saturating_sub_signed(self.date_ahead_ms)) > space.now_ms()
     }
 
     /// Runs `work` under them.
-    pub(super) fn apply<T>(
+    pub(crate) fn apply<T>(
         self,
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
@@ -85,7 +110,7 @@ impl ExecutionContext {
 
 impl Hold {
     /// A hold without requests that begins, or goes on, now.
-    pub(super) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
+    pub(crate) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
         let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
         let kept = same_calls.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
@@ -105,13 +130,13 @@ impl Hold {
     }
 
     /// Others may still write in its run, so its circumstances are those of a later step.
-    pub(super) const fn drain(&mut self) {
+    pub(crate) const fn drain(&mut self) {
         self.circumstances.place.index = Index::ZERO;
     }
 
     /// The hold of `transaction` in the slot, or on a run that begins there. Fails with what to answer if it has none, and
     /// others hold the whole slot.
-    pub(super) fn of(
+    pub(crate) fn of(
         space: &Keyspace<'_>,
         transaction: &Transaction,
     ) -> Result<Option<Self>, Answer<'static>> {
@@ -137,7 +162,7 @@ impl Hold {
 
     /// The same of runs alone, among the slots from this one to `last`. The holder of a run waits for all who hold slots
     /// of it, so it counts as older than anybody.
-    pub(super) fn of_run(
+    pub(crate) fn of_run(
         space: &Keyspace<'_>,
         transaction: &Transaction,
         last: Slot,
@@ -164,7 +189,7 @@ impl Hold {
     }
 
     /// Takes its record away, if it has one.
-    pub(super) fn remove(&self, space: &mut Keyspace<'_>) {
+    pub(crate) fn remove(&self, space: &mut Keyspace<'_>) {
         let name = match self.keys {
             None => Some(hold_name(self.last)),
             Some(_) => leases::owned(
@@ -181,7 +206,7 @@ impl Hold {
     }
 
     /// Runs `work` under its circumstances, on the keys that it holds.
-    pub(super) fn apply<T>(
+    pub(crate) fn apply<T>(
         &self,
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
@@ -194,19 +219,18 @@ impl Hold {
     }
 
     /// Stores it, with as much memory as its writes will add.
-    pub(super) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
-        let ExecutionContext { now_ms, date_ahead_ms, place, string_max } = self.circumstances;
-        let words =
-            [self.until_ms, now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
+    pub(crate) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
         let mut bytes = Vec::with_capacity(80 + self.writes.len());
         bytes.extend(self.transaction.to_bytes());
-        bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
-        bytes.extend(place.position.to_le_bytes());
+        bytes.extend(self.until_ms.to_le_bytes());
+        self.circumstances.write(&mut bytes);
         sunstar_base::call::push_argument(&mut bytes, &self.writes);
         let Transaction { nonce, since, .. } = self.transaction;
+        // The holder of a run waits only for locks that have a key.
+        let any = [KeyLock::of_key(Located { slot: space.slot, hash: 0 }, LockMode::Shared)];
         let name = self.keys.as_ref().map_or_else(
             || hold_name(self.last),
-            |keys| LockKind::Prepared.name(nonce, since, keys),
+            |keys| LockKind::Prepared.name(nonce, since, if keys.is_empty() { &any } else { keys }),
         );
         let mut cursor = space.record_cursor(&name);
         cursor.put_until(&bytes, 0);
@@ -216,13 +240,10 @@ impl Hold {
         }
     }
 
-    pub(super) fn decode(mut bytes: &[u8], last: Option<Slot>) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8], last: Option<Slot>) -> Option<Self> {
         let bytes = &mut bytes;
         let (transaction, until_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
-        let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
-        let (index, string_max) = (Index(take_word(bytes)?), take_word(bytes)?);
-        let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
-        let circumstances = ExecutionContext { now_ms, date_ahead_ms, place, string_max };
+        let circumstances = ExecutionContext::take(bytes)?;
         let writes = take_argument(bytes)?.to_vec();
         Some(Self {
             transaction,

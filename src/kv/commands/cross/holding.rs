@@ -1,17 +1,19 @@
 //! A slot that takes part in another's transaction: it tries the requests out, and later runs them.
 
+use std::ops::Range;
+
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::{Flags, Id};
 use sunstar_meter::Terms;
 use sunstar_store::indexes::{Lock, LockKind};
-use sunstar_txn::dating::Validity;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{refuse, tell};
 use super::hold::{ExecutionContext, Hold};
 use super::proposal::{Proposal, Refusal, validity_of};
+use super::transfers;
 use crate::api::allowance::Room;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit};
@@ -26,46 +28,54 @@ use crate::locks::conflicts::{Conflict, conflict_in};
 use crate::planted::{Mistake, makes};
 
 /// Random numbers that one request may draw before they are those of the next.
-const DRAWS_APART: u32 = 40;
+pub(crate) const DRAWS_APART: u32 = 40;
 
-/// `HOLD`: these requests take the place of those that the transaction had here.
+/// `HOLD`: these requests take the place of those that the transaction had here, or in the run from here to `last`.
 pub(super) fn hold(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
-    requests: &[u8],
+    (requests, last): (&[u8], Option<Slot>),
     reply: &mut Reply,
 ) -> Outcome {
+    let Some(hold) = admit(space, proposal, last, reply)? else { return Ok(()) };
+    grant(space, (proposal, hold), requests, reply)
+}
+
+/// The hold that a transaction is to have. `None` if others hold whole slots, which is then the answer.
+pub(crate) fn admit(
+    space: &mut Keyspace<'_>,
+    proposal: &Proposal,
+    last: Option<Slot>,
+    reply: &mut Reply,
+) -> Result<Option<Hold>, Failure> {
+    if let Some(last) = last {
+        return admit_to_run(space, proposal, last, reply);
+    }
     match Hold::of(space, &proposal.transaction) {
-        Ok(own) => grant(
-            space,
-            (proposal, Hold::new(space, proposal.transaction, own.as_ref())),
-            requests,
-            reply,
-        ),
-        Err(busy) => refuse(space, &busy, Conflict::with_hold(space.slot), reply),
+        Ok(own) => Ok(Some(Hold::new(space, proposal.transaction, own.as_ref()))),
+        Err(busy) => refuse(space, &busy, Conflict::with_hold(space.slot), reply).map(|()| None),
     }
 }
 
-/// The same of the slots from this one to `last`. It keeps new locks away while it waits for those that are there, or a
-/// steady stream of them would never let it in.
-pub(super) fn hold_run(
+/// It keeps new locks away while it waits for those that are there, or a steady stream of them would never let it in.
+fn admit_to_run(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
-    (requests, last): (&[u8], Slot),
+    last: Slot,
     reply: &mut Reply,
-) -> Outcome {
+) -> Result<Option<Hold>, Failure> {
     let (run, tables) = (space.slot..=last, space.tables());
     let own = match Hold::of_run(space, &proposal.transaction, last) {
         Ok(Some(own)) if own.last != Some(last) => return Err(MALFORMED),
         Ok(own) => own,
         Err(busy) => {
             let held = tables.held_range(run).map_or(last, |other| last.min(*other.end()));
-            return refuse(space, &busy, Conflict::with_hold(held), reply);
+            return refuse(space, &busy, Conflict::with_hold(held), reply).map(|()| None);
         }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
     if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
-        return tell(reply, &Answer::Lacks(lacked));
+        return tell(reply, &Answer::Lacks(lacked)).map(|()| None);
     }
     // A client with a reserved key could not run in a held range. So it goes first, but only once.
     let turn = proposal.turn(space);
@@ -74,7 +84,7 @@ pub(super) fn hold_run(
     if own.is_none()
         && let Some(conflict) = conflict_in(tables, &run, goes_first)
     {
-        return proposal.refuse(space, Refusal::Locked(conflict), reply);
+        return proposal.refuse(space, Refusal::Locked(conflict), reply).map(|()| None);
     }
     let mut hold = Hold {
         last: Some(last),
@@ -87,13 +97,13 @@ pub(super) fn hold_run(
         hold.drain();
         hold.store(space, 0);
         space.exempt_record();
-        return match holder {
-            Some(conflict) => refuse(space, &Answer::Draining, conflict, reply),
-            None => tell(reply, &Answer::Draining),
-        };
+        match holder {
+            Some(conflict) => refuse(space, &Answer::Draining, conflict, reply)?,
+            None => tell(reply, &Answer::Draining)?,
+        }
+        return Ok(None);
     }
-
-    grant(space, (proposal, hold), requests, reply)
+    Ok(Some(hold))
 }
 
 fn grant(
@@ -113,29 +123,29 @@ fn grant(
     let owed = Owed::new(proposal.terms.is_some_and(|it| it.is_shared));
     let (tried, usage) = space.using(proposal.usage(&hold), |space| {
         space.holding(bytes, |space| {
-            hold.apply(space, |space| try_out(space, &requests, owed, reply))
+            hold.apply(space, |space| try_out(space, &requests, (owed, false), reply))
         })
     });
     let growth = space.tables().bytes().saturating_sub(before);
     // The hold is larger than what its writes remove, and must not be refused where they would free memory.
     let brings_data = space.brings_data && growth > 0;
     space.roll_back(savepoint);
-    let mut validity = validity_of(space, &usage);
+    let validity = validity_of(space, &usage);
     if let Some(refusal) = proposal.judge(space, &mut hold, usage, true) {
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
     }
-    if !has_date {
-        // Its dates say nothing to the other groups.
-        let is_dated = validity.is_dated || validity.expiry != u64::MAX;
-        validity = Validity { is_dated, ..Validity::default() };
-    }
-    proposal.end_answer(space, (&hold, validity), reply);
+    proposal.end_answer(space, (&hold, if has_date { validity } else { validity.apart() }), reply);
     space.brings_data = brings_data;
     hold.writes = tried?;
-    space.room.check(before + growth, brings_data)?;
-    hold.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { growth });
-    if growth == 0 && only_remove(space, &hold.writes) {
+    keep(space, &hold, before..before + growth)
+}
+
+/// Stores a hold whose writes make the tables grow over this range of bytes.
+pub(crate) fn keep(space: &mut Keyspace<'_>, hold: &Hold, bytes: Range<u64>) -> Outcome {
+    space.room.check(bytes.end, space.brings_data)?;
+    hold.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { bytes.end - bytes.start });
+    if bytes.is_empty() && only_remove(space, &hold.writes) {
         space.exempt_record();
     }
     Ok(())
@@ -150,17 +160,18 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 }
 
 /// Executes requests and writes their receipt, up to the first that meets a limit. Returns those that may write.
-fn try_out(
+/// `is_final`: what they do is not going to be undone.
+pub(crate) fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
-    mut owed: Owed,
+    (mut owed, is_final): (Owed, bool),
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
     for (request, number) in requests.iter().zip(0..) {
         let args = arguments_of(request).ok_or(MALFORMED)?;
         let call = Call::resolve(space, &args);
-        if !is_request(call, space.run.is_some()) {
+        if !is_request(call, space.run.is_some()) && !transfers::is_one(space, call) {
             return Err(MALFORMED);
         }
         // Only writes run again, so they are numbered by themselves.
@@ -172,11 +183,12 @@ fn try_out(
         }
         let mut reply = space.inner_reply(buffer);
         // Nothing depends on a flush at the end. Left untried, it may be of any size.
-        let outcome = if number + 1 == requests.len() as u64 && keyspace::is_flush(call) {
+        let is_last = number + 1 == requests.len() as u64;
+        let outcome = if is_last && !is_final && keyspace::is_flush(call) {
             reply.ok();
             Ok(())
         } else {
-            owed.guard(space, |space| call.run(space, &mut reply))
+            owed.guard(space, |space| transfers::run(space, call, &mut reply))
         };
         space.check_working_memory(receipt.copied() + 2 * reply.len())?;
         let outcome = whole::check_running(space, reply.len()).and(outcome);
@@ -226,6 +238,7 @@ pub(super) fn release(space: &mut Keyspace<'_>, transaction: &Transaction, runs:
     }
     if let Ok(Some(hold)) = Hold::of(space, transaction) {
         hold.remove(space);
+        transfers::unstage(space, transaction.nonce);
     }
     Ok(())
 }
@@ -260,6 +273,7 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
         }
         Ok(())
     })?;
+    transfers::unstage(space, transaction.nonce);
     space.usage.role = Role::Command;
     if !is_unlimited {
         space.begin_work();
@@ -274,7 +288,7 @@ fn run_committed(space: &mut Keyspace<'_>, call: Call<'_>, is_last: bool) -> Out
         flush_without_limits(space, call, &mut reply)
     } else {
         work::begin(u64::MAX, &Terms::UNLIMITED);
-        call.run(space, &mut reply)
+        transfers::run(space, call, &mut reply)
     };
     match outcome {
         // The receipt had the same error, so the client has been told.

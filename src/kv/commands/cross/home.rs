@@ -3,6 +3,7 @@
 //! Whoever finds a hold that nobody ends asks here. Without a decision the *fence* goes up, and a transaction commits only
 //! under the fence that it began with. So an abort needs no record of its own, and no clock.
 
+use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
 use sunstar_store::table::records::{FENCE, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
@@ -12,6 +13,7 @@ use sunstar_txn::{Answer, EACH, NO_FENCE, RUNS, SlotRanges, Transaction};
 use super::answers::{begin_committed, refuse, tell};
 use super::hold::Hold;
 use super::proposal::{Proposal, validity_of};
+use super::transfers;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
@@ -161,7 +163,21 @@ fn commit(
     outcome: Result<Reply, Failure>,
     reply: &mut Reply,
 ) -> Outcome {
-    let slots = remote.slots();
+    decide(space, transaction, remote.slots(), reply)?;
+    match outcome {
+        Ok(told) => reply.append(told),
+        Err(failure) => reply.error(failure.text()),
+    }
+    Ok(())
+}
+
+/// Stores the decision that these slots are to run, and begins the answer.
+pub(crate) fn decide(
+    space: &mut Keyspace<'_>,
+    transaction: &Transaction,
+    slots: Vec<Slot>,
+    reply: &mut Reply,
+) -> Outcome {
     if !slots.is_empty() {
         // The call's own data need room, and the decision does not.
         space.room.check(space.tables().bytes(), std::mem::take(&mut space.brings_data))?;
@@ -170,10 +186,6 @@ fn commit(
         space.exempt_record();
     }
     begin_committed(space, slots, reply);
-    match outcome {
-        Ok(told) => reply.append(told),
-        Err(failure) => reply.error(failure.text()),
-    }
     Ok(())
 }
 
@@ -218,6 +230,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
             return Answer::Alive;
         }
         hold.remove(space);
+        transfers::unstage(space, transaction.nonce);
     }
     let fence = fence_of(space);
     // A gateway may remember a higher one, from before a recovery emptied the slot. No later abort may lead there.
@@ -233,6 +246,6 @@ pub(super) fn forget(space: &mut Keyspace<'_>, transaction: &Transaction) {
     space.record_cursor(&decision_name(transaction.nonce)).remove();
 }
 
-fn fence_of(space: &Keyspace<'_>) -> u64 {
+pub(crate) fn fence_of(space: &Keyspace<'_>) -> u64 {
     space.record(&[FENCE]).and_then(|record| take_word(&mut record.value())).unwrap_or(0)
 }

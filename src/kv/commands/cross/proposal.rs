@@ -16,22 +16,22 @@ use crate::locks::queue::Turn;
 use crate::planted::{Mistake, makes};
 
 #[derive(Clone, Copy)]
-pub(super) struct Proposal {
-    pub(super) transaction: Transaction,
+pub(crate) struct Proposal {
+    pub(crate) transaction: Transaction,
     /// `None` before cluster version 5, and from the Rust clients of that time.
-    pub(super) terms: Option<Terms>,
+    pub(crate) terms: Option<Terms>,
 }
 
 /// Why a step cannot go on now.
 #[derive(Clone, Copy)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     Locked(Conflict),
     /// This group's clock has yet to reach a date of expiry that the transaction has passed.
     Premature,
 }
 
 impl Proposal {
-    pub(super) fn read(space: &Keyspace<'_>, mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn read(space: &Keyspace<'_>, mut bytes: &[u8]) -> Option<Self> {
         let transaction = Transaction::take(&mut bytes)?;
         Some(Self {
             transaction,
@@ -39,11 +39,11 @@ impl Proposal {
         })
     }
 
-    pub(super) fn is_woken(&self) -> bool {
+    pub(crate) fn is_woken(&self) -> bool {
         self.terms.is_some_and(|terms| terms.is_woken)
     }
 
-    pub(super) fn turn(&self, space: &Keyspace<'_>) -> Turn {
+    pub(crate) fn turn(&self, space: &Keyspace<'_>) -> Turn {
         let Transaction { since, nonce, .. } = self.transaction;
         Turn::of(
             space.tables(),
@@ -53,7 +53,7 @@ impl Proposal {
     }
 
     /// What its commands begin with. The hold of a range has waited for the locks in it, but not for later reservations.
-    pub(super) fn usage(&self, hold: &Hold) -> Usage {
+    pub(crate) fn usage(&self, hold: &Hold) -> Usage {
         let seniority = (self.is_woken() || hold.last.is_some()).then_some(self.transaction.since);
         let locker = Locker { owner: Some(self.transaction.nonce), seniority };
         let whole = || {
@@ -67,7 +67,7 @@ impl Proposal {
     }
 
     /// Gives the hold the proposed date, unless this group's clock is too far from it. Returns whether it has that date.
-    pub(super) fn date(&self, space: &Keyspace<'_>, hold: &mut Hold) -> bool {
+    pub(crate) fn date(&self, space: &Keyspace<'_>, hold: &mut Hold) -> bool {
         let Some(terms) = self.terms.filter(|_| !makes(Mistake::OwnDates)) else { return false };
         if terms.suits(space.date()) || terms.is_confirmed && self.transaction.home == space.slot {
             hold.circumstances.set_date(terms.date);
@@ -76,7 +76,7 @@ impl Proposal {
     }
 
     /// Whether what its commands have found cannot stand. If it can and it `locks`, the hold gets their keys.
-    pub(super) fn judge(
+    pub(crate) fn judge(
         &self,
         space: &Keyspace<'_>,
         hold: &mut Hold,
@@ -111,7 +111,7 @@ impl Proposal {
         Ok(())
     }
 
-    pub(super) fn refuse(
+    pub(crate) fn refuse(
         &self,
         space: &Keyspace<'_>,
         refusal: Refusal,
@@ -127,13 +127,13 @@ impl Proposal {
     }
 
     /// Begins `Needs` or a receipt, which [`Self::end_answer`] must end.
-    pub(super) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
+    pub(crate) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
         let mut bytes = answer.to_bytes();
         bytes[0] |= self.terms.map_or(0, |_| Timing::MARK);
         reply.encoded(&bytes);
     }
 
-    pub(super) fn end_answer(
+    pub(crate) fn end_answer(
         &self,
         space: &Keyspace<'_>,
         (hold, validity): (&Hold, Validity),
@@ -148,7 +148,7 @@ impl Proposal {
 }
 
 /// How the replies of commands with this usage depend on the date.
-pub(super) fn validity_of(space: &Keyspace<'_>, usage: &Usage) -> Validity {
+pub(crate) fn validity_of(space: &Keyspace<'_>, usage: &Usage) -> Validity {
     let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned));
     let locked_at = if has_new_keys { space.date() } else { 0 };
     Validity { locked_at, expiry: usage.expiries.get().1, is_dated: usage.has_read_clock.get() }

@@ -2,16 +2,16 @@
 
 use sunstar_base::decimal;
 
-pub(super) fn number_in(told: &[u8]) -> i64 {
+pub(crate) fn number_in(told: &[u8]) -> i64 {
     decimal::read(told[1..].trim_ascii_end()).unwrap_or(0)
 }
 
 /// The bytes of a bulk string; `None` of null.
-pub(super) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
+pub(crate) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
     told.starts_with(b"$").then(|| &body_of(told)[..body_of(told).len() - 2])
 }
 
 /// What follows a reply's first line.
-pub(super) fn body_of(told: &[u8]) -> &[u8] {
+pub(crate) fn body_of(told: &[u8]) -> &[u8] {
     told.iter().position(|&byte| byte == b'\n').map_or(&[], |end| &told[end + 1..])
 }

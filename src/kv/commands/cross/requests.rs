@@ -4,12 +4,12 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 
-use super::guesses::Request;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::digest_of;
+use crate::calls::version4::guesses::Request;
 
-/// The reply to a request, unless it has to be guessed. A script may get an earlier reply as a guess.
+/// The reply to a request, unless the home has none yet. A script then gets a guess.
 pub(super) type Told = Option<Vec<u8>>;
 
 /// Has a command executed whose first argument is its only key.
@@ -23,7 +23,7 @@ pub(super) fn ask_at(
     words: &[&[u8]],
 ) -> Result<Told, Failure> {
     let slot = Slot::of_key(key);
-    if slot == space.slot {
+    if slot == space.slot || space.rehearsal.is_some() {
         let mut reply = space.inner_reply(Vec::new());
         space.call(words, &mut reply)?;
         return Ok(Some(reply.into_bytes()));

@@ -34,11 +34,11 @@ pub(crate) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) 
         (Step::Try | Step::TryHolding, [receipts, call @ ..]) if is_home && !call.is_empty() => {
             home::attempt(space, (proposal, step == Step::TryHolding), (receipts, call), reply)
         }
-        (Step::Hold, [requests]) => holding::hold(space, &proposal, requests, reply),
+        (Step::Hold, [requests]) => holding::hold(space, &proposal, (requests, None), reply),
         (Step::Hold, &[requests, mut last]) => {
             let is_apart = |last: &Slot| !(space.slot..=*last).contains(&transaction.home);
             let last = take_slot(&mut last).filter(|&last| last >= space.slot).filter(is_apart);
-            holding::hold_run(space, &proposal, (requests, last.ok_or(MALFORMED)?), reply)
+            holding::hold(space, &proposal, (requests, Some(last.ok_or(MALFORMED)?)), reply)
         }
         (Step::Run | Step::Drop, []) => {
             holding::release(space, &transaction, step == Step::Run)?;
@@ -68,6 +68,7 @@ fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome
     if space.tables().is_held(space.slot) {
         return Err(space.meet(Conflict::with_hold(space.slot)));
     }
+    let call = space.maybe_note_reads(call);
     let call = Call::resolve(space, call);
     if is_sure_flush(space, call) {
         begin_committed(space, Vec::new(), reply);
@@ -124,5 +125,6 @@ pub(crate) fn divert(
             reply.error(failure.text());
         }
     }
+    space.tell_reads(reply);
     Ok(false)
 }

@@ -16,6 +16,7 @@ use super::blocking;
 use super::cross::{peeking, pipelines, steps};
 use super::dispatch::run_command;
 use super::native::operations;
+use super::rehearsal::{prepare, scratch};
 use super::scripts::named;
 use crate::api::allowance::Shortage;
 use crate::api::command::Status;
@@ -95,6 +96,13 @@ fn answer_read(
     {
         return (Status::Ok, piece);
     }
+    if let [CROSS, b"ASK", ref rest @ ..] = args[..] {
+        let outcome = scratch::ask(&mut space, rest, &mut reply);
+        if outcome.is_ok() {
+            stage::hold_reply(&space, &mut reply);
+        }
+        return conclude(&space, outcome, reply);
+    }
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
@@ -114,6 +122,7 @@ fn answer_read(
                 Err(failure) => return conclude(&space, Err(failure), reply),
             }
         }
+        (Some(Step::Local), _) => space.maybe_note_reads(args),
         _ => args,
     };
     let call = Call::resolve(&space, args);
@@ -167,6 +176,12 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.has_long_values() => stage::step(space, args, carry_out, reply),
+        [CROSS, b"PREPARE", rest @ ..] if space.rules().has_rehearsals() => {
+            prepare::prepare(space, rest, reply)
+        }
+        [CROSS, b"COMMIT", rest @ ..] if space.rules().has_rehearsals() => {
+            prepare::commit(space, rest, reply)
+        }
         [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => {
             steps::step(space, rest, reply)
         }

@@ -1,6 +1,7 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
 //! across groups that holds them run by run (`cross::everywhere`).
 
+pub(super) mod pages;
 pub(super) mod slots;
 
 use sunstar_base::limits::DATABASES;
@@ -10,6 +11,7 @@ use sunstar_commands::Id;
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
+use self::pages::Page;
 use self::slots::{SCANNED_MAX, Search, keys_of, live_keys};
 use crate::calls::arguments::is;
 use crate::calls::call::Call;
@@ -87,8 +89,18 @@ fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     write_keys(space, all_slots(space)?, &Search::read(&[b"MATCH", args[1]], space.rules())?, reply)
 }
 
-/// Takes whole slots, because the order of a slot's index differs between replicas. The cursor is the next slot.
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    if !space.rules().scans_within_slots() || space.run.is_some() {
+        return scan_whole_slots(space, args, reply);
+    }
+    let (cursor, search) = (pages::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
+    all_slots(space).map(drop)?;
+    let Page { keys, next } = Page::read(space, cursor, &search)?;
+    pages::write(next, keys.into_iter().map(|(_, key)| key), reply)
+}
+
+/// As in cluster version 4. The cursor is the next slot.
+fn scan_whole_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slots, entries) = scanned(space, args)?;
     check_entries(entries)?;
     reply.array(2);

@@ -17,19 +17,19 @@ use crate::locks::conflicts::has_prepared_writes;
 const FLUSHED_MAX: usize = 1_024;
 
 /// Keys that one `SCANSLOT` looks at, at most, about.
-pub(super) const SCANNED_MAX: u64 = 10_000;
+pub(crate) const SCANNED_MAX: u64 = 10_000;
 
 /// What a scan looks for.
-pub(super) struct Search<'a> {
+pub(crate) struct Search<'a> {
     /// Keys to meet, about.
-    pub(super) count: u64,
+    pub(crate) count: u64,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
 }
 
 impl<'a> Search<'a> {
     /// `[COUNT n] [MATCH pattern] [TYPE type]`.
-    pub(super) fn read(words: &[&'a [u8]], rules: ClusterVersion) -> Result<Self, Failure> {
+    pub(crate) fn read(words: &[&'a [u8]], rules: ClusterVersion) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {

@@ -54,10 +54,7 @@ fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 /// The entry's time, which stands still while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    space
-        .remote
-        .iter_mut()
-        .for_each(|remote| (remote.needs_home, remote.has_told_time) = (true, true));
+    space.remote.iter_mut().for_each(|remote| remote.has_told_time = true);
     let millis = space.date();
     reply.array(2);
     reply.bulk((millis / 1_000).to_string().as_bytes());

@@ -39,8 +39,8 @@ pub(super) struct Account {
 
 impl Account {
     pub(super) fn new(space: &Keyspace<'_>) -> Self {
-        let tables = space.tables();
-        let earnable = (STATE_COPIES_MAX * tables.bytes()).min(MEMORY_MAX);
+        let state = space.state();
+        let earnable = (STATE_COPIES_MAX * state.data_bytes()).min(MEMORY_MAX);
         // Between two collections a script may have twice its limit.
         let room =
             if space.counts_working_memory() { space.room_left() as u64 / 2 } else { earnable };
@@ -50,7 +50,7 @@ impl Account {
             is_cut: room < earnable,
             removal_work: space.limits.work_max / REMOVALS_PER_CALL,
             work_earned: 0,
-            lowest_bytes: tables.nominal_bytes(),
+            lowest_bytes: state.nominal_bytes(),
         }
     }
 
@@ -59,7 +59,7 @@ impl Account {
         let memory = (BYTES_PER_REPLY_BYTE * reply_bytes as u64).min(self.memory_left);
         self.memory_left -= memory;
         self.due.memory += memory;
-        let bytes = space.tables().nominal_bytes();
+        let bytes = space.state().nominal_bytes();
         if bytes < self.lowest_bytes {
             let work = self.removal_work.min(meter::used().saturating_sub(self.work_earned));
             meter::extend_call(work);

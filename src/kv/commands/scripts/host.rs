@@ -126,6 +126,11 @@ impl Host<'_, '_> {
         if !self.space.is_whole() {
             *work += bytes as u64 / BYTES_PER_INSTRUCTION + self.work_of(args);
         }
+        if let Some(keys) = &mut self.space.read_keys
+            && args.command.has(Flags::READONLY)
+        {
+            args.keys().for_each(|key| keys.add(key));
+        }
         // The scope is not restored: `SELECT` lasts until the script ends.
         let slot = self.space.slot;
         let outcome = self.space.dispatch(args, reply);

@@ -23,6 +23,8 @@
 //! A record holds the newest 128 sequences and 64 KiB; what is dropped raises the floor. It goes when its token
 //! has ended, and from then on the token itself says so: `-SESSION_EXPIRED`, and nothing is executed.
 
+use std::borrow::Cow;
+
 use sunstar_commands::{Flags, Id};
 use sunstar_store::encoding::{CutShort, Reader};
 
@@ -111,8 +113,21 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         reply.null_array();
     }
-    let is_too_long = reply.len() - start > REPLIES_MAX;
-    record.remember(sequence, &if is_too_long { TOO_LONG.into() } else { reply.since(start) });
+    record.remember(sequence, &to_remember(reply, start));
+    space.put_record(token, &record.encode(), ends);
+    Ok(())
+}
+
+/// What is kept of the reply that begins at this byte.
+pub(crate) fn to_remember(reply: &Reply, start: usize) -> Cow<'_, [u8]> {
+    if reply.len() - start > REPLIES_MAX { TOO_LONG.into() } else { reply.since(start) }
+}
+
+/// Keeps the reply of a command that has run elsewhere, under a sequence that is not [settled](is_settled).
+pub(crate) fn remember(space: &mut Keyspace<'_>, [token, sequence, told]: [&[u8]; 3]) -> Outcome {
+    let (ends, mut record) = (end_of(space, token)?, Record::of(space, token));
+    check_room(space, token)?;
+    record.remember(number::natural(sequence).ok_or(NOT_AN_INTEGER)?, told);
     space.put_record(token, &record.encode(), ends);
     Ok(())
 }

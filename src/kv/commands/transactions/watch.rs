@@ -81,7 +81,7 @@ pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
 }
 
 /// Whether nothing has happened to a key since it had the sign `told`.
-pub(super) fn is_unchanged(
+pub(crate) fn is_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],
     told: &[u8],

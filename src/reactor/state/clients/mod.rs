@@ -11,6 +11,7 @@ pub(crate) mod suspension;
 pub(crate) mod waits;
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use sunstar_base::{ConnectionId, GroupId, Index};
 use sunstar_raft as raft;
@@ -147,8 +148,8 @@ impl Outbox {
     }
 
     /// Hands the turn's replies out.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
-        self.replies.take(effects);
+    pub(crate) fn take(&mut self, undelivered: Option<RangeInclusive<u64>>, effects: &mut Effects) {
+        self.replies.take(undelivered, effects);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,7 +1,8 @@
 //! Where answers go: one buffer per connection and turn, so that each gets one write. A local connection gets its
 //! replies as they were gathered, without frames.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use sunstar_base::ConnectionId;
 use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local};
@@ -17,6 +18,8 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     buffers: BTreeMap<Origin, Buffer>,
+    /// Those of earlier turns, each with the number of the last message that is to arrive before them.
+    withheld: VecDeque<(u64, BTreeMap<Origin, Buffer>)>,
     closes: Vec<Close>,
     /// Bytes of replies with values read.
     values: usize,
@@ -94,8 +97,12 @@ impl Replies {
         self.buffers.is_empty() && self.closes.is_empty()
     }
 
-    /// Hands the turn's answers out.
-    pub(super) fn take(&mut self, effects: &mut Effects) {
+    /// Hands the turn's answers out, unless these messages of scripts are on their way. A client that had its reply could
+    /// publish again through another core, and that message could arrive first.
+    pub(super) fn take(&mut self, undelivered: Option<RangeInclusive<u64>>, effects: &mut Effects) {
+        if undelivered.is_some() || !self.withheld.is_empty() {
+            self.withhold(undelivered.filter(|_| self.closes.is_empty()));
+        }
         while let Some((Origin { core, connection }, buffer)) = self.buffers.pop_first() {
             let Buffer { frames: bytes, local: replies } = buffer;
             match (core, is_local(connection)) {
@@ -113,5 +120,20 @@ impl Replies {
         }
         effects.closes.append(&mut self.closes);
         self.values = 0;
+    }
+
+    /// Leaves in the buffers what may go. Each connection's replies keep their order.
+    #[cold]
+    fn withhold(&mut self, undelivered: Option<RangeInclusive<u64>>) {
+        let (first, last) = undelivered.map_or((u64::MAX, 0), RangeInclusive::into_inner);
+        let own = std::mem::take(&mut self.buffers);
+        self.withheld.extend((!own.is_empty()).then_some((last, own)));
+        while let Some((_, buffers)) = self.withheld.pop_front_if(|(last, _)| *last < first) {
+            for (origin, Buffer { frames, local }) in buffers {
+                let buffer = self.buffer(origin);
+                buffer.frames.extend(frames);
+                buffer.local.extend(local);
+            }
+        }
     }
 }

@@ -149,6 +149,18 @@ impl<'a> BlockingCommand<'a> {
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 
+    /// If it pops from one of several lists: a read that tells how many of them are there.
+    pub(super) fn count_of_lists(&self) -> Option<Work> {
+        (self.pops() && matches!(self.command.id, Id::List(_))).then(|| {
+            let call = self.scope.around(&call_of([&b"EXISTS"[..]].iter().chain(&self.keys)));
+            Work::command(
+                call.into(),
+                self.keys.iter().map(|key| Slot::of_key(key)).collect(),
+                true,
+            )
+        })
+    }
+
     fn has_ids(&self) -> bool {
         self.ids().any(|id| id != b"$")
     }

@@ -84,6 +84,10 @@ impl Router {
                 wait.last_ids = Some(ids);
                 self.watch(cx, state, command)
             }
+            (WaitPhase::Confirming, Some(Ok(count))) if count == b":0\r\n" => {
+                end(state, Ending::Timeout)
+            }
+            (WaitPhase::Confirming, Some(Ok(_))) => self.conclude(cx, state, command),
             (WaitPhase::Looking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
                 self.try_up_to(cx, state, command, u32::from_le_bytes(position) as usize)
             }
@@ -139,6 +143,7 @@ impl Router {
         }
         let (connection, is_tracked) =
             (state.id, state.tracking.is_some() && command.command.reads());
+        let is_atomic = self.is_atomic(state.mode());
         let wait = wait_in(state);
         let left = time_left(cx, wait, command, Micros(0));
         wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));
@@ -161,6 +166,15 @@ impl Router {
             {
                 watchers::renew(cx, connection, wait);
                 Verdict::Wait
+            }
+            // Its watchers have looked at different moments, between which another client's `BLMOVE` may have been served.
+            (News::Nothing, None)
+                if wait.unwatched == 0
+                    && is_atomic
+                    && let Some(work) = command.count_of_lists() =>
+            {
+                watchers::dismiss_all(cx, wait);
+                self.run_try(cx, state, WaitPhase::Confirming, work)
             }
             (_, None) => end(state, Ending::Timeout),
             _ => rest(cx, state),

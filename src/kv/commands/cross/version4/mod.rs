@@ -1,3 +1,5 @@
-//! What only entries of cluster version 4 do. They replay as they ran.
+//! What only clusters of version 4 ask for, and the Rust client between slots. Such entries replay as they ran.
 
 pub(super) mod claims;
+pub(super) mod guests;
+pub(super) mod values;

@@ -1,4 +1,4 @@
-//! What true replies have shown, as guesses for a script's later requests.
+//! What true replies have shown, as guesses for a script's later requests, in entries of cluster version 4.
 //!
 //! With null for a guess, a loop that pops until it finds nothing would reveal one request in each round.
 
@@ -11,20 +11,13 @@ const REPLY_MAX: usize = 256;
 /// Replies by a hash of their request, or of its *kind*: its command and key.
 #[derive(Debug, Default)]
 pub(crate) struct Hints {
-    /// Each with the run that has noted it.
-    replies: BTreeMap<u64, (u64, Vec<u8>)>,
-    run: u64,
+    replies: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Hints {
-    /// Another call begins, or the same one again.
-    pub(crate) const fn begin_run(&mut self) {
-        self.run += 1;
-    }
-
-    /// The first reply of a run stays: the last one of a loop is that which ends it, and would hide all the others.
+    /// The first reply stays: the last one of a loop is that which ends it, and would hide all the others.
     pub(crate) fn note(&mut self, hash: u64, reply: &[u8]) {
-        if self.of_this_run(hash).is_none() {
+        if self.get(hash).is_none() {
             self.replace(hash, reply);
         }
     }
@@ -34,15 +27,11 @@ impl Hints {
             self.replies.clear();
         }
         if reply.len() <= REPLY_MAX {
-            self.replies.insert(hash, (self.run, reply.to_vec()));
+            self.replies.insert(hash, reply.to_vec());
         }
     }
 
-    pub(crate) fn of_this_run(&self, hash: u64) -> Option<&[u8]> {
-        self.replies.get(&hash).filter(|(run, _)| *run == self.run).map(|(_, reply)| &reply[..])
-    }
-
     pub(crate) fn get(&self, hash: u64) -> Option<&[u8]> {
-        self.replies.get(&hash).map(|(_, reply)| &reply[..])
+        self.replies.get(&hash).map(Vec::as_slice)
     }
 }

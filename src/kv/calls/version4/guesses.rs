@@ -3,26 +3,26 @@
 //! No guess is ever committed, so any would be correct. But a script that adds null to a number ends with an error, and
 //! then finds only one request in each round. The best guess follows from earlier replies about the same key.
 
+use sunstar_base::decimal;
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_store::encoding::content_hash;
 
-use super::replies::number_in;
-use crate::calls::hints::Hints;
+use super::hints::Hints;
 
 /// Longer values make no hint, so they need not be copied.
 const VALUE_MAX: usize = 200;
 
 /// A request of a script, as its hints know it.
-pub(super) struct Request<'a> {
-    pub(super) database: u8,
+pub(crate) struct Request<'a> {
+    pub(crate) database: u8,
     /// The name is in upper case.
-    pub(super) words: &'a [&'a [u8]],
-    pub(super) digest: u64,
+    pub(crate) words: &'a [&'a [u8]],
+    pub(crate) digest: u64,
 }
 
 impl Request<'_> {
     /// Notes what its reply suggests of later requests.
-    pub(super) fn learn(&self, reply: &[u8], hints: &mut Hints) {
+    pub(crate) fn learn(&self, reply: &[u8], hints: &mut Hints) {
         let own = self.kind(self.words[0], self.words.len());
         match self.words {
             [b"INCR", _] => return hints.replace(own, reply),
@@ -43,12 +43,13 @@ impl Request<'_> {
     }
 
     /// A guess from the same request, or else from one of its kind.
-    pub(super) fn recall(&self, hints: &mut Hints) -> Option<Vec<u8>> {
+    pub(crate) fn recall(&self, hints: &mut Hints) -> Option<Vec<u8>> {
         let own = self.kind(self.words[0], self.words.len());
         if let [b"INCR", _] = self.words {
-            // Guesses are counted apart, or each draft would begin further ahead.
-            let last = hints.of_this_run(self.digest).or_else(|| hints.get(own))?;
-            let next = format!(":{}\r\n", number_in(last).saturating_add(1));
+            // Guesses are counted apart from true replies.
+            let last = hints.get(self.digest).or_else(|| hints.get(own))?;
+            let last = decimal::read(last[1..].trim_ascii_end()).unwrap_or(0);
+            let next = format!(":{}\r\n", last.saturating_add(1));
             hints.replace(self.digest, next.as_bytes());
             return Some(next.into_bytes());
         }
@@ -64,7 +65,7 @@ impl Request<'_> {
 }
 
 /// Without a hint: the reply for a key that is not there. Empty where null is as good as anything.
-pub(super) const fn reply_to(id: Id) -> &'static [u8] {
+pub(crate) const fn reply_to(id: Id) -> &'static [u8] {
     match id {
         Id::DEL
         | Id::DELEX

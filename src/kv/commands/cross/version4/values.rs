@@ -4,13 +4,18 @@
 //! Where they do not, it keeps the time that it has left. So do the fields of a hash.
 
 use sunstar_base::decimal::Decimal;
+use sunstar_base::scope::database_of;
+use sunstar_commands::Id;
 use sunstar_rdb::payload;
 
-use super::replies::{bulk_in, number_in};
-use super::requests::ask;
-use crate::calls::Outcome;
-use crate::calls::failure::Failure;
+use crate::calls::arguments::is;
+use crate::calls::failure::{Failure, fixed};
 use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome};
+use crate::commands::cross::replies::{bulk_in, number_in};
+use crate::commands::cross::requests::ask;
+use crate::commands::cross::workbench::check_syntax;
 
 /// A later date might overflow in the time of another slot, and so lie in the past.
 const LAST_DATE: i64 = i64::MAX - (1 << 48);
@@ -32,6 +37,44 @@ pub(super) struct Value {
     lifetime: Option<i64>,
     /// The date at its source, if it has fields that expire.
     sent_at: Option<i64>,
+}
+
+/// `RENAME`, `RENAMENX` and `COPY`.
+pub(crate) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (from, to, moves) = (args[1], args[2], args.id() != Id::COPY);
+    let (mut replaces, mut database) = (args.id() == Id::RENAME, space.scope.database);
+    if !moves {
+        check_syntax(space, args)?;
+        let mut options = args[3..].iter();
+        while let Some(option) = options.next() {
+            match options.clone().next().filter(|_| is(option, "DB")) {
+                Some(number) => database = database_of(number).map_err(fixed)?,
+                None => replaces |= is(option, "REPLACE"),
+            }
+        }
+    }
+    let is_taken = !replaces
+        && space
+            .in_database(database, |space| ask(space, &[b"EXISTS", to]))?
+            .is_some_and(|it| number_in(&it) > 0);
+    let Some(value) = fetch(space, from)? else { return Ok(()) };
+    let copies = value.is_some() && !is_taken;
+    match value {
+        None if moves => return Err(fixed("ERR no such key")),
+        Some(value) if copies => {
+            space.in_database(database, |space| store(space, to, Some(&value)))?;
+            if moves {
+                ask(space, &[b"DEL", from])?;
+            }
+        }
+        _ => {}
+    }
+    if args.id() == Id::RENAME {
+        reply.ok();
+    } else {
+        reply.integer(copies.into());
+    }
+    Ok(())
 }
 
 /// What a key holds, unless that has to be guessed.

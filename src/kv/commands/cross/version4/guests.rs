@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::scope::Scope;
-use sunstar_base::{Slot, SlotSet};
 use sunstar_commands::{Access, Id};
 
 use super::values::{fetch, store};
@@ -13,10 +11,11 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
+use crate::commands::cross::workbench::{among, empty_state};
 use crate::commands::keys::sort;
 use crate::state::State;
 
-pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
     // Redis 7.2 counted its destination as read, so entries of that time asked for it.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
@@ -52,11 +51,6 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     Ok(())
 }
 
-/// Fails as the command would if none of its keys were there.
-pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    among(space, &mut empty_state(space), |guests| guests.dispatch(args, &mut Reply::default()))
-}
-
 /// Copies keys into `state`. Returns whether none had to be guessed.
 fn bring(
     space: &mut Keyspace<'_>,
@@ -74,28 +68,4 @@ fn bring(
         }
     }
     Ok(has_all)
-}
-
-fn empty_state(space: &Keyspace<'_>) -> State {
-    let mut state = State::new(&SlotSet::full());
-    state.tables.set_moment(space.tables().moment());
-    state
-}
-
-/// Runs `work` on this state, as on a group that has all slots.
-fn among<T>(
-    space: &Keyspace<'_>,
-    state: &mut State,
-    work: impl FnOnce(&mut Keyspace<'_>) -> T,
-) -> T {
-    let mut guests = Keyspace::write(
-        state,
-        space.dispatcher,
-        Slot::default(),
-        (space.origin, space.limits, space.room),
-    );
-    guests.scope = Scope { is_across: true, ..space.scope };
-    (guests.owner, guests.is_scripted) = (space.owner, space.is_scripted);
-    guests.working_bytes = size(space.held_bytes());
-    work(&mut guests)
 }

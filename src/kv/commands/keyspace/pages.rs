@@ -1,0 +1,82 @@
+//! `SCAN` in a script. Every replica runs it, so its pages follow from the keys alone.
+//!
+//! A cursor is the one that clients get: the slot in the lower 14 bits, and the place in it above them. With 46 bits it has
+//! 14 digits, which is as many as Lua prints of a number.
+
+use sunstar_base::decimal::Decimal;
+use sunstar_base::{SLOT_COUNT, Slot};
+
+use super::slots::Search;
+use crate::calls::failure::{Failure, fixed};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::size;
+use crate::calls::reply::Reply;
+use crate::calls::{Outcome, work};
+
+const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
+
+/// Instructions to look at an entry, and to put it in order.
+const ENTRY_WORK: u64 = 20;
+
+/// What one step of a scan has found.
+pub(crate) struct Page<'a> {
+    /// Each with the cursor behind it.
+    pub(crate) keys: Vec<(u64, &'a [u8])>,
+    /// 0 at the end.
+    pub(crate) next: u64,
+}
+
+impl<'a> Page<'a> {
+    /// Looks at as many entries as `search` says. It ends with the run of slots, if the call has one.
+    pub(crate) fn read(
+        space: &'a Keyspace<'_>,
+        cursor: u64,
+        search: &Search<'_>,
+    ) -> Result<Self, Failure> {
+        let end = space.run.as_ref().map_or(SLOT_COUNT, |run| run.end().number() + 1);
+        let (tables, mut left, mut keys) = (space.tables(), size(search.count), Vec::new());
+        let (first, mut place) = place_of(cursor);
+        for slot in (first.number()..end).filter_map(Slot::new) {
+            let cursor_at = |place: u32| u64::from(place) << SLOT_BITS | u64::from(slot.number());
+            if left == 0 {
+                return Ok(Self { keys, next: cursor_at(0) });
+            }
+            let (entries, has_more) = tables.scan_exactly(slot, std::mem::take(&mut place), left);
+            sunstar_meter::charge(2 + ENTRY_WORK * entries.len() as u64);
+            let stored = space.stored_database(slot);
+            let found = entries.iter().filter(|(_, entry)| {
+                entry.is_key_in(stored) && !tables.is_gone(slot, entry) && search.matches(entry)
+            });
+            keys.extend(found.map(|&(place, entry)| (cursor_at(place), entry.key())));
+            work::check(0)?;
+            match entries.last() {
+                Some(&(place, _)) if has_more => return Ok(Self { keys, next: cursor_at(place) }),
+                _ => left = left.saturating_sub(entries.len()),
+            }
+        }
+        Ok(Self { keys, next: u64::from(end % SLOT_COUNT) })
+    }
+}
+
+pub(crate) fn cursor_of(text: &[u8]) -> Result<u64, Failure> {
+    sunstar_commands::cursor::read(text).ok_or(fixed("ERR invalid cursor"))
+}
+
+/// The slot of a cursor, and the place in it. One that was never told may stand for any.
+pub(crate) fn place_of(cursor: u64) -> (Slot, u32) {
+    let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).ok().and_then(Slot::new);
+    let place = u32::try_from(cursor >> SLOT_BITS & u64::from(u32::MAX));
+    (slot.expect("below the count"), place.expect("32 bits are left"))
+}
+
+/// The reply of `SCAN`.
+pub(crate) fn write<'a>(
+    next: u64,
+    mut keys: impl ExactSizeIterator<Item = &'a [u8]>,
+    reply: &mut Reply,
+) -> Outcome {
+    reply.array(2);
+    reply.bulk(Decimal::new(next.cast_signed()).as_slice());
+    reply.array(keys.len());
+    keys.try_for_each(|key| reply.element(key))
+}

@@ -1,0 +1,254 @@
+//! Commands that need whole values of several slots. The usual handler runs each, wherever the least has to travel.
+//!
+//! | command | runs |
+//! |---|---|
+//! | `RENAME`, `COPY` | on placeholders; the value goes from slot to slot |
+//! | one that stores what it makes of one slot, such as `ZRANGESTORE` | in that slot's scratch copy |
+//! | intersections and differences | here, on the smallest or first source and what the others have of its members |
+//! | all others | here |
+
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+use sunstar_base::scope::{Scope, database_of};
+use sunstar_commands::{Access, Command, Id};
+use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::slots::Moment;
+use sunstar_store::table::{Entry, cost_of};
+
+use super::format::{ASIDE, Told};
+use super::groups::query;
+use super::run::{Run, empty_state};
+use super::shipping::{Source, install, ship, vacate};
+use crate::calls::arguments::is;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, float};
+use crate::commands::cross::elsewhere::is_sorted_by_caller;
+use crate::commands::cross::replies::{body_of, number_in};
+use crate::commands::keys::sort;
+use crate::state::State;
+
+/// So many members are looked up in one round.
+const LOOKUPS_MAX: usize = 16_384;
+
+/// What a handler writes has this version. All else on its tables has 0.
+const WRITTEN: u64 = 1;
+
+/// Tables on which one command runs, at the date of the rehearsal.
+struct Bench<'a> {
+    run: &'a mut Run,
+    state: State,
+    database: u8,
+    is_scripted: bool,
+}
+
+/// `caller`: the keyspace of the rehearsal.
+pub(super) fn combine(
+    run: &mut Run,
+    caller: &Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let (database, (sources, targets)) = (caller.scope.database, roles_of(args));
+    let mut state = empty_state();
+    state.tables.set_moment(Moment { now_ms: run.groups.date(), ..state.tables.moment() });
+    let mut bench = Bench { run, state, database, is_scripted: caller.is_scripted };
+    let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
+    let is_distant = sources.iter().any(|key| bench.run.distant_cost(key).is_some());
+    match (args.id(), &targets[..]) {
+        (Id::RENAME | Id::RENAMENX | Id::COPY, _) => bench.copy(args, reply),
+        (_, &[target])
+            if has_one_slot
+                && is_distant
+                && !sources.contains(&target)
+                && !is_sorted_by_caller(caller, args) =>
+        {
+            bench.store_from_afar((&sources, target), args, reply)
+        }
+        _ => bench.gather((&sources, &targets), args, reply),
+    }
+}
+
+/// The keys that a command reads, and those that it may write.
+fn roles_of(args: Args<'_>) -> (Vec<&[u8]>, Vec<&[u8]>) {
+    let (mut sources, mut targets) = (Vec::new(), Vec::new());
+    for keys in args.command.keys {
+        for key in keys.find(args.len(), |at| args[at]).map(|at| args.all[at]) {
+            sources.extend((!keys.access.contains(Access::OW)).then_some(key));
+            let writes = keys.access.intersects(Access::OW | Access::RW) && !args.command.reads();
+            targets.extend((writes && !targets.contains(&key)).then_some(key));
+        }
+    }
+    (sources, targets)
+}
+
+impl Bench<'_> {
+    fn space(&mut self) -> Keyspace<'_> {
+        let mut space = self.run.space_on(&mut self.state, self.database);
+        space.is_scripted = self.is_scripted;
+        space
+    }
+
+    /// Runs the command's handler.
+    fn execute(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
+        self.state.tables.set_moment(Moment { version: WRITTEN, ..self.state.tables.moment() });
+        self.space().dispatch(args, reply)
+    }
+
+    /// Has a command on one key executed by the rehearsal.
+    fn ask(&mut self, database: u8, all: &[&[u8]]) -> Told {
+        self.run
+            .execute(database, Args { command: Command::of_call(all[0]).ok_or(MALFORMED)?, all })
+    }
+
+    fn copy(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
+        let (from, options) = ((self.database, args[1]), args[3..].windows(2));
+        let named = options.rev().find(|it| is(it[0], "DB")).and_then(|it| database_of(it[1]).ok());
+        let to = (named.unwrap_or(self.database), args[2]);
+        for (database, key) in [from, to] {
+            if number_in(&self.ask(database, &[b"EXISTS", key])?) > 0 {
+                self.space().in_database(database, |space| space.put(key, &[], 0));
+            }
+        }
+        self.execute(args, reply)?;
+        if self.space().in_database(to.0, |space| !is_written(space.entry(to.1))) {
+            return Ok(());
+        }
+        let source = match self.run.distant_cost(from.1) {
+            Some(_) => Source::There(from.1, from),
+            None => Source::Here(self.run.entry(from.0, from.1), self.run.context(from.1).now_ms()),
+        };
+        let parcel = ship(self.run, &source, to.1)?;
+        if args.id() != Id::COPY {
+            vacate(self.run, from, args)?;
+        }
+        install(self.run, to, parcel, args)
+    }
+
+    /// The result is stored in the sources' scratch copy, which is never asked about that key otherwise.
+    fn store_from_afar(
+        &mut self,
+        (sources, target): (&[&[u8]], &[u8]),
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let (run, target) = (&mut *self.run, (self.database, target));
+        let request = Scope { database: target.0, is_across: true }.around(&call_of(args.all));
+        run.groups.participant(run.groups.slot_of(sources[0])).is_kept = true;
+        let mut replies = run.ask_about(sources, query(&[ASIDE, &[0; 8], &request]))?;
+        reply.encoded(&replies.pop().ok_or(MALFORMED)??);
+        let parcel = ship(run, &Source::There(sources[0], target), target.1)?;
+        install(run, target, parcel, args)
+    }
+
+    fn gather(
+        &mut self,
+        (sources, targets): (&[&[u8]], &[&[u8]]),
+        args: Args<'_>,
+        reply: &mut Reply,
+    ) -> Outcome {
+        let base = self.base_of(args.id(), sources);
+        let mut rest = sources.to_vec();
+        rest.sort_unstable_by_key(|&key| (Some(key) != base, key));
+        rest.dedup();
+        for key in rest {
+            match base.filter(|&base| base != key && self.run.distant_cost(key).is_some()) {
+                Some(base) => self.narrow(key, base)?,
+                None => self.place(key)?,
+            }
+        }
+        if matches!(args.id(), Id::SORT | Id::SORT_RO) {
+            let named = sort::keys_of_patterns(&self.space(), args)?;
+            let named: Vec<_> = named.iter().map(Vec::as_slice).collect();
+            self.run.meet(self.database, &named)?;
+            named.iter().try_for_each(|key| self.place(key))?;
+        }
+        // `GEORADIUS` stores in only one of them, and leaves the others as they are.
+        for key in targets.iter().filter(|key| targets.len() > 1 && !sources.contains(key)) {
+            self.space().put(key, &[], 0);
+        }
+        self.execute(args, reply)?;
+        for key in targets {
+            let entry = self.space().entry(key).cloned();
+            if entry.is_none() || is_written(entry.as_ref()) {
+                let parcel = ship(self.run, &Source::Here(entry, self.run.groups.date()), key)?;
+                install(self.run, (self.database, key), parcel, args)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The source that has every member of the result, if there is one.
+    fn base_of<'k>(&mut self, id: Id, sources: &[&'k [u8]]) -> Option<&'k [u8]> {
+        match id {
+            Id::SDIFF | Id::SDIFFSTORE | Id::ZDIFF | Id::ZDIFFSTORE => sources.first().copied(),
+            Id::SINTER
+            | Id::SINTERCARD
+            | Id::SINTERSTORE
+            | Id::ZINTER
+            | Id::ZINTERCARD
+            | Id::ZINTERSTORE => sources.iter().copied().min_by_key(|key| {
+                let distant = self.run.distant_cost(key);
+                distant.or_else(|| self.run.entry(self.database, key).as_ref().map(cost_of))
+            }),
+            _ => None,
+        }
+    }
+
+    /// Puts all of a key on the bench.
+    fn place(&mut self, key: &[u8]) -> Outcome {
+        self.run.bring(key)?;
+        let behind = self.run.groups.date().wrapping_sub(self.run.context(key).now_ms());
+        if let Some(entry) = self.run.entry(self.database, key) {
+            self.space().store_copy(key, (&entry, entry.expiry()), behind.cast_signed());
+        }
+        Ok(())
+    }
+
+    /// Puts there what a key has of the members of `base`.
+    fn narrow(&mut self, key: &[u8], base: &[u8]) -> Outcome {
+        let (name, kind): (&[u8], _) = match &self.ask(self.database, &[b"TYPE", key])?[..] {
+            b"+none\r\n" => return Ok(()),
+            b"+set\r\n" => (b"SMISMEMBER", Kind::Set),
+            b"+zset\r\n" => (b"ZMSCORE", Kind::SortedSet),
+            _ => {
+                self.space().put(key, &[], 0);
+                return Ok(());
+            }
+        };
+        let entry = self.space().entry(base).cloned();
+        let members = entry.as_ref().and_then(Entry::collection);
+        let members = members.filter(|it| matches!(it.kind(), Kind::Set | Kind::SortedSet));
+        let members: Vec<_> = members.iter().flat_map(Collection::iter).map(|it| it.name).collect();
+        let mut found = Collection::new(kind);
+        for chunk in members.chunks(LOOKUPS_MAX) {
+            let told = self.ask(self.database, &[&[name, key], chunk].concat())?;
+            for (member, line) in chunk.iter().zip(body_of(&told).split(|&byte| byte == b'\n')) {
+                include(&mut found, member, line.trim_ascii_end())?;
+            }
+            self.space().check_result(&found)?;
+        }
+        // A member that the base lacks changes no result, and keeps the key and its type there.
+        let longest = members.iter().map(|it| it.len()).max().unwrap_or(0);
+        include(&mut found, &vec![0; longest + 1], if kind == Kind::Set { b":1" } else { b",0" })?;
+        self.space().store(key, found);
+        Ok(())
+    }
+}
+
+fn is_written(entry: Option<&Entry>) -> bool {
+    entry.is_some_and(|it| it.meta().version == WRITTEN)
+}
+
+/// `told`: what `SMISMEMBER` or `ZMSCORE` has said of it.
+fn include(found: &mut Collection<'_>, member: &[u8], told: &[u8]) -> Result<(), Failure> {
+    match told {
+        b":1" => _ = found.add(member),
+        [b',', score @ ..] => {
+            found.set_score(member, float::read_leniently(score).ok_or(MALFORMED)?);
+        }
+        _ => {}
+    }
+    Ok(())
+}

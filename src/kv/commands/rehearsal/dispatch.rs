@@ -1,0 +1,150 @@
+//! Runs a command in a rehearsal. Scripts and transactions have their usual handlers, whose commands come back here.
+
+use sunstar_base::Slot;
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_commands::{Command, Id};
+
+use super::combining::combine;
+use super::format::{RECALL, REMEMBER, Told, WATCHED};
+use super::groups::{Queries, Target, push_query, query};
+use super::listing::Listing;
+use super::run::Run;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, number};
+use crate::commands::cross::elsewhere::{is_sorted_by_caller, taken_apart};
+use crate::commands::dispatch::run_command;
+use crate::commands::transactions::{exec, once};
+use crate::commands::{keyspace, notifications, scripts};
+
+/// What the keyspace of a rehearsal carries.
+pub(super) struct Stage {
+    pub(super) run: Run,
+    pub(super) listing: Listing,
+    /// For the primary to do at the commit, each as an argument.
+    pub(super) closing: Vec<u8>,
+}
+
+pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    match args.id() {
+        // Without a rehearsal it only checks a command's syntax, on tables without keys.
+        _ if space.rehearsal.is_none() || !args.command.accepts(args.len()) => {
+            run_command(space, args, reply)
+        }
+        Id::CALL_RUN | Id::CALL_RUN_RO => scripts::run(space, args, reply),
+        Id::CALL_EXEC => run_transaction(space, args, reply),
+        Id::CALL_ONCE => run_once(space, args, reply),
+        Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
+            notifications::publish(space, args, reply)?;
+            on_stage(space, |stage, _| {
+                push_argument(&mut stage.closing, &call_of(args.all));
+                stage.run.check_room(3 * stage.closing.len())
+            })
+        }
+        Id::CALL_KEYSPACE => {
+            let (all, command) = (&args.all[1..], Command::named(args[1]));
+            let command = command.filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
+            run_everywhere(space, (args, Args { command, all }), reply)
+        }
+        id if keyspace::handler(id).is_some() => run_everywhere(space, (args, args), reply),
+        _ if args.keys().next().is_none() => run_command(space, args, reply),
+        _ => run_keyed(space, args, reply),
+    }
+}
+
+fn on_stage<T>(space: &mut Keyspace<'_>, work: impl FnOnce(&mut Stage, &Keyspace<'_>) -> T) -> T {
+    let mut any = space.rehearsal.take().expect("it is a rehearsal's");
+    let stage: &mut Stage = any.downcast_mut().expect("nothing else is put there");
+    let result = work(stage, space);
+    space.state_mut().distant.1 = stage.run.growth;
+    space.rehearsal = Some(any);
+    result
+}
+
+fn run_everywhere(
+    space: &mut Keyspace<'_>,
+    args: (Args<'_>, Args<'_>),
+    reply: &mut Reply,
+) -> Outcome {
+    on_stage(space, |stage, space| stage.listing.run(&mut stage.run, space, args, reply))
+}
+
+fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (keys, start) = (args.keys().collect::<Vec<_>>(), reply.len());
+    keys.iter().try_for_each(|key| space.check_key_length(key))?;
+    let is_whole = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]))
+        && !is_sorted_by_caller(space, args);
+    let apart = taken_apart(args.id()).filter(|_| !is_whole);
+    on_stage(space, |Stage { run, listing, .. }, space| {
+        listing.fetch_with(run, &keys)?;
+        if is_whole {
+            return run.execute(space.scope.database, args).map(|told| reply.encoded(&told));
+        }
+        if apart.is_some() {
+            return run.fetch(&keys, Queries::new());
+        }
+        run.meet(space.scope.database, &keys)?;
+        combine(run, space, args, reply)
+    })?;
+    apart.map_or(Ok(()), |handler| handler(space, args, reply))?;
+    if reply.len() == start {
+        reply.null();
+    }
+    Ok(())
+}
+
+/// Marks of absent keys are in no copy, so the slots themselves say whether a watched key has changed.
+fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let count = number::natural(args[1]).and_then(|it| usize::try_from(it).ok()?.checked_mul(2));
+    let (watched, queued) = count.and_then(|it| args[2..].split_at_checked(it)).ok_or(MALFORMED)?;
+    let mut watched = watched.as_chunks::<2>().0.to_vec();
+    let is_unchanged = on_stage(space, |Stage { run, .. }, _| {
+        let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
+        watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
+        for [key, sign] in &watched {
+            push_query(queries.entry(groups.slot_of(key)).or_default(), &[WATCHED, key, sign]);
+        }
+        let replies = groups.ask(Target::Slots, queries)?.into_iter().flat_map(|it| it.1);
+        for ([key, sign], told) in watched.iter().zip(replies) {
+            let is_same = told? == [1];
+            let expected: &[u8] = if is_same { b"*0\r\n" } else { b"_\r\n" };
+            let check = call_of([&b"EXEC"[..], b"1", key, sign]);
+            groups.record(groups.slot_of(key), (&check, expected), false);
+            is_unchanged &= is_same;
+        }
+        Ok::<_, Failure>(is_unchanged)
+    })?;
+    if !is_unchanged {
+        reply.null();
+        return Ok(());
+    }
+    let all = &[&[args[0], b"0"], queued].concat();
+    exec::exec(space, Args { all, ..args }, reply)
+}
+
+/// Its record is in the primary, which looks at it once more at the commit.
+fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
+    let remembered = on_stage(space, |Stage { run, .. }, _| -> Told {
+        let queries = [(run.groups.slot_of(key), query(&[RECALL, key, token, sequence]))];
+        let mut replies = run.groups.ask(Target::Slots, queries.into())?;
+        replies.pop().and_then(|mut it| it.1.pop()).ok_or(MALFORMED)?
+    })?;
+    if !remembered.is_empty() {
+        reply.encoded(&remembered);
+        return Ok(());
+    }
+    let start = reply.len();
+    match space.call(call, reply) {
+        Err(failure) if failure.is_limit() => return Err(failure),
+        Err(failure) => {
+            reply.truncate(start);
+            reply.error(failure.text());
+        }
+        Ok(()) => {}
+    }
+    let call = call_of([REMEMBER, token, sequence, &once::to_remember(reply, start)]);
+    on_stage(space, |stage, _| push_argument(&mut stage.closing, &call));
+    Ok(())
+}

@@ -1,0 +1,219 @@
+//! A rehearsal as its gateway sees it, and the loop of its runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::scope::unscoped;
+use sunstar_base::{Slot, sources};
+use sunstar_commands::Command;
+use sunstar_meter as meter;
+use sunstar_meter::{Progress, Task};
+use sunstar_store::slots::Moment;
+use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
+use sunstar_txn::{EACH, READS};
+
+use super::dispatch::{Stage, dispatch};
+use super::groups::{Groups, Queries};
+use super::link::{Link, Setting, Situation};
+use super::listing::Listing;
+use super::run::{Run, empty_state, space_on};
+use crate::api::limits::Limits;
+use crate::calls::failure::{Failure, MALFORMED, fixed_limit};
+use crate::calls::{Args, number, whole, work};
+use crate::commands::cross::home::run_call;
+use crate::planted::{Mistake, makes};
+
+/// A call that only reads runs so often before it locks its keys.
+const UNLOCKED_RUNS: u32 = 2;
+
+/// Each run keeps the locks of those before it. After so many it locks all slots, and then has to succeed.
+const RUNS_MAX: u32 = 16;
+
+const UNSTEADY: Failure =
+    fixed_limit("TRYAGAIN its keys have changed each time that it ran. Nothing was executed");
+
+/// A call across groups that its gateway runs itself.
+pub struct Rehearsal {
+    /// `None` before its first turn, and after its last.
+    task: Option<Task<()>>,
+    start: Option<(Vec<u8>, Setting)>,
+    link: Link,
+}
+
+/// What each run begins with.
+struct Script<'a> {
+    args: Vec<&'a [u8]>,
+    sources: BTreeMap<sources::Name, Rc<[u8]>>,
+    /// Those that the call names, and those that the last run has used.
+    keys: Vec<Vec<u8>>,
+}
+
+impl Rehearsal {
+    /// `call`: behind its sources.
+    pub fn new(call: Vec<u8>, setting: Setting) -> Self {
+        Self { task: None, start: Some((call, setting)), link: Link::default() }
+    }
+
+    /// Lets it go on with the receipts for its last cue, until it needs more or has had a slice of time.
+    pub fn resume(&mut self, receipts: Bodies, situation: Situation) -> Cue {
+        let mut mailbox = self.link.0.borrow_mut();
+        (mailbox.receipts, mailbox.situation) = (receipts, situation);
+        mailbox.memory_max = mailbox.memory.saturating_add(situation.room);
+        drop(mailbox);
+        meter::begin_slice(Limits::STANDARD.slice_work);
+        let (link, start) = (self.link.clone(), self.start.take());
+        let progress = match (self.task.take(), start) {
+            (Some(task), _) => task.resume(),
+            (_, Some((call, setting))) => Task::start(move || rehearse(&call, &setting, &link)),
+            _ => Progress::Done(()),
+        };
+        // The gateway's other work must not inherit the limit.
+        meter::begin_call(u64::MAX);
+        let Progress::Suspended(task) = progress else { return Cue::Done };
+        self.task = Some(task);
+        self.link.0.borrow_mut().cue.take().unwrap_or(Cue::Pause)
+    }
+
+    /// The bytes that it holds, about.
+    pub fn memory(&self) -> usize {
+        self.link.0.borrow().memory
+    }
+
+    /// The reply of its last run, once that is done or committed. An error has had no effect.
+    pub fn into_reply(self) -> Option<Result<Vec<u8>, String>> {
+        self.link.0.borrow_mut().reply.take()
+    }
+}
+
+impl Drop for Rehearsal {
+    fn drop(&mut self) {
+        self.link.0.borrow_mut().is_cancelled = true;
+        self.task = None;
+        meter::begin_call(u64::MAX);
+    }
+}
+
+impl fmt::Debug for Rehearsal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rehearsal").field("memory", &self.memory()).finish_non_exhaustive()
+    }
+}
+
+/// Runs a call until a run stands, or nobody waits for it any more.
+fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
+    let (list, call) = sources::split(call).unwrap_or((&[], call));
+    let sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
+    let mut script =
+        Script { args: arguments_of(call).unwrap_or_default(), sources, keys: Vec::new() };
+    add_named_keys(&script.args, &mut script.keys);
+    for number in 0..=RUNS_MAX {
+        if number == RUNS_MAX && setting.ranges.is_none() {
+            _ = link.wait(Cue::Ranges);
+        }
+        if link.0.borrow().is_cancelled {
+            return;
+        }
+        let run = Run::new(Groups::new(link.clone(), setting.clone(), number));
+        let (stage, reply) = script.run(run);
+        if setting.ranges.is_none() {
+            script.keys.extend(stage.run.used_keys().cloned());
+        }
+        if conclude(stage, reply, number) {
+            return;
+        }
+    }
+    link.0.borrow_mut().reply = Some(Err(UNSTEADY.text().to_owned()));
+}
+
+/// Has a run's keys compared, and its writes committed. Returns whether that is the end.
+fn conclude(
+    Stage { mut run, mut closing, .. }: Stage,
+    reply: Result<Vec<u8>, Failure>,
+    number: u32,
+) -> bool {
+    let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
+    if reply.is_err() && !is_stale {
+        // A limit counts like a reply: only if what has led to it was true.
+        run.groups.forget_writes();
+        closing.clear();
+    }
+    link.0.borrow_mut().reply = Some(reply.map_err(|failure| failure.text().to_owned()));
+    meter::begin_call(u64::MAX);
+    let only_reads = run.groups.writers.is_empty() && closing.is_empty();
+    if only_reads && number < UNLOCKED_RUNS && !link.situation().has_locks {
+        return !is_stale
+            && (makes(Mistake::RehearsalNotValidated) || run.is_unchanged().unwrap_or(false));
+    }
+    let (signs, date, writers) = (run.signs(), run.groups.date(), run.groups.writers.clone());
+    let parts = run.into_groups().into_parts(signs);
+    link.wait(Cue::Commit(Plan { parts, writers, closing, date, is_stale })).is_err()
+}
+
+impl Script<'_> {
+    /// Fails if it meets a limit.
+    fn run(&self, mut run: Run) -> (Stage, Result<Vec<u8>, Failure>) {
+        meter::begin_call(u64::MAX);
+        let begun = self.fetch(&mut run);
+        let (mut copies, room) = (empty_state(), run.room());
+        copies.tables.set_moment(Moment { now_ms: run.groups.date(), ..copies.tables.moment() });
+        copies.distant.0 = room as u64;
+        let limits = Limits { work_max: run.groups.work_max, ..Limits::STANDARD };
+        let mut space = space_on(&mut copies, dispatch, room);
+        (space.limits, space.sources) = (&limits, self.sources.clone());
+        space.origin.place.index.0 = run.groups.setting.nonce;
+        let (listing, closing) = (Listing::default(), Vec::new());
+        space.rehearsal = Some(Box::new(Stage { run, listing, closing }));
+        space.begin_work();
+        let mut reply = space.outer_reply(Vec::new());
+        let args = space.maybe_note_reads(&self.args);
+        let outcome = match begun.and_then(|()| run_call(&mut space, args, &mut reply)) {
+            Err(failure) if !failure.is_limit() => {
+                reply.truncate(0);
+                reply.error(failure.text());
+                Ok(())
+            }
+            outcome => outcome,
+        };
+        let outcome =
+            outcome.and_then(|()| work::check(0)).and_then(|()| whole::check_reply(&space, &reply));
+        space.tell_reads(&mut reply);
+        let stage = space.rehearsal.take().and_then(|it| it.downcast().ok());
+        (*stage.expect("it was put there"), outcome.map(|()| reply.into_bytes()))
+    }
+
+    /// The first round brings the keys that are known, and gives the run its date.
+    fn fetch(&self, run: &mut Run) -> Result<(), Failure> {
+        let setting = &run.groups.setting;
+        let slots: Vec<Slot> = match &setting.ranges {
+            Some(ranges) => ranges.firsts().collect(),
+            None => self.keys.is_empty().then_some(setting.home).into_iter().collect(),
+        };
+        let keys: Vec<_> = self.keys.iter().map(Vec::as_slice).collect();
+        run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;
+        run.groups.choose_date();
+        if self.args.is_empty() { Err(MALFORMED) } else { Ok(()) }
+    }
+}
+
+fn add_named_keys(args: &[&[u8]], keys: &mut Vec<Vec<u8>>) {
+    let calls = match unscoped(args) {
+        [] => return,
+        [EACH, calls @ ..] => calls,
+        [b"EXEC", watched, rest @ ..] => {
+            let watched = number::natural(watched).and_then(|it| usize::try_from(it).ok());
+            rest.get(watched.unwrap_or(0).saturating_mul(2)..).unwrap_or_default()
+        }
+        [READS, call @ ..] | [b"ONCE", _, _, _, call @ ..] => return add_named_keys(call, keys),
+        all => {
+            let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
+            let named = command.into_iter().flat_map(|command| Args { command, all }.keys());
+            let key_max = sunstar_base::limits::LONG_KEY_MAX;
+            return keys.extend(named.filter(|key| key.len() <= key_max).map(<[u8]>::to_vec));
+        }
+    };
+    for call in calls {
+        add_named_keys(&arguments_of(call).unwrap_or_default(), keys);
+    }
+}

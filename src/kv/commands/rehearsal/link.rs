@@ -1,0 +1,82 @@
+//! How a rehearsal, which has a stack of its own, waits for its gateway.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use sunstar_base::{Slot, Time};
+use sunstar_meter as meter;
+use sunstar_txn::SlotRanges;
+use sunstar_txn::rehearsal::{Bodies, Cue};
+
+use crate::calls::failure::Failure;
+
+/// So much memory is never counted, so ordinary calls run however full the gateway is.
+const FREE_BYTES: usize = 4 << 20;
+
+/// What stays the same for a rehearsal.
+#[derive(Clone, Debug)]
+pub struct Setting {
+    /// That of its transaction. Its random numbers follow from it.
+    pub nonce: u64,
+    /// Tells the date if the call names no key.
+    pub home: Slot,
+    /// If all slots are locked for it: how they are cut.
+    pub ranges: Option<SlotRanges>,
+    /// The gateway's `proto-max-bulk-len`.
+    pub string_max: usize,
+    /// Bytes of a read, at most.
+    pub call_max: usize,
+}
+
+/// What a gateway tells its rehearsal whenever that goes on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Situation {
+    /// By the gateway's own clock.
+    pub now: Time,
+    /// Whether its transaction holds anything.
+    pub has_locks: bool,
+    /// Bytes that it may take beyond those that it has.
+    pub room: usize,
+}
+
+/// What both sides leave for each other.
+#[derive(Default)]
+pub(super) struct Mailbox {
+    pub(super) cue: Option<Cue>,
+    pub(super) receipts: Bodies,
+    pub(super) situation: Situation,
+    /// The bytes that the rehearsal has, and may have.
+    pub(super) memory: usize,
+    pub(super) memory_max: usize,
+    /// From the end of a run on. An error has had no effect.
+    pub(super) reply: Option<Result<Vec<u8>, String>>,
+    /// Nobody waits for it any more.
+    pub(super) is_cancelled: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Link(pub(super) Rc<RefCell<Mailbox>>);
+
+impl Link {
+    /// Returns when the gateway has done that.
+    pub(super) fn wait(&self, cue: Cue) -> Result<Bodies, Failure> {
+        self.0.borrow_mut().cue = Some(cue);
+        meter::pause();
+        let mut mailbox = self.0.borrow_mut();
+        if mailbox.is_cancelled {
+            return Err(Failure::Held);
+        }
+        Ok(std::mem::take(&mut mailbox.receipts))
+    }
+
+    pub(super) fn situation(&self) -> Situation {
+        self.0.borrow().situation
+    }
+
+    /// Notes the bytes that the rehearsal has by now, and returns how many more it may take.
+    pub(super) fn room_beside(&self, memory: usize) -> usize {
+        let mut mailbox = self.0.borrow_mut();
+        mailbox.memory = memory;
+        mailbox.memory_max.max(FREE_BYTES).saturating_sub(memory)
+    }
+}

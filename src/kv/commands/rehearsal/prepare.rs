@@ -1,0 +1,223 @@
+//! `PREPARE` and `COMMIT`: a slot locks the keys of a rehearsal, and compares them and its writes' replies with what that
+//! has found. If anything differs it keeps the locks, so the next run finds these keys as they will be at its commit.
+
+use sunstar_base::Slot;
+use sunstar_base::call::arguments_of;
+use sunstar_store::collection::Form;
+use sunstar_store::indexes::LockMode;
+use sunstar_store::table::Meta;
+use sunstar_store::table::records::staged_value_name;
+use sunstar_txn::Answer;
+use sunstar_txn::dating::Validity;
+use sunstar_txn::encoding::{slots_of, take, take_argument, take_slot, take_word};
+use sunstar_txn::rehearsal::CHANGED;
+
+use super::format::{PLAN, PUT, REMEMBER, digest_of_write, sign_of};
+use crate::calls::Outcome;
+use crate::calls::failure::{Failure, MALFORMED, limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::remote::LIMIT;
+use crate::calls::reply::{Bound, Reply};
+use crate::commands::blocking::Owed;
+use crate::commands::cross::answers::tell;
+use crate::commands::cross::hold::{ExecutionContext, Hold};
+use crate::commands::cross::proposal::{Proposal, validity_of};
+use crate::commands::cross::{holding, home, transfers};
+use crate::commands::transactions::once;
+use crate::planted::{Mistake, makes};
+
+/// What a rehearsal has done in one slot, or in one run.
+#[derive(Default)]
+struct Plan<'a> {
+    /// `None` if the slot is only to be locked.
+    context: Option<ExecutionContext>,
+    /// Of the writes' replies.
+    digest: u64,
+    /// Each key as an argument, behind its sign.
+    signs: &'a [u8],
+    writes: &'a [u8],
+}
+
+/// What the home does besides, if it commits.
+struct Ending<'a> {
+    writers: Vec<Slot>,
+    closing: Vec<Vec<&'a [u8]>>,
+}
+
+/// `PREPARE transaction body [last]`.
+pub(crate) fn prepare(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let [named, body, last @ ..] = args else { return Err(MALFORMED) };
+    let proposal = Proposal::read(space, named).ok_or(MALFORMED)?;
+    let body = arguments_of(body).unwrap_or_default();
+    let plan = Plan::read(space, &body).ok_or(MALFORMED)?;
+    let Some(hold) = admit(space, &proposal, last, reply)? else { return Ok(()) };
+    let [PUT, number, &[flags], part] = body[..] else {
+        return settle(space, (&proposal, hold), &plan, None, reply);
+    };
+    hold.remove(space);
+    holding::keep(space, &hold, 0..0)?;
+    let is_staged = stage(space, proposal.transaction.nonce, number, (flags, part))?;
+    tell(reply, &Answer::Receipt(if is_staged { &[] } else { CHANGED }))
+}
+
+/// `COMMIT transaction writers closing body [last]`.
+pub(crate) fn commit(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let &[named, writers, mut closing, body, ref last @ ..] = args else { return Err(MALFORMED) };
+    let proposal = Proposal::read(space, named).filter(|it| it.transaction.home == space.slot);
+    let (proposal, writers) = proposal.zip(slots_of(writers)).ok_or(MALFORMED)?;
+    let plan = Plan::read(space, &arguments_of(body).unwrap_or_default()).ok_or(MALFORMED)?;
+    let fence = home::fence_of(space);
+    if proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
+        reply.encoded(&[&Answer::Aborted.to_bytes()[..], &fence.to_le_bytes()].concat());
+        return Ok(());
+    }
+    let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
+    let ending = Ending { writers, closing: closing.collect() };
+    let Some(hold) = admit(space, &proposal, last, reply)? else { return Ok(()) };
+    settle(space, (&proposal, hold), &plan, Some(ending), reply)
+}
+
+fn admit(
+    space: &mut Keyspace<'_>,
+    proposal: &Proposal,
+    last: &[&[u8]],
+    reply: &mut Reply,
+) -> Result<Option<Hold>, Failure> {
+    let last = match *last {
+        [] => None,
+        [mut last, ..] => {
+            Some(take_slot(&mut last).filter(|&it| it >= space.slot).ok_or(MALFORMED)?)
+        }
+    };
+    holding::admit(space, proposal, last, reply)
+}
+
+fn settle(
+    space: &mut Keyspace<'_>,
+    (proposal, mut hold): (&Proposal, Hold),
+    plan: &Plan<'_>,
+    ending: Option<Ending<'_>>,
+    reply: &mut Reply,
+) -> Outcome {
+    // They are in the call, and are copied into the hold.
+    let (bytes, terms) = (2 * plan.writes.len(), proposal.terms.ok_or(MALFORMED)?);
+    space.check_working_memory(bytes)?;
+    hold.circumstances = plan.context.unwrap_or(hold.circumstances);
+    let start = space.state_mut().savepoint();
+    hold.remove(space);
+    let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
+    let how = (Owed::new(terms.is_shared), ending.is_some());
+    let (compared, usage) = space.using(proposal.usage(&hold), |space| {
+        space.holding(bytes, |space| hold.apply(space, |space| plan.compare(space, how)))
+    });
+    let own = validity_of(space, &usage);
+    let validity = if hold.circumstances.date() == terms.date { own } else { own.apart() };
+    let others = if ending.is_some() { terms.validity } else { Validity::default() };
+    let is_same = !matches!(compared, Ok(false))
+        && !own.has_lapsed()
+        && !validity.and(others).has_lapsed()
+        && !ending.as_ref().is_some_and(|it| it.is_settled(space));
+    let ending = ending.filter(|_| is_same && compared.is_ok());
+    let growth = if is_same { space.tables().bytes().saturating_sub(before) } else { 0 };
+    let brings_data = space.brings_data && growth > 0;
+    if ending.is_none() {
+        space.roll_back(savepoint);
+    }
+    if let Some(refusal) = proposal.judge(space, &mut hold, usage, ending.is_none()) {
+        space.roll_back(start);
+        return proposal.refuse(space, refusal, reply);
+    }
+    if let Some(ending) = ending {
+        return ending.commit(space, proposal, reply);
+    }
+    if is_same {
+        compared?;
+        hold.writes = plan.writes.to_vec();
+    }
+    proposal.begin_answer(&Answer::Receipt(if is_same { &[] } else { CHANGED }), reply);
+    proposal.end_answer(space, (&hold, validity), reply);
+    space.brings_data = brings_data;
+    holding::keep(space, &hold, before..before + growth)
+}
+
+/// Adds a part to a staged value. Returns false if those before it are gone, because somebody has ended the hold.
+fn stage(
+    space: &mut Keyspace<'_>,
+    nonce: u64,
+    mut number: &[u8],
+    (flags, part): (u8, &[u8]),
+) -> Result<bool, Failure> {
+    let number = take(&mut number).map(u32::from_le_bytes);
+    let (number, form) = number.zip(Form::checked(flags, part)).ok_or(MALFORMED)?;
+    let earlier = if form.is_further() { Some(number) } else { number.checked_sub(1) };
+    if earlier.is_some_and(|it| space.record(&staged_value_name(nonce, it)).is_none()) {
+        return Ok(false);
+    }
+    let meta = Meta { version: space.tables().moment().version, expiry: 0 };
+    space.record_cursor(&staged_value_name(nonce, number)).load(form, part, meta);
+    space.brings_data = true;
+    Ok(true)
+}
+
+impl<'a> Plan<'a> {
+    /// The rehearsal is done with its scratch copy, so that goes.
+    fn read(space: &Keyspace<'_>, body: &[&'a [u8]]) -> Option<Self> {
+        let [PLAN, mut head, signs, writes] = *body else {
+            return matches!(body, [] | [PUT, ..]).then(Self::default);
+        };
+        let (context, digest) = (ExecutionContext::take(&mut head)?, take_word(&mut head)?);
+        space.state().scratches.borrow_mut().take(take_word(&mut head)?);
+        Some(Self { context: Some(context), digest, signs, writes })
+    }
+
+    /// Executes the writes, and returns whether all is as it was in the rehearsal. They take their keys even if it is not.
+    fn compare(&self, space: &mut Keyspace<'_>, how: (Owed, bool)) -> Result<bool, Failure> {
+        let (mut signs, mut is_same) = (self.signs, true);
+        while let Some((sign, key)) = take_word(&mut signs).zip(take_argument(&mut signs)) {
+            space.check_key(key)?;
+            is_same &= sign_of(space.tables(), key) == sign || makes(Mistake::RehearsedReadIgnored);
+            let found = space.tables().in_databases(space.slot, key).map(|it| it.0);
+            for database in found.chain([0]).collect::<Vec<_>>() {
+                _ = space.in_database(database, |space| space.use_key(key, LockMode::Shared));
+            }
+        }
+        let writes = arguments_of(self.writes).unwrap_or_default();
+        let mut receipt = Reply::inner(Vec::new(), Bound::NONE);
+        let tried = holding::try_out(space, &writes, how, &mut receipt);
+        if !is_same {
+            return Ok(false);
+        }
+        tried?;
+        let (receipt, mut digest) = (receipt.into_bytes(), 0_u64);
+        let mut rest = &receipt[..];
+        while let Some((request, told)) = take_word(&mut rest).zip(take_argument(&mut rest)) {
+            if let [LIMIT, text @ ..] = told {
+                return Err(limit(String::from_utf8_lossy(text).into_owned()));
+            }
+            digest = digest.wrapping_add(digest_of_write(request, told));
+        }
+        Ok(digest == self.digest)
+    }
+}
+
+impl Ending<'_> {
+    /// Whether another copy of its `ONCE` has come first.
+    fn is_settled(&self, space: &Keyspace<'_>) -> bool {
+        self.closing.iter().any(|call| {
+            matches!(call[..], [REMEMBER, token, sequence, _] if once::is_settled(space, token, sequence))
+        })
+    }
+
+    fn commit(self, space: &mut Keyspace<'_>, proposal: &Proposal, reply: &mut Reply) -> Outcome {
+        for call in &self.closing {
+            match call[..] {
+                [REMEMBER, token, sequence, told] => once::remember(space, [token, sequence, told]),
+                [b"PUBLISH" | b"SPUBLISH", ..] => space.call(call, &mut Reply::default()),
+                _ => Err(MALFORMED),
+            }
+            .map_err(|failure| failure.reworded(str::to_owned))?;
+        }
+        transfers::unstage(space, proposal.transaction.nonce);
+        home::decide(space, &proposal.transaction, self.writers, reply)
+    }
+}

@@ -1,0 +1,422 @@
+//! One run of a rehearsal: the keys that it has met, and where their commands are executed.
+//!
+//! A key is *here* if the gateway has a copy of all that it holds. Otherwise its commands go to its slot, until these
+//! rounds have cost as much as bringing it would. So neither a long loop nor a large value costs more than twice its due.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::Scope;
+use sunstar_base::stage::Owner;
+use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_meter as meter;
+use sunstar_store::collection::Form;
+use sunstar_store::slots::{Moment, SlotTables};
+use sunstar_store::table::{Entry, Meta, Name};
+
+use super::format::{CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Told};
+use super::groups::{Groups, Queries, Target, push_query, query};
+use super::scratch::execute;
+use crate::api::allowance::{Allowance, Room};
+use crate::api::command::Place;
+use crate::api::limits::Limits;
+use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::keyspace::{Keyspace, Origin};
+use crate::calls::memory::size;
+use crate::calls::{Args, Handler, Outcome};
+use crate::commands::cross::hold::ExecutionContext;
+use crate::commands::dispatch::run_command;
+use crate::state::State;
+
+/// Bringing this part of the longest call, which is 8 KiB, takes about as long as a round. The simulator shortens calls, and
+/// so takes small values the way of large ones.
+const ROUNDS_PER_CALL: u64 = 448;
+
+/// The values that one round brings may have so many bytes, or else so many each.
+const FETCHED_BYTES: u64 = 8 << 20;
+const FETCHED_EACH: u64 = 256;
+
+/// The memory for what is known of a key, beside its name.
+const KNOWN_BYTES: usize = 128;
+
+/// A write is in the run, in its plan, and in the call that carries it.
+const WRITE_COPIES: usize = 3;
+
+/// The gateway's own room bounds these tables, so a call has nothing beyond it.
+const LIMITS: Limits = Limits { journal_max: 0, ..Limits::STANDARD };
+
+pub(super) struct Run {
+    pub(super) groups: Groups,
+    keys: BTreeMap<Vec<u8>, Known>,
+    /// What `keys` take.
+    key_bytes: usize,
+    /// Of the keys that are here. Each has the times of its slot.
+    copies: State,
+    /// One bit for each database in which it has looked for a key.
+    databases: u16,
+    /// By how much its writes have made the data grow.
+    pub(super) growth: i64,
+    /// Numbers the reads, so that their random numbers differ.
+    reads: u64,
+}
+
+struct Known {
+    /// As it was found.
+    sign: u64,
+    removals: u64,
+    databases: u16,
+    /// Its slot's time is so much ahead of that of the slot which is asked about it.
+    offset: i64,
+    /// A command has used it. Others were only fetched ahead.
+    is_used: bool,
+    /// Its slot's scratch copy has it, or is about to get it.
+    is_loaded: bool,
+    /// Unless it is here: what it costs, and the rounds that it has taken.
+    distant: Option<(u64, u64)>,
+}
+
+/// Empty tables that go by the newest rules.
+pub(super) fn empty_state() -> State {
+    let mut state = State::of(SlotTables::scratch());
+    state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
+    state
+}
+
+/// A keyspace on tables of the gateway's own, which may grow by `room`.
+pub(super) fn space_on(state: &mut State, dispatcher: Handler, room: usize) -> Keyspace<'_> {
+    let before = state.tables.bytes();
+    let allowance = Allowance { bytes_max: before.saturating_add(room as u64), is_final: true };
+    let origin = Origin { group: GroupId(0), place: Place::default() };
+    let bounds = (origin, &LIMITS, Room::new(allowance, &LIMITS, (before, 0)));
+    let mut space = Keyspace::write(state, dispatcher, Slot::default(), bounds);
+    space.owner = Some(Owner::default());
+    space
+}
+
+/// Runs `work`, which carries a value. Its bytes are paid for, so its elements do not count.
+pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
+    let before = meter::used();
+    let result = work();
+    meter::extend_call(meter::used() - before);
+    result
+}
+
+impl Run {
+    pub(super) fn new(groups: Groups) -> Self {
+        let (keys, key_bytes, databases, growth, reads) = Default::default();
+        Self { groups, keys, key_bytes, copies: empty_state(), databases, growth, reads }
+    }
+
+    /// Gives up its copies.
+    pub(super) fn into_groups(self) -> Groups {
+        self.groups
+    }
+
+    /// The bytes that it may take beside what it has.
+    pub(super) fn room(&self) -> usize {
+        let copies = size(self.copies.tables.bytes());
+        self.groups.link.room_beside(copies + self.key_bytes + WRITE_COPIES * self.groups.bytes)
+    }
+
+    pub(super) fn check_room(&self, bytes: usize) -> Outcome {
+        if bytes < self.room() { Ok(()) } else { Err(Room::UNLIMITED.exhausted().into()) }
+    }
+
+    /// A keyspace on other tables of the gateway's, with all slots.
+    pub(super) fn space_on<'a>(&self, state: &'a mut State, database: u8) -> Keyspace<'a> {
+        let mut space = space_on(state, run_command, self.room());
+        space.scope = Scope { database, is_across: true };
+        space
+    }
+
+    const fn round_bytes(&self) -> u64 {
+        self.groups.setting.call_max as u64 / ROUNDS_PER_CALL
+    }
+
+    pub(super) fn has_met(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    /// What a key that it has met costs, unless that is here.
+    pub(super) fn distant_cost(&self, key: &[u8]) -> Option<u64> {
+        self.keys[key].distant.map(|(cost, _)| cost)
+    }
+
+    /// How commands run on a key that it has met.
+    pub(super) fn context(&self, key: &[u8]) -> ExecutionContext {
+        self.groups.context(self.groups.slot_of(key), self.keys[key].offset)
+    }
+
+    pub(super) fn used_keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.keys.iter().filter(|(_, it)| it.is_used).map(|(key, _)| key)
+    }
+
+    /// With all slots locked no key needs its sign, and the scratch copies can tell of each again.
+    pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
+        if self.keys.len() >= unless_fewer {
+            (self.keys, self.key_bytes, self.copies) = (BTreeMap::new(), 0, empty_state());
+        }
+    }
+
+    /// Meets these keys in one round, and brings the small ones. `queries`: slots that are asked in any case.
+    pub(super) fn fetch(&mut self, keys: &[&[u8]], mut queries: Queries) -> Outcome {
+        let mut keys: Vec<_> = keys.iter().filter(|key| !self.has_met(key)).collect();
+        keys.sort_unstable_by_key(|key| (self.groups.slot_of(key), **key));
+        keys.dedup();
+        let (name, target) = if self.groups.has_ranges() {
+            (DESCRIBE, Target::Copies)
+        } else {
+            (FETCH, Target::Slots)
+        };
+        let bytes_max =
+            (FETCHED_BYTES / keys.len().max(1) as u64).max(FETCHED_EACH).min(self.round_bytes());
+        for key in &keys {
+            let own = queries.entry(self.groups.slot_of(key)).or_default();
+            push_query(own, &[name, key, &bytes_max.to_le_bytes()]);
+        }
+        let replies = self.groups.ask(target, queries)?.into_iter().flat_map(|(_, it)| it);
+        for (key, told) in keys.into_iter().zip(replies) {
+            let found = Description::read(&told?).ok_or(MALFORMED)?;
+            let Description { sign, removals, databases, offset, .. } = found;
+            let (is_loaded, distant) = (self.groups.has_ranges(), Some((0, 0)));
+            let known =
+                Known { sign, removals, databases, offset, is_used: false, is_loaded, distant };
+            self.keys.insert(key.to_vec(), known);
+            self.key_bytes += KNOWN_BYTES + key.len();
+            self.take_in(key, &found)?;
+        }
+        Ok(())
+    }
+
+    /// The same for a command that uses them.
+    pub(super) fn meet(&mut self, database: u8, keys: &[&[u8]]) -> Outcome {
+        if !keys.iter().all(|key| self.has_met(key)) {
+            self.fetch(keys, Queries::new())?;
+        }
+        self.databases |= 1 << database;
+        for key in keys {
+            self.known(key).is_used = true;
+        }
+        Ok(())
+    }
+
+    fn known(&mut self, key: &[u8]) -> &mut Known {
+        self.keys.get_mut(key).expect("it was met")
+    }
+
+    /// Executes a command whose keys share a slot.
+    pub(super) fn execute(&mut self, database: u8, args: Args<'_>) -> Told {
+        let keys: Vec<_> = args.keys().collect();
+        self.meet(database, &keys)?;
+        for key in &keys {
+            if let Some((cost, rounds)) = self.keys[*key].distant
+                && cost <= (rounds + 1) * self.round_bytes()
+                && size(cost) < self.room() / 4
+            {
+                self.bring(key)?;
+            }
+        }
+        let request = Scope::of(database).around(&call_of(args.all));
+        if keys.iter().all(|key| self.keys[*key].distant.is_none()) {
+            self.execute_here(&keys, &request, !args.command.reads())
+        } else {
+            self.execute_there(&keys, &request, !args.command.reads())
+        }
+    }
+
+    pub(super) fn execute_here(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Told {
+        let (ordinal, before) = (self.next_ordinal(keys[0], writes), self.copies.nominal_bytes());
+        let told = self.on_copies(keys[0], |space| execute(space, ordinal, request))?;
+        if writes {
+            self.growth += self.copies.nominal_bytes() - before;
+            self.record(keys, (request, &told), false)?;
+        }
+        Ok(told)
+    }
+
+    fn execute_there(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Told {
+        let (slot, ordinal) = (self.groups.slot_of(keys[0]), self.next_ordinal(keys[0], writes));
+        let mut queries = query(&[RUN, &ordinal.to_le_bytes(), request]);
+        for key in keys {
+            self.known(key).distant.iter_mut().for_each(|(_, rounds)| *rounds += 1);
+            if writes {
+                push_query(&mut queries, &[DESCRIBE, key, &self.round_bytes().to_le_bytes()]);
+            }
+        }
+        self.groups.participant(slot).is_kept |= writes;
+        let mut replies = self.ask_about(keys, queries)?.into_iter();
+        let told = replies.next().ok_or(MALFORMED)??;
+        for (key, described) in keys.iter().zip(replies) {
+            let found = Description::read(&described?).ok_or(MALFORMED)?;
+            let before = self.distant_cost(key).unwrap_or(found.cost);
+            self.growth += found.cost.cast_signed() - before.cast_signed();
+            self.take_in(key, &found)?;
+        }
+        if writes {
+            self.record(keys, (request, &told), true)?;
+        }
+        Ok(told)
+    }
+
+    /// Writes draw random numbers by their place among those of their slot.
+    fn next_ordinal(&mut self, key: &[u8], writes: bool) -> u64 {
+        self.reads += 1;
+        if writes { self.groups.participant(self.groups.slot_of(key)).count } else { !self.reads }
+    }
+
+    /// Adds a write of these keys to the plan of their slot.
+    pub(super) fn record(
+        &mut self,
+        keys: &[&[u8]],
+        write: (&[u8], &[u8]),
+        is_replayed: bool,
+    ) -> Outcome {
+        self.groups.record(self.groups.slot_of(keys[0]), write, is_replayed);
+        self.load(keys);
+        self.check_room(0)
+    }
+
+    /// The scratch copy of their slot is to have these keys before its next query.
+    fn load(&mut self, keys: &[&[u8]]) {
+        let own = self.groups.participant(self.groups.slot_of(keys[0]));
+        for key in keys {
+            let known = self.keys.get_mut(*key).expect("it was met");
+            if !known.is_loaded {
+                push_query(&mut own.loads, &[LOAD, key, &known.sign.to_le_bytes()]);
+                known.is_loaded = own.is_kept;
+            }
+        }
+    }
+
+    /// The replies of the scratch copy that has these keys.
+    pub(super) fn ask_about(
+        &mut self,
+        keys: &[&[u8]],
+        queries: Vec<u8>,
+    ) -> Result<Vec<Told>, Failure> {
+        self.load(keys);
+        Ok(self.groups.ask_copy(self.groups.slot_of(keys[0]), queries)?.0)
+    }
+
+    /// The next part of what a key holds in the scratch copy of `source`'s slot. `None` if it holds nothing.
+    pub(super) fn next_part(
+        &mut self,
+        source: &[u8],
+        (database, key): (u8, &[u8]),
+        is_first: bool,
+    ) -> Result<Option<Part>, Failure> {
+        let slot = self.groups.slot_of(source);
+        if is_first {
+            self.load(&[source]);
+        }
+        let (mut replies, scratch) =
+            self.groups.ask_copy(slot, query(&[PART, key, &[database]]))?;
+        let part = Part::take(&mut &replies.pop().ok_or(MALFORMED)??[..]);
+        self.groups.go_on_with(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
+        Ok(part)
+    }
+
+    /// Has a key here from now on, whatever its size.
+    pub(super) fn bring(&mut self, key: &[u8]) -> Outcome {
+        let Some(cost) = self.distant_cost(key) else { return Ok(()) };
+        self.check_room(size(cost))?;
+        let described = query(&[DESCRIBE, key, &(PART_BYTES as u64).to_le_bytes()]);
+        let told = self.ask_about(&[key], described)?.pop().ok_or(MALFORMED)??;
+        let found = Description::read(&told).ok_or(MALFORMED)?;
+        self.take_in(key, &found)?;
+        for database in
+            (0..DATABASES).filter(|it| !found.is_whole() && found.databases >> it & 1 == 1)
+        {
+            let mut is_first = true;
+            while let Some(part) = self.next_part(key, (database, key), is_first)? {
+                self.put(key, database, &part)?;
+                is_first = false;
+                if part.is_last {
+                    break;
+                }
+            }
+        }
+        self.known(key).distant = None;
+        Ok(())
+    }
+
+    /// Puts what a slot has told of a key in the place of its copy.
+    fn take_in(&mut self, key: &[u8], found: &Description) -> Outcome {
+        self.send_away(key, found.cost);
+        if found.is_whole() {
+            self.known(key).distant = None;
+            found.values.iter().try_for_each(|(database, part)| self.put(key, *database, part))?;
+        }
+        self.check_room(0)
+    }
+
+    /// From now on only its slot's scratch copy has a key, which costs about so much.
+    pub(super) fn send_away(&mut self, key: &[u8], cost: u64) {
+        let (slot, distant) = (Slot::of_key(key), &mut self.known(key).distant);
+        if distant.replace((cost, distant.map_or(0, |(_, rounds)| rounds))).is_none() {
+            let held: Vec<_> = self.copies.tables.in_databases(slot, key).map(|it| it.0).collect();
+            for database in held {
+                self.copies
+                    .tables
+                    .raw_cursor(slot, Name { database, ..Name::of_key(key) })
+                    .remove();
+            }
+        }
+    }
+
+    fn put(&mut self, key: &[u8], database: u8, part: &Part) -> Outcome {
+        carrying(|| {
+            let form = Form::checked(part.flags, &part.bytes).ok_or(MALFORMED)?;
+            let name = Name { database, ..Name::of_key(key) };
+            let mut cursor = self.copies.tables.raw_cursor(Slot::of_key(key), name);
+            cursor.load(form, &part.bytes, Meta { version: 0, expiry: part.expiry });
+            Ok(())
+        })
+    }
+
+    /// What a key that is here holds.
+    pub(super) fn entry(&mut self, database: u8, key: &[u8]) -> Option<Entry> {
+        self.on_copies(key, |space| space.in_database(database, |space| space.entry(key).cloned()))
+    }
+
+    fn on_copies<T>(&mut self, key: &[u8], work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+        let (context, room) = (self.context(key), self.room());
+        context.apply(space_on(&mut self.copies, run_command, room).at_key(key), work)
+    }
+
+    /// Each key that was used, behind its sign, by slot. With all slots locked none can have changed.
+    pub(super) fn signs(&self) -> Queries {
+        let mut signs = Queries::new();
+        for key in self.used_keys().filter(|_| !self.groups.has_ranges()) {
+            let own = signs.entry(Slot::of_key(key)).or_default();
+            own.extend(self.keys[key].sign.to_le_bytes());
+            push_argument(own, key);
+        }
+        signs
+    }
+
+    /// Looks at all keys that were used a second time. If none has changed, there was a moment between the two rounds
+    /// at which all were as the run has found them.
+    pub(super) fn is_unchanged(&mut self) -> Result<bool, Failure> {
+        let (mut keys, mut queries) =
+            (self.used_keys().cloned().collect::<Vec<_>>(), Queries::new());
+        keys.sort_by_cached_key(|key| Slot::of_key(key));
+        for key in &keys {
+            push_query(queries.entry(Slot::of_key(key)).or_default(), &[CHECK, key]);
+        }
+        let replies = self.groups.ask(Target::Slots, queries)?.into_iter().flat_map(|(_, it)| it);
+        for (key, told) in keys.iter().zip(replies) {
+            let (found, known) = (Description::read(&told?).ok_or(MALFORMED)?, &self.keys[key]);
+            // A key that is not there has no version, and may have come and gone.
+            let was_missed = self.databases & !known.databases != 0;
+            if found.sign != known.sign
+                || was_missed && found.removals != known.removals
+                || !(found.window[0]..found.window[1]).contains(&self.context(key).now_ms())
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,289 @@
+//! `ASK`: a slot tells a rehearsal of its keys, and executes its commands on a scratch copy of them.
+//!
+//! A large value shares its nodes with its copy, so a command costs there what it costs on the key. A rehearsal that
+//! holds a run of slots gets a copy of all tables.
+
+use std::ops::RangeInclusive;
+
+use sunstar_base::Slot;
+use sunstar_base::call::{arguments_of, push_argument};
+use sunstar_base::scope::Scope;
+use sunstar_commands::Id;
+use sunstar_meter as meter;
+use sunstar_store::indexes::LockMode;
+use sunstar_store::slots::{Moment, SlotTables};
+use sunstar_store::table::Name;
+use sunstar_txn::Answer;
+use sunstar_txn::encoding::{take_argument, take_word};
+
+use super::format::{
+    ASIDE, CHECK, DESCRIBE, Description, FETCH, Header, LIST, LOAD, PART, Part, RECALL, REPLAY,
+    RUN, Reading, STAGED, Told, WATCHED, sign_of, write_told,
+};
+use crate::calls::call::Call;
+use crate::calls::failure::{Failure, MALFORMED, unknown_command};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Args, Outcome, whole};
+use crate::commands::cross::answers::{refuse, tell};
+use crate::commands::cross::hold::Hold;
+use crate::commands::cross::holding::DRAWS_APART;
+use crate::commands::cross::proposal::Proposal;
+use crate::commands::cross::transfers;
+use crate::commands::keyspace::pages::Page;
+use crate::commands::keyspace::slots::Search;
+use crate::commands::transactions::{once, watch};
+use crate::locks::conflicts::Conflict;
+use crate::state::State;
+use crate::state::scratches::Scratch;
+
+/// What ends a read whose rehearsal has to run again. Its receipt is empty.
+const STALE: Failure = Failure::Elsewhere;
+
+/// One read.
+struct Asking<'a> {
+    header: Header,
+    scratch: &'a mut Scratch,
+    /// The slots that the rehearsal holds from this one on, if it uses the whole keyspace.
+    run: Option<RangeInclusive<Slot>>,
+    /// Of the commands so far.
+    work: u64,
+}
+
+/// `args`: the transaction, the body and, if it holds a run, the last slot of that.
+pub(crate) fn ask(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    if !space.rules().has_rehearsals() {
+        return Err(unknown_command(&[b"ASK"]));
+    }
+    let &[named, mut body, ref last @ ..] = args else { return Err(MALFORMED) };
+    let (proposal, header) =
+        Proposal::read(space, named).zip(Header::take(&mut body)).ok_or(MALFORMED)?;
+    let mut hold = match Hold::of(space, &proposal.transaction) {
+        Ok(own) => Hold::new(space, proposal.transaction, own.as_ref()),
+        Err(busy) => return refuse(space, &busy, Conflict::with_hold(space.slot), reply),
+    };
+    let kept = space.state().scratches.borrow_mut().take(header.scratch);
+    let mut scratch = kept.filter(|_| header.reads > 0).unwrap_or_default();
+    let mut receipt = Err(STALE);
+    if scratch.reads == header.reads && hold.last.is_some() != last.is_empty() {
+        let run = hold.last.map(|last| space.slot..=last);
+        let mut asking = Asking { header, scratch: &mut scratch, run, work: 0 };
+        let usage;
+        (receipt, usage) = space.using(proposal.usage(&hold), |space| asking.answer(space, body));
+        if let Some(refusal) = proposal.judge(space, &mut hold, usage, false) {
+            // Only a slot's own keys are locked, so the same read will do.
+            keep(space, header, scratch);
+            return proposal.refuse(space, refusal, reply);
+        }
+    } else if scratch.reads == header.reads.wrapping_add(1) {
+        receipt = Ok(std::mem::take(&mut scratch.receipt));
+    }
+    tell(reply, &Answer::Receipt(&[]))?;
+    match receipt {
+        Ok(receipt) => {
+            reply.encoded(&receipt);
+            if header.is_kept || header.has_more || scratch.export.is_some() {
+                let fragment = if header.has_more { body } else { &[] };
+                let repeats = scratch.reads != header.reads;
+                scratch.fragments.truncate(if header.has_more { usize::MAX } else { 0 });
+                scratch.fragments.extend_from_slice(if repeats { &[] } else { fragment });
+                (scratch.reads, scratch.receipt) = (header.reads.wrapping_add(1), receipt);
+                keep(space, header, scratch);
+            }
+            Ok(())
+        }
+        Err(Failure::Elsewhere) => Ok(()),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn keep(space: &Keyspace<'_>, header: Header, scratch: Box<Scratch>) {
+    if scratch.reads > 0 {
+        let (state, now_ms) = (space.state(), space.tables().read_time_ms());
+        state.scratches.borrow_mut().keep(header.scratch, scratch, now_ms);
+    }
+}
+
+impl Asking<'_> {
+    /// The receipt. It ends with the first query that meets a limit.
+    fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Told {
+        let joined;
+        let mut queries = match &self.scratch.fragments[..] {
+            _ if self.header.has_more => &[],
+            [] => fragment,
+            earlier => {
+                joined = [earlier, fragment].concat();
+                &joined
+            }
+        };
+        let mut replies = Vec::new();
+        while let Some(query) = take_argument(&mut queries) {
+            space.begin_work();
+            let told = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
+                Err(Failure::Elsewhere) => return Err(STALE),
+                told => told.transpose(),
+            };
+            if let Some(told) = &told {
+                write_told(told, &mut replies);
+            }
+            space.check_working_memory(2 * replies.len())?;
+            if told.is_some_and(|told| told.is_err_and(|it| it.is_limit())) {
+                break;
+            }
+        }
+        let (date, date_ahead_ms, mut receipt) = (space.date(), space.date_ahead(), Vec::new());
+        let work_max = space.limits.work_max;
+        Reading { date, date_ahead_ms, work_max, work: self.work }.write(&mut receipt);
+        receipt.extend_from_slice(&replies);
+        Ok(receipt)
+    }
+
+    fn query(
+        &mut self,
+        space: &mut Keyspace<'_>,
+        query: &[&[u8]],
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let number = |mut bytes: &[u8]| take_word(&mut bytes).ok_or(MALFORMED);
+        let (slot, tables) = (space.slot, space.tables());
+        let told = match *query {
+            [FETCH, key, bytes_max] => describe(space, key, number(bytes_max)?),
+            [CHECK, key] => {
+                wait_for_log(space, key);
+                describe(space, key, 0)
+            }
+            [WATCHED, key, sign] => {
+                let is_unchanged = space.within(Slot::of_key(key), Scope::default(), |space| {
+                    watch::is_unchanged(space, key, sign)
+                });
+                Ok(vec![is_unchanged?.into()])
+            }
+            [RECALL, _, token, sequence] if once::is_settled(space, token, sequence) => {
+                let (all, mut reply) = (&[query, &[b"PING"]].concat(), Reply::default());
+                once::once(space, Args { command: Id::CALL_ONCE.command(), all }, &mut reply)?;
+                Ok(reply.into_bytes())
+            }
+            [RECALL, ..] => Ok(Vec::new()),
+            [LOAD, key, sign] if sign_of(tables, key) == number(sign)? => {
+                let copy = self.tables(space);
+                for (database, entry) in tables.in_databases(Slot::of_key(key), key) {
+                    let name = Name { database, ..Name::of_key(key) };
+                    copy.raw_cursor(Slot::of_key(key), name).put_copy(entry, 0, entry.expiry());
+                }
+                return Ok(None);
+            }
+            [STAGED, name] if let Some(entry) = space.record(name) => {
+                self.tables(space).raw_cursor(slot, Name::of_record(name)).put_copy(entry, 0, 0);
+                return Ok(None);
+            }
+            [LOAD | STAGED, ..] => Err(STALE),
+            [REPLAY, first, mut writes] => {
+                for ordinal in number(first)?.. {
+                    let Some(write) = take_argument(&mut writes) else { break };
+                    space.begin_work();
+                    self.on_copy(space, |copy| execute(copy, ordinal, write)).map_err(|it| {
+                        // It has succeeded before.
+                        if it.is_limit() { it } else { STALE }
+                    })?;
+                }
+                return Ok(None);
+            }
+            [name @ (RUN | ASIDE), ordinal, request] => {
+                let ordinal = number(ordinal)?;
+                let told = self.on_copy(space, |copy| {
+                    copy.run.take_if(|_| name == ASIDE);
+                    execute(copy, ordinal, request)
+                });
+                self.work += meter::used();
+                told
+            }
+            [DESCRIBE, key, bytes_max] => {
+                Ok(Description::of(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
+            }
+            [PART, key, &[database]] => Ok(self.next_part(space, key, database)),
+            [LIST, cursor, count, &[database], ref options @ ..] => {
+                let mut search = Search::read(options, space.rules())?;
+                search.count = number(count)?;
+                let cursor = number(cursor)?;
+                let told = self.on_copy(space, |copy| {
+                    copy.in_database(database, |copy| list(copy, cursor, &search))
+                });
+                self.work += meter::used();
+                told
+            }
+            _ => Err(MALFORMED),
+        };
+        told.map(Some)
+    }
+
+    fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
+        self.scratch.tables.get_or_insert_with(|| {
+            let mut tables =
+                if self.run.is_some() { space.tables().fork() } else { SlotTables::scratch() };
+            tables.set_moment(Moment { rules: space.rules(), ..Moment::default() });
+            tables
+        })
+    }
+
+    /// Runs `work` on the copy, at the rehearsal's time.
+    fn on_copy<T>(&mut self, space: &Keyspace<'_>, work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+        self.tables(space);
+        let mut state = State::of(self.scratch.tables.take().expect("they were just made"));
+        let bounds = (space.origin, space.limits, space.room);
+        let mut copy = Keyspace::write(&mut state, space.dispatcher, space.slot, bounds);
+        (copy.owner, copy.scope.is_across) = (space.owner, self.run.is_some());
+        copy.run.clone_from(&self.run);
+        let result = self.header.context.apply(&mut copy, work);
+        drop(copy);
+        self.scratch.tables = Some(state.tables);
+        result
+    }
+
+    /// Empty if the key is not there.
+    fn next_part(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
+        let (at, mut bytes) = (self.scratch.export.take().unwrap_or_default(), Vec::new());
+        let mut entries = self.tables(space).in_databases(Slot::of_key(key), key);
+        let found = entries.find(|it| it.0 == database).map(|(_, entry)| Part::of(entry, at));
+        drop(entries);
+        if let Some((part, next)) = found {
+            part.write(&mut bytes);
+            self.scratch.export = next;
+        }
+        bytes
+    }
+}
+
+/// Executes a request as the write with this ordinal would be at the commit. Returns its reply.
+pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Told {
+    let args = arguments_of(request).ok_or(MALFORMED)?;
+    space.draw_from(ordinal << DRAWS_APART);
+    let mut reply = space.inner_reply(Vec::new());
+    let outcome = transfers::run(space, Call::resolve(space, &args), &mut reply);
+    whole::check_running(space, reply.len()).and(outcome)?;
+    Ok(reply.into_bytes())
+}
+
+/// It goes on behind a lock, so that the rehearsal waits for all its keys at once.
+fn describe(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Told {
+    space.check_key(key)?;
+    _ = space.use_key(key, LockMode::Shared);
+    Ok(Description::of(space.tables(), space.slot, key, bytes_max).to_bytes())
+}
+
+/// Meets what is due of a key by the read's own clock. The read then counts only once the log has got as far.
+fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
+    let (slot, tables) = (space.slot, space.tables());
+    for (_, entry) in tables.in_databases(slot, key).filter(|it| !tables.is_gone(slot, it.1)) {
+        entry.collection().map(|collection| space.without_due(key, collection, None));
+    }
+}
+
+/// The next cursor, and each key behind its own.
+fn list(space: &Keyspace<'_>, cursor: u64, search: &Search<'_>) -> Told {
+    let Page { keys, next } = Page::read(space, cursor, search)?;
+    let mut bytes = next.to_le_bytes().to_vec();
+    for (cursor, key) in keys {
+        bytes.extend(cursor.to_le_bytes());
+        push_argument(&mut bytes, key);
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,109 @@
+//! The rounds of a transaction that its host rehearses. Waiting, yielding and ending are those of any other.
+
+use sunstar_base::call::call_of;
+use sunstar_base::{Micros, Slot};
+
+use super::host::{Buffer, Host};
+use super::{Coordinator, Phase};
+use crate::dating::Validity;
+use crate::encoding::bytes_of;
+use crate::rehearsal::{Cue, Plan};
+use crate::step::Step;
+use crate::transaction::NO_FENCE;
+
+/// A rehearsal that goes on under locks renews their leases so often.
+const RENEWAL: Micros = Micros::from_millis(700);
+
+impl<B: Buffer, E> Coordinator<B, E> {
+    /// The last round has ended.
+    pub(super) fn rehearse(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        match self.rehearsal.plan.take() {
+            Some(plan) if plan.is_stale && !plan.parts.is_empty() => {
+                self.rehearsal.plan = Some(Plan { parts: Vec::new(), ..plan });
+                return self.begin_step(Step::Prepare, plan.parts, pause, host);
+            }
+            Some(plan) if !plan.is_stale => return self.commit(plan, pause, host),
+            // With all slots locked, the cause may be that somebody has ended its holds.
+            Some(_) if self.ranges.is_some() => self.locked.clear(),
+            _ => {}
+        }
+        let due = self.locks_due(host);
+        if !due.is_empty() {
+            self.settle_primary(&[], host);
+            self.rehearsal.renewed_at = host.now();
+            let empty = due.into_iter().map(|slot| (slot, Vec::new()));
+            return self.begin_step(Step::Prepare, empty, pause, host);
+        }
+        if !std::mem::replace(&mut self.rehearsal.has_begun, true) {
+            let mut call = B::from(self.sources.clone());
+            call.add_all(&self.call);
+            host.begin_rehearsal(&call, &self.transaction, self.ranges.as_ref());
+        }
+        let receipts = std::mem::take(&mut self.rehearsal.receipts);
+        match host.rehearse(receipts, !self.participants.is_empty()) {
+            Cue::Ask(bodies) => self.begin_step(Step::Ask, bodies, pause, host),
+            Cue::Stage(slot, body) => {
+                self.settle_primary(&[slot], host);
+                self.begin_step(Step::Prepare, [(slot, body)], pause, host);
+            }
+            Cue::Ranges => self.need_ranges(),
+            Cue::Pause => {
+                (self.phase, self.in_flight) = (Phase::Paused, 1);
+                host.send(Micros(1), self.transaction.home, B::default());
+            }
+            Cue::Commit(plan) => self.prepare(plan, pause, host),
+            Cue::Done => self.phase = Phase::Rehearsed,
+        }
+    }
+
+    /// The slots that are to be locked, or given a new lease, before the rehearsal goes on. Only a hold at the primary keeps
+    /// others from aborting it.
+    fn locks_due(&self, host: &impl Host<B>) -> Vec<Slot> {
+        let is_old = host.now().since(self.rehearsal.renewed_at) >= RENEWAL;
+        let is_due = |slot: &Slot| is_old || !self.locked.contains(slot);
+        let primary = self.transaction.home;
+        match &self.ranges {
+            Some(ranges) => ranges.firsts().filter(is_due).collect(),
+            None if self.participants.is_empty() => Vec::new(),
+            None => self.participants.iter().copied().chain([primary]).filter(is_due).collect(),
+        }
+    }
+
+    /// Before its first lock: chooses the primary among these slots, if it may.
+    fn settle_primary(&mut self, slots: &[Slot], host: &impl Host<B>) {
+        if self.transaction.fence != NO_FENCE {
+            return;
+        }
+        if !self.is_bound && !slots.is_empty() {
+            self.transaction.home = host.choose_home(slots);
+        }
+        self.transaction.fence = host.fence_of(self.transaction.home);
+        self.rehearsal.renewed_at = host.now();
+    }
+
+    fn prepare(&mut self, mut plan: Plan, pause: Micros, host: &mut impl Host<B>) {
+        let slots: Vec<_> = plan.parts.iter().map(|&(slot, _)| slot).collect();
+        self.settle_primary(&slots, host);
+        (self.terms.date, self.terms.validity) = (plan.date, Validity::default());
+        let primary = self.transaction.home;
+        let others: Vec<_> = plan.parts.extract_if(.., |(slot, _)| *slot != primary).collect();
+        plan.writers.retain(|&slot| slot != primary);
+        self.rehearsal.plan = Some(plan);
+        if others.is_empty() {
+            self.rehearse(pause, host);
+        } else {
+            self.begin_step(Step::Prepare, others, pause, host);
+        }
+    }
+
+    fn commit(&mut self, plan: Plan, pause: Micros, host: &mut impl Host<B>) {
+        self.renew(host.now());
+        let mut call = B::from(Step::Commit.on_terms(&self.transaction, &self.terms));
+        let own = plan.parts.first().map_or(&[][..], |(_, body)| body);
+        call.add_bytes(&call_of([&bytes_of(&plan.writers)[..], &plan.closing, own]));
+        self.add_last_slot(&mut call, self.transaction.home);
+        (self.phase, self.step, self.sent_at) = (Phase::Trying, Step::Commit, host.now());
+        (self.rehearsal.plan, self.in_flight) = (Some(plan), 1);
+        host.send(pause, self.transaction.home, call);
+    }
+}
