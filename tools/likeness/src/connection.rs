@@ -29,12 +29,20 @@ impl Connection {
 
     /// Sends commands at once, and returns the bytes of the reply to each.
     pub(crate) fn ask(&mut self, lines: &[Line]) -> io::Result<Vec<Vec<u8>>> {
-        let [tag, other] = TAGS;
-        let sent = if self.is_untagged { other } else { tag };
+        self.send(lines)?;
+        lines.iter().map(|_| self.receive()).collect()
+    }
+
+    pub(crate) fn send(&mut self, lines: &[Line]) -> io::Result<()> {
+        let (tag, sent) = (TAGS[0], TAGS[usize::from(self.is_untagged)]);
         let untagged =
             |line: &Line| line.iter().map(|word| replaced(word.clone(), tag, sent)).collect();
-        self.inner.send_all(lines.iter().map(untagged).collect::<Vec<Line>>())?;
-        lines.iter().map(|_| Ok(replaced(self.inner.receive_raw()?, sent, tag))).collect()
+        self.inner.send_all(lines.iter().map(untagged).collect::<Vec<Line>>())
+    }
+
+    /// The next reply or message.
+    pub(crate) fn receive(&mut self) -> io::Result<Vec<u8>> {
+        Ok(replaced(self.inner.receive_raw()?, TAGS[usize::from(self.is_untagged)], TAGS[0]))
     }
 
     /// The commands that the server says it has, subcommands included.

@@ -15,6 +15,7 @@ mod collections;
 mod commands;
 mod connection;
 mod coverage;
+mod effects;
 mod exceptions;
 mod grammar;
 mod reference;
@@ -48,6 +49,9 @@ struct Arguments {
     /// How many more, mostly malformed, whose keys are asked for.
     #[arg(long, default_value_t = 4_000, value_name = "COUNT")]
     key_lines: usize,
+    /// How many calls on several keys, whose keyspace events and invalidations are compared too.
+    #[arg(long, default_value_t = 2_000, value_name = "COUNT")]
+    effect_calls: usize,
     /// Which ones.
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     seed: u64,
@@ -131,6 +135,7 @@ fn compare_bursts(
     }
     println!("{compared} commands compared");
     if arguments.only.is_empty() {
+        effects::compare(servers, arguments.seed, arguments.effect_calls, report)?;
         commands::compare(
             &mut Pair::connect(servers)?,
             arguments.seed,
