@@ -131,6 +131,11 @@ impl Crossing {
     pub(super) const fn has_released(&self) -> bool {
         self.machine.has_released()
     }
+
+    /// Whether only its decision is left to remove.
+    pub(super) const fn is_forgetting(&self) -> bool {
+        self.machine.is_forgetting()
+    }
 }
 
 fn failure_of(error: String) -> Failure<String> {

@@ -150,6 +150,13 @@ impl Merger {
         self.has_changed = true;
     }
 
+    /// Whether a script on one of these slots has just been committed across groups, and still has its locks.
+    pub(super) fn is_releasing(&self, slots: &[Slot]) -> bool {
+        let need = |&slot| Need::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
+        !self.releasing.is_empty()
+            && slots.iter().any(|slot| self.releasing.contains_key(&need(slot)))
+    }
+
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.has_changed

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use sunstar_base::Time;
+use sunstar_base::{Micros, Time};
 
 use super::crossing::{Crossing, Told};
 use super::merger::{Entry, Need, News, SharedBatch};
@@ -11,6 +11,9 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Step, Steps};
+
+/// A core's decisions are removed together, so often. Each by itself would cost its group a disk write.
+const FORGET_PERIOD: Micros = Micros::from_millis(20);
 
 /// A batch in flight. It goes on after its decision, to release its slots.
 #[derive(Debug)]
@@ -71,6 +74,10 @@ impl EncodedMultiStep for Flight {
         }
         if self.crossing.has_released() {
             self.news.released.borrow_mut().append(&mut self.needs);
+        }
+        let pause = Micros(FORGET_PERIOD.0 - steps.now.0 % FORGET_PERIOD.0);
+        if let Some(last) = steps.last_request().filter(|_| self.crossing.is_forgetting()) {
+            last.pause = pause;
         }
         batch.entry = entry_of(&self.crossing);
         self.news.has_opened.update(|it| it || self.crossing.is_yielding());

@@ -119,16 +119,17 @@ impl Router {
 
     /// When the next step is due that waits for its time.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.delayed.iter().map(|(at, ..)| *at).chain(self.sequencer.deadline()).min()
+        self.delayed.keys().take(1).copied().chain(self.sequencer.deadline()).min()
     }
 
     /// Sends the steps whose time has come.
     pub(crate) fn send_delayed(&mut self, cx: &mut Context) {
-        let due: Vec<_> = self.delayed.extract_if(.., |(at, ..)| *at <= cx.now).collect();
-        for (_, number, request, pending) in due {
-            let step = request.step;
-            if let Err(error) = submit(cx, number, request, pending) {
-                self.advance(cx, (number, step), Err(error), pending);
+        while let Some(due) = self.delayed.first_entry().filter(|it| *it.key() <= cx.now) {
+            for (number, request, pending) in due.remove() {
+                let step = request.step;
+                if let Err(error) = submit(cx, number, request, pending) {
+                    self.advance(cx, (number, step), Err(error), pending);
+                }
             }
         }
     }
@@ -147,7 +148,10 @@ impl Router {
             if request.merged.is_some() {
                 self.merger.add(cx.now, number, request, pending);
             } else if request.pause > Micros(0) {
-                self.delayed.push((cx.now + request.pause, number, request, pending));
+                self.delayed
+                    .entry(cx.now + request.pause)
+                    .or_default()
+                    .push((number, request, pending));
             } else if let Err(error) = submit(cx, number, request, pending) {
                 let mut steps = cx.steps(in_flight.mode, in_flight.database);
                 steps.in_flight = in_flight.awaited + requests.len();

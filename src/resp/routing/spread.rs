@@ -121,7 +121,7 @@ impl Router {
         Some(Spread {
             may_merge: may_merge(&work),
             is_pipelined: false,
-            is_local: work.woken.is_none() && is_local(cx, &work),
+            is_local: work.woken.is_none() && self.is_local(cx, &work),
             work,
             reach,
             stops_chain: is_chained && cx.version.stops_chains(),
@@ -142,7 +142,25 @@ impl Router {
         self.order(cx, mode) == Order::Group
             && !work.is_try
             && !work.slots.is_empty()
-            && is_local(cx, work)
+            && self.is_local(cx, work)
+    }
+
+    /// Whether work is to be tried as one call of one group.
+    fn is_local(&self, cx: &Context, work: &Work) -> bool {
+        if !work.is_wide {
+            // A script that tried its group now would miss the next transaction on its keys, and wait for the one after.
+            let follows = work.may_divert && self.merger.is_releasing(&work.slots);
+            return cx.has_one_owner || cx.view.is_one_group(&work.slots) && !follows;
+        }
+        // At version 4 only a transaction across groups finds out whether a flush is too large (`fourth_version`).
+        let is_simple = (work.is_transaction || work.reads) && cx.view.map.groups.len() == 1;
+        cx.has_one_owner && (is_simple || cx.version.commits_without_limits())
+    }
+
+    /// Whether work is better off in a transaction across groups. No pipeline's lock can cover a script, which may use any key. So
+    /// scripts that come together for several groups share one, where they keep their order.
+    fn crosses(&self, cx: &Context, state: &Connection, work: &Work) -> bool {
+        !self.is_local(cx, work) || work.may_divert && state.burst.is_scattered()
     }
 
     /// Whether work shares its transaction across groups with the other commands of its burst. That takes two rounds for all.
@@ -156,7 +174,7 @@ impl Router {
             && work.watched.is_empty()
             && state.tracking.is_none()
             && may_merge(work)
-            && state.burst.merges(way, crosses(cx, state, work))
+            && state.burst.merges(way, self.crosses(cx, state, work))
             && !work.slots.iter().any(|&slot| cx.view.seems_down(slot))
     }
 
@@ -170,7 +188,7 @@ impl Router {
         let mut steps = cx.steps(state.mode(), 0);
         if !spread.is_queued && self.pipelines(cx, state, &spread.work) {
             let way = if spread.work.reads { Way::Read } else { Way::Write };
-            let crosses = crosses(cx, state, &spread.work);
+            let crosses = self.crosses(cx, state, &spread.work);
             let job = Atomic::begin(
                 self.coordination.clone(),
                 Spread { is_pipelined: true, ..spread },
@@ -244,21 +262,6 @@ impl EncodedMultiStep for Spread {
     fn take_reply(&mut self) -> Option<ExecReply> {
         self.reply.take()
     }
-}
-
-fn is_local(cx: &Context, work: &Work) -> bool {
-    if !work.is_wide {
-        return cx.has_one_owner || cx.view.is_one_group(&work.slots);
-    }
-    // At version 4 only a transaction across groups finds out whether a flush is too large (`fourth_version`).
-    let is_simple = (work.is_transaction || work.reads) && cx.view.map.groups.len() == 1;
-    cx.has_one_owner && (is_simple || cx.version.commits_without_limits())
-}
-
-/// Whether work is better off in a transaction across groups. No pipeline's lock can cover a script, which may use any key. So
-/// scripts that come together for several groups share one, where they keep their order.
-fn crosses(cx: &Context, state: &Connection, work: &Work) -> bool {
-    !is_local(cx, work) || work.may_divert && state.burst.is_scattered()
 }
 
 /// A command on the whole keyspace. With one home for all of them, they do not hold each other's.

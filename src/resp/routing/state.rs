@@ -26,7 +26,7 @@ pub(crate) struct Router {
     /// Multi-step commands so far.
     pub(super) begun: u64,
     /// Steps that wait for their time, each with the number of its command.
-    pub(super) delayed: Vec<(Time, u64, Request, Pending)>,
+    pub(super) delayed: BTreeMap<Time, Vec<(u64, Request, Pending)>>,
     /// The replies of blocking pops that were transactions, until they are handed over.
     pub(crate) popped: Vec<(Popped, Pending)>,
     pub(crate) coordination: Rc<Coordination>,
@@ -59,7 +59,7 @@ impl Router {
         Self {
             multi_steps: BTreeMap::new(),
             begun: 0,
-            delayed: Vec::new(),
+            delayed: BTreeMap::new(),
             popped: Vec::new(),
             coordination: Rc::new(Coordination::new(&cx.settings, &cx.view, cx.budget.charge(0))),
             merger: Merger::default(),

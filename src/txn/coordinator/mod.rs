@@ -219,6 +219,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
             || matches!(self.phase, Phase::Forgetting)
     }
 
+    /// Whether its last step is in flight, which no key waits for.
+    pub const fn is_forgetting(&self) -> bool {
+        matches!(self.phase, Phase::Forgetting)
+    }
+
     /// Replaces the call by one that further clients have joined.
     ///
     /// # Panics
