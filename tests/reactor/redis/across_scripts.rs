@@ -369,3 +369,13 @@ fn a_key_that_changes_while_its_script_is_in_flight_is_invalidated() {
         }
     }
 }
+
+#[test]
+fn one_scan_with_a_large_count_finds_the_keys_of_all_groups() {
+    for mut door in doors(3) {
+        let client = door.connect_to(1);
+        door.call(client, "MSET a 1 b 2 c 3");
+        let source = "local page = redis.call('scan', 0, 'count', 1000) return {page[1], #page[2]}";
+        assert_eq!(door.call(client, &eval(source, "")), "*2 $1 0 :3");
+    }
+}

@@ -164,3 +164,24 @@ fn events_are_those_of_the_command() {
     let expected = "new rename_to rename_from new copy_to sunionstore del new sortstore zunionstore set del new pfadd";
     assert_eq!(heard, [expected; 2]);
 }
+
+#[test]
+fn a_page_of_a_large_source_is_chosen_in_its_group() {
+    for mut door in doors(3) {
+        let client = door.connect_to(1);
+        fill(&mut door, client, ("RPUSH", "a"), MANY);
+        fill(&mut door, client, ("SADD", "c"), MANY);
+        door.call(client, "MSET name:2 two name:10 ten name:59999 last");
+        door.frames.clear();
+        door.script(
+            client,
+            "SORT a BY nosort LIMIT 1 2 GET name:* GET # => *4 $3 two $1 2 $-1 $1 3
+             SORT a LIMIT 1 1 DESC GET name:* => *1 $4 last
+             SORT c BY nosort LIMIT 1 1 GET name:* STORE b => :1
+             LPOP b => $3 ten
+             SORT a LIMIT 70000 5 GET name:* STORE a => :0
+             EXISTS a => :0",
+        );
+        assert_eq!(count_sent(&door, b"\0PART"), 0);
+    }
+}

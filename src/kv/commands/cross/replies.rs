@@ -15,3 +15,14 @@ pub(crate) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
 pub(crate) fn body_of(told: &[u8]) -> &[u8] {
     told.iter().position(|&byte| byte == b'\n').map_or(&[], |end| &told[end + 1..])
 }
+
+/// The elements of an array of bulk strings.
+pub(crate) fn strings_in(told: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let mut rest = body_of(told);
+    std::iter::from_fn(move || {
+        let (line, body) = rest.split_at(rest.len() - body_of(rest).len());
+        let length = usize::try_from(number_in(Some(line).filter(|it| !it.is_empty())?)).ok()?;
+        rest = body.get(length + 2..)?;
+        Some(body[..length].to_vec())
+    })
+}

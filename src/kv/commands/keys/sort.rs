@@ -37,12 +37,7 @@ struct Options<'a> {
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let mut options = Options::read(space, args)?;
     let source = source_of(space, args[1])?;
-    if options.is_unsorted
-        && source.kind() == Kind::Set
-        && (options.store.is_some() || space.is_scripted)
-    {
-        (options.is_unsorted, options.alphabetic, options.by) = (false, true, None);
-    }
+    options.order_set(space, source.kind() == Kind::Set);
     let chosen = options.choose(space, &source)?;
     let count = chosen.len() * options.gets.len();
     work::check(count)?;
@@ -101,6 +96,42 @@ pub(crate) fn keys_of_patterns(
     Ok(keys)
 }
 
+/// A `SORT` whose choice of a few elements depends on its source alone, as two commands.
+pub(crate) struct Halves {
+    /// Replies with those elements.
+    pub(crate) choosing: Vec<Vec<u8>>,
+    /// Does the rest, if the source is a list of them.
+    pub(crate) finishing: Vec<Vec<u8>>,
+}
+
+impl Halves {
+    /// `None` if it sorts by other keys, or may choose more than `count_max` elements.
+    pub(crate) fn of(
+        space: &Keyspace<'_>,
+        args: Args<'_>,
+        (is_set, count_max): (bool, usize),
+    ) -> Result<Option<Self>, Failure> {
+        let mut options = Options::read(space, args)?;
+        options.order_set(space, is_set);
+        let is_own = options.is_unsorted || options.by.is_none();
+        let Some(count) = options.count.filter(|&it| is_own && it <= count_max) else {
+            return Ok(None);
+        };
+        let [offset, count] = [options.offset, count].map(|it| it.to_string().into_bytes());
+        let mut choosing: Vec<&[u8]> = vec![b"SORT_RO", args[1], b"LIMIT", &offset, &count];
+        choosing.extend(options.is_unsorted.then_some(UNSORTED).into_iter().flatten());
+        choosing.extend(options.descending.then_some(&b"DESC"[..]));
+        choosing.extend(options.alphabetic.then_some(&b"ALPHA"[..]));
+        let mut finishing = [&args.all[..2], &UNSORTED].concat();
+        finishing.extend(options.gets.iter().flat_map(|&get| [b"GET", get]));
+        finishing.extend(options.store.into_iter().flat_map(|key| [b"STORE", key]));
+        let owned = |words: Vec<&[u8]>| words.into_iter().map(<[u8]>::to_vec).collect();
+        Ok(Some(Self { choosing: owned(choosing), finishing: owned(finishing) }))
+    }
+}
+
+const UNSORTED: [&[u8]; 2] = [b"BY", b"nosort"];
+
 fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
     let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
     entry
@@ -135,6 +166,13 @@ impl<'a> Options<'a> {
             options.gets.push(b"#");
         }
         Ok(options)
+    }
+
+    /// A set has no order of its own that could be stored, or shown to a script.
+    fn order_set(&mut self, space: &Keyspace<'_>, is_set: bool) {
+        if self.is_unsorted && is_set && (self.store.is_some() || space.is_scripted) {
+            (self.is_unsorted, self.alphabetic, self.by) = (false, true, None);
+        }
     }
 
     fn window(&self, len: usize) -> Range<usize> {

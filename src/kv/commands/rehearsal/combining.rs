@@ -5,6 +5,7 @@
 //! | `RENAME`, `COPY` | on placeholders; the value goes from slot to slot |
 //! | one that stores what it makes of one slot, such as `ZRANGESTORE` | in that slot's scratch copy |
 //! | intersections and differences | here, on the smallest or first source and what the others have of its members |
+//! | `SORT` with `LIMIT` and no weights | there for the choice of elements, and here for their patterns |
 //! | all others | here |
 
 use sunstar_base::Slot;
@@ -25,7 +26,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float};
 use crate::commands::cross::elsewhere::is_sorted_by_caller;
-use crate::commands::cross::replies::{body_of, number_in};
+use crate::commands::cross::replies::{body_of, number_in, strings_in};
 use crate::commands::keys::sort;
 use crate::state::State;
 
@@ -66,6 +67,7 @@ pub(super) fn combine(
         {
             bench.store_from_afar((&sources, target), args, reply)
         }
+        (Id::SORT | Id::SORT_RO, _) if is_distant => bench.sort(&targets, args, reply),
         _ => bench.gather((&sources, &targets), args, reply),
     }
 }
@@ -142,6 +144,22 @@ impl Bench<'_> {
         install(run, target, parcel, args)
     }
 
+    /// A page of a large source is chosen where that is.
+    fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
+        let is_set = self.ask(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
+        let Some(halves) = sort::Halves::of(&self.space(), args, (is_set, LOOKUPS_MAX))? else {
+            return self.gather((&[args[1]], targets), args, reply);
+        };
+        let [choosing, finishing] = [&halves.choosing, &halves.finishing]
+            .map(|words| words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let mut page = Collection::new(Kind::List);
+        for element in strings_in(&self.ask(self.database, &choosing)?) {
+            page.insert(page.len(), &element);
+        }
+        self.space().store(args[1], page);
+        self.gather((&[], targets), Args { all: &finishing, ..args }, reply)
+    }
+
     fn gather(
         &mut self,
         (sources, targets): (&[&[u8]], &[&[u8]]),
@@ -160,7 +178,9 @@ impl Bench<'_> {
         }
         if matches!(args.id(), Id::SORT | Id::SORT_RO) {
             let named = sort::keys_of_patterns(&self.space(), args)?;
-            let named: Vec<_> = named.iter().map(Vec::as_slice).collect();
+            // The source is there already, or a page in its place.
+            let named: Vec<_> =
+                named.iter().map(Vec::as_slice).filter(|it| *it != args[1]).collect();
             self.run.meet(self.database, &named)?;
             named.iter().try_for_each(|key| self.place(key))?;
         }

@@ -20,7 +20,7 @@ use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::everywhere::merge;
-use crate::commands::cross::replies::{body_of, number_in};
+use crate::commands::cross::replies::strings_in;
 use crate::commands::keyspace::pages;
 use crate::commands::keyspace::slots::{SCANNED_MAX, Search};
 
@@ -78,7 +78,7 @@ impl Listing {
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_room(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {
-            self.told = replies.iter().flat_map(|told| keys_in(told)).collect();
+            self.told = replies.iter().flat_map(|told| strings_in(told)).collect();
         }
         merge(caller, args.id(), &replies, reply)
     }
@@ -97,7 +97,12 @@ impl Listing {
         let goes_on = cursor != 0 && scan == self.scan;
         if !goes_on || self.ahead.is_empty() {
             self.count = if goes_on { (4 * self.count).min(SCANNED_MAX) } else { count };
+            self.ahead.clear();
             self.read_ahead(run, (database, cursor), &args[2..])?;
+        }
+        // A read ends with its range. Scripts that scan once with a large `COUNT` expect all keys.
+        while self.ahead.len() < size(count) && begins_range(run, self.next) {
+            self.read_ahead(run, (database, self.next), &args[2..])?;
         }
         let last = self.ahead.get(size(count) - 1).map(|&(cursor, _)| cursor);
         // No cursor lies between keys whose hashes are alike.
@@ -123,7 +128,7 @@ impl Listing {
         let mut rest = &told[..];
         self.next = take_word(&mut rest).ok_or(MALFORMED)?;
         let keys = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
-        self.ahead = keys.map(|(cursor, key)| (cursor, key.to_vec())).collect();
+        self.ahead.extend(keys.map(|(cursor, key)| (cursor, key.to_vec())));
         Ok(())
     }
 
@@ -151,18 +156,13 @@ fn ranges_of(run: &Run) -> Result<Vec<sunstar_base::Slot>, Failure> {
     }
 }
 
+/// Whether a cursor stands between two ranges.
+fn begins_range(run: &Run, cursor: u64) -> bool {
+    let (slot, place) = pages::place_of(cursor);
+    cursor != 0 && place == 0 && run.groups.first_of(slot) == slot
+}
+
 /// Whether the script has removed a key since that was read ahead.
 fn is_gone(run: &mut Run, database: u8, key: &[u8]) -> bool {
     run.has_met(key) && run.distant_cost(key).is_none() && run.entry(database, key).is_none()
-}
-
-/// The elements of an array of bulk strings.
-fn keys_in(told: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    let mut rest = body_of(told);
-    std::iter::from_fn(move || {
-        let (line, body) = rest.split_at(rest.len() - body_of(rest).len());
-        let length = usize::try_from(number_in(Some(line).filter(|it| !it.is_empty())?)).ok()?;
-        rest = body.get(length + 2..)?;
-        Some(body[..length].to_vec())
-    })
 }
