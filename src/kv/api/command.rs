@@ -69,11 +69,11 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Where its key is; of a call, which has its own, only the slot counts.
+    /// Where its key is; of a call, where one of its keys probably is.
     #[inline]
     pub(crate) fn locate(&self) -> Located {
         match *self {
-            Self::Call { slot, .. } => Located { slot, hash: 0 },
+            Self::Call { slot, call } => Located::in_call(slot, call),
             _ => Located::of_key(self.key()),
         }
     }

@@ -15,9 +15,9 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::effects::Label;
 use sunstar_store::encoding::content_hash;
-use sunstar_store::slots::{KeyCursor, Mark, SlotTables};
+use sunstar_store::slots::{AHEAD, KeyCursor, Mark, SlotTables, fetch};
 use sunstar_store::string::{LongString, Text};
-use sunstar_store::table::{Entry, Name};
+use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
@@ -313,6 +313,14 @@ impl<'a> Keyspace<'a> {
     /// The number under which the database is stored in a slot.
     pub(crate) fn stored_database(&self, slot: Slot) -> u8 {
         self.tables().order(slot).stored(self.scope.database)
+    }
+
+    /// Has the processor fetch up to [`AHEAD`] keys together, which are about to be used one by one.
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let mut located = [Located::default(); AHEAD];
+        let count =
+            located.iter_mut().zip(keys).map(|(at, key)| *at = Located::of_key(key)).count();
+        fetch(self.tables(), &located[..count].iter().copied());
     }
 
     #[inline]

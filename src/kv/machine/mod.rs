@@ -342,6 +342,15 @@ impl Machine {
         }
     }
 
+    /// Has the processor fetch the keys of the first few calls together. Returns how many those were.
+    pub fn prefetch_calls<'c>(&self, calls: impl Iterator<Item = (Slot, &'c [u8])>) -> usize {
+        let mut located = [Located::default(); AHEAD];
+        let places = located.iter_mut().zip(calls);
+        let count = places.map(|(at, (slot, call))| *at = Located::in_call(slot, call)).count();
+        fetch(self.tables(), &located[..count].iter().copied());
+        count
+    }
+
     /// The reply to one of Redis' commands that changes nothing, of keys in `slot`: nothing unless the status
     /// is `Ok`. A command that may change something is unknown here.
     ///

@@ -98,6 +98,12 @@ impl Large {
         self.items.len()
     }
 
+    /// Where the search for an element begins.
+    #[inline]
+    pub(crate) fn root(&self) -> Option<&Node> {
+        self.items.top()
+    }
+
     /// How many fields of a hash have deadlines.
     #[inline]
     pub(super) const fn timed_len(&self) -> usize {

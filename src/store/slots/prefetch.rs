@@ -1,7 +1,7 @@
 //! Finds the keys of several commands before the first of them is executed.
 //!
 //! In a large state most of what a command costs is waiting for memory: for its slot's table, then for the table's
-//! index, then for the entry. Each of these waits needs the one before. But those of different keys do not need each
+//! index, then for the entry and its value. Each of these waits needs the one before. But those of different keys do not need each
 //! other, and a processor has many under way at once if it is asked for them one right after the other. So the keys
 //! are looked up level by level, some commands at a time.
 //!
@@ -10,23 +10,54 @@
 use std::hint::black_box;
 
 use super::tables::SlotTables;
-use crate::table::Located;
+use crate::collection::Large;
+use crate::table::{Entry, Located};
+use crate::tree::Node;
 
 /// So many keys are looked up together: about as many reads as a processor has under way.
 pub const AHEAD: usize = 16;
 
-/// Has the processor fetch what is there of these keys.
+/// Bytes of a cache line, and how many lines of a value are asked for. The processor fetches further ones by itself.
+const LINE: usize = 64;
+const LINES: usize = 3;
+
+/// Has the processor fetch what is there of these keys, which are [`AHEAD`] at most.
+///
+/// Each level is read in a loop that does nothing else, so that all its reads fit the processor's window.
 #[inline]
 pub fn fetch(tables: &SlotTables, keys: &(impl Iterator<Item = Located> + Clone)) {
-    let found = || keys.clone().filter_map(|at| Some((tables.table(at.slot)?, at.hash)));
-    // Sums, so that no read is left out. No key is compared: a branch on what is read would wait for it.
-    let mut read = found().count();
-    read ^= found().map(|(table, _)| table.len()).fold(0, |all, one| all ^ one);
-    read ^= found().map(|(table, hash)| table.first_place(hash)).fold(0, |all, one| all ^ one);
-    for (entry, references) in found().filter_map(|(table, hash)| table.candidate(hash)) {
-        read ^= references
-            ^ usize::from(entry.key().first().copied().unwrap_or(0))
-            ^ usize::from(entry.is_record());
+    let mut found = [None; AHEAD];
+    for (found, at) in found.iter_mut().zip(keys.clone()) {
+        *found = tables.table(at.slot).map(|table| (table, at.hash));
     }
-    black_box(read);
+    read(&found, |(table, _)| table.len() ^ usize::from(table.sums().marks > 0));
+    read(&found, |(table, hash)| table.first_place(hash));
+    let found = found.map(|it| it.and_then(|(table, hash)| table.candidate(hash)));
+    read(&found, |(entry, references)| usize::from(entry.is_record()) ^ references);
+    let entries = found.map(|it| Some(it?.0));
+    read_lines(&entries.map(|it| it.map(Entry::run)));
+
+    let large = entries.map(|it| it?.large());
+    if large.iter().any(Option::is_some) {
+        read(&large, Large::len);
+        let roots = large.map(|it| it?.root());
+        let leaves =
+            roots.map(|it| if let Node::Leaf(leaf) = it? { Some(leaf.outline()) } else { None });
+        read(&leaves, |(_, cell)| cell.map_or(0, |&it| it as usize));
+        read_lines(&leaves.map(|it| Some(it?.0)));
+    }
+}
+
+/// No key is compared: a branch on what is read would wait for it.
+#[inline]
+fn read<T: Copy>(all: &[Option<T>; AHEAD], word: impl Fn(T) -> usize) {
+    black_box(all.iter().flatten().fold(0, |sum, &it| sum ^ word(it)));
+}
+
+#[inline]
+fn read_lines(all: &[Option<&[u8]>; AHEAD]) {
+    read(all, |bytes| {
+        let Some(last) = bytes.len().checked_sub(1) else { return 0 };
+        (0..LINES).fold(bytes[last], |sum, line| sum ^ bytes[last.min(line * LINE)]).into()
+    });
 }

@@ -103,6 +103,15 @@ impl Compact {
         }
     }
 
+    /// Key and content.
+    #[inline]
+    pub(crate) fn run(&self) -> &[u8] {
+        match self {
+            Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
+            Self::Heap { end, storage, .. } => &storage[..*end as usize],
+        }
+    }
+
     /// Bytes of key and content.
     #[inline]
     pub(crate) fn len(&self) -> usize {

@@ -164,6 +164,12 @@ impl Entry {
         self.bytes.len()
     }
 
+    /// Key, expiry and value in one run.
+    #[inline]
+    pub(crate) fn run(&self) -> &[u8] {
+        self.bytes.run()
+    }
+
     /// Has another value, version and expiry.
     #[inline]
     pub(crate) fn set(&mut self, value: &[u8], meta: Meta) {

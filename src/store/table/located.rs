@@ -4,6 +4,10 @@ use sunstar_base::Slot;
 
 use super::entry::Name;
 
+/// Bounds of the search for a call's key. That of a script follows a dozen other arguments.
+const ARGUMENTS_MAX: usize = 16;
+const KEY_BYTES_MAX: usize = 128;
+
 /// Where a key is to be looked for.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Located {
@@ -18,5 +22,18 @@ impl Located {
     #[inline]
     pub fn of_key(key: &[u8]) -> Self {
         Self { slot: Slot::of_key(key), hash: Name::of_key(key).hash() }
+    }
+
+    /// Where a key of a call for `slot` probably is: the first argument that hashes to the slot. Only good for prefetching.
+    pub fn in_call(slot: Slot, mut call: &[u8]) -> Self {
+        let next = || {
+            let (length, rest) = call.split_first_chunk()?;
+            let argument;
+            (argument, call) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            Some(argument)
+        };
+        let mut arguments = std::iter::from_fn(next).take(ARGUMENTS_MAX).skip(1);
+        let key = arguments.find(|it| it.len() <= KEY_BYTES_MAX && Slot::of_key(it) == slot);
+        Self { slot, hash: key.map_or(0, |key| Name::of_key(key).hash()) }
     }
 }

@@ -201,14 +201,14 @@ impl Table {
         }
     }
 
-    /// The entry that a key of this hash probably has, and its block's reference count. Reads no entry.
+    /// The entry that a key of this hash probably has, or would follow, and its block's reference count. Reads no entry.
     #[inline]
     pub(crate) fn candidate(&self, hash: u64) -> Option<(&Entry, usize)> {
         let hash = found_by(hash);
         match self {
             Self::Few(few) => Some((few.entries.get(few.first_match(hash))?, 0)),
             Self::Many(many) => {
-                let position = many.index.find(hash, |_| true)?;
+                let position = many.index.find(hash, |_| true).or(self.len().checked_sub(1))?;
                 Some((many.entries.get(position)?, many.entries.references(position)))
             }
         }

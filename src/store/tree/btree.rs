@@ -7,7 +7,7 @@ use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::leaf::{Item, Key, Leaf};
+use super::leaf::{Item, Key, Leaf, ranks_of};
 
 /// Children of a branch, at most.
 const FANOUT: usize = 32;
@@ -66,6 +66,11 @@ pub(crate) struct Items<'a> {
 }
 
 impl Tree {
+    #[inline]
+    pub(crate) fn top(&self) -> Option<&Node> {
+        self.root.as_deref()
+    }
+
     #[inline]
     pub(crate) const fn len(&self) -> usize {
         self.len
@@ -200,9 +205,10 @@ impl Node {
                 let at = found.unwrap_or_else(|at| at);
                 if found.is_ok() {
                     replaced(leaf.item(at));
-                    leaf.remove(at);
+                    leaf.set_value(at, item.value);
+                } else {
+                    leaf.insert(at, item);
                 }
-                leaf.insert(at, item);
                 let put = if found.is_ok() { Put::Replaced } else { Put::Added };
                 (put, leaf.maybe_split(at).map(|right| Child::after(leaf, right)))
             }
@@ -338,9 +344,12 @@ fn child_for(children: &[Child], key: Key<'_>) -> usize {
     match &children[1..] {
         [first, ..] if key.0 < first.bound.order => 0,
         [.., last] if key.0 > last.bound.order => children.len() - 1,
-        bounded => bounded.partition_point(|Child { bound, .. }| {
-            (bound.order, bound.name.as_deref().unwrap_or_default()) <= key
-        }),
+        bounded => {
+            let equal = ranks_of(bounded, key.0, |child| child.bound.order);
+            let is_before =
+                |child: &Child| child.bound.name.as_deref().unwrap_or_default() <= key.1;
+            equal.start + bounded[equal].partition_point(is_before)
+        }
     }
 }
 

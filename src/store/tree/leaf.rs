@@ -1,5 +1,7 @@
 //! A leaf of a tree: a few sorted items in one run of bytes.
 
+use std::ops::Range;
+
 /// A leaf with more items is split.
 const ITEMS_MAX: usize = 31;
 
@@ -86,14 +88,23 @@ impl Leaf {
         Item { order, name, value }
     }
 
+    /// Its bytes, and a word of its cells, for [`fetch`](crate::slots::fetch).
+    #[inline]
+    pub(crate) fn outline(&self) -> (&[u8], Option<&u32>) {
+        (&self.bytes, self.cells.first().map(|cell| &cell.start))
+    }
+
     /// Where the key is, or else where it belongs.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
         let name_of = |cell: &Cell| &self.bytes[cell.start as usize..][..cell.name_size as usize];
         match &self.cells[..] {
             [first, ..] if order < first.order => Err(0),
             [.., last] if order > last.order => Err(self.len()),
-            cells => cells
-                .binary_search_by(|it| it.order.cmp(&order).then_with(|| name_of(it).cmp(name))),
+            cells => {
+                let equal = ranks_of(cells, order, |cell| cell.order);
+                let found = cells[equal.clone()].binary_search_by(|cell| name_of(cell).cmp(name));
+                found.map(|at| equal.start + at).map_err(|at| equal.start + at)
+            }
         }
     }
 
@@ -115,11 +126,34 @@ impl Leaf {
         self.cells.insert(at, Cell { order: item.order, start, name_size });
     }
 
+    /// A value of the same size moves nothing.
+    pub(super) fn set_value(&mut self, at: usize, value: &[u8]) {
+        let (end, all) = (self.start(at + 1), self.bytes.len());
+        let start = end - self.item(at).value.len();
+        let new_end = start + value.len();
+        if new_end != end {
+            let new_all = all - end + new_end;
+            if new_all > self.bytes.capacity() {
+                self.bytes.reserve_exact(new_all - all + all / 8);
+            }
+            self.bytes.resize(all.max(new_all), 0);
+            self.bytes.copy_within(end..all, new_end);
+            self.bytes.truncate(new_all);
+            self.shift(at + 1, narrow(new_end).wrapping_sub(narrow(end)));
+            self.maybe_shrink();
+        }
+        self.bytes[start..new_end].copy_from_slice(value);
+    }
+
     pub(super) fn remove(&mut self, at: usize) {
         let size = self.bytes.drain(self.start(at)..self.start(at + 1)).len();
         self.cells.remove(at);
         self.shift(at, narrow(size).wrapping_neg());
-        // Only the items are counted as memory.
+        self.maybe_shrink();
+    }
+
+    /// Only the items are counted as memory.
+    fn maybe_shrink(&mut self) {
         if self.bytes.len() < self.bytes.capacity() / 2 {
             self.shrink(self.len());
         }
@@ -166,6 +200,14 @@ impl Leaf {
     fn start(&self, at: usize) -> usize {
         self.cells.get(at).map_or(self.bytes.len(), |cell| cell.start as usize)
     }
+}
+
+/// Where a node's `sorted` elements have this order. Nodes are seldom in the cache, and a binary search would wait for one line after
+/// another. Counting asks for all at once.
+#[inline]
+pub(super) fn ranks_of<T>(sorted: &[T], order: u64, order_of: impl Fn(&T) -> u64) -> Range<usize> {
+    let start = sorted.iter().filter(|it| order_of(it) < order).count();
+    start..start + sorted[start..].iter().take_while(|it| order_of(it) == order).count()
 }
 
 fn narrow(size: usize) -> u32 {

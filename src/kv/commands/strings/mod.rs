@@ -10,6 +10,7 @@ mod storing;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, StringCommand};
+use sunstar_store::slots::AHEAD;
 use sunstar_store::string::Text;
 
 use self::options::{Condition, Options};
@@ -136,7 +137,10 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         return Err(fixed_limit("ERR the values together exceed what one reply may hold"));
     }
     reply.array(args.len() - 1);
-    for key in &args[1..] {
+    for (at, key) in args[1..].iter().enumerate() {
+        if at.is_multiple_of(AHEAD) {
+            space.prefetch(args[1 + at..].iter().copied());
+        }
         reply.maybe_text(space.look_up_value(key).unwrap_or(None));
         if is_long {
             reply.check()?;

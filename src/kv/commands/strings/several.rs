@@ -1,6 +1,7 @@
 //! `MSET`, `MSETNX` and `MSETEX`, which set all of their keys or none.
 
 use sunstar_commands::Id;
+use sunstar_store::slots::AHEAD;
 
 use super::options::{Condition, Options};
 use super::storing::store;
@@ -28,7 +29,10 @@ pub(super) fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let holds = |wanted| all.pairs.iter().all(|[key, _]| space.has(key) == wanted);
     let is_allowed = all.must_exist().is_none_or(holds);
     let first_now = space.now();
-    for &[key, value] in all.pairs.iter().filter(|_| is_allowed) {
+    for (at, &[key, value]) in all.pairs.iter().enumerate().filter(|_| is_allowed) {
+        if at.is_multiple_of(AHEAD) {
+            space.prefetch(all.pairs[at..].iter().map(|&[key, _]| key));
+        }
         // A slot that has moved keeps its own time.
         let expiry = all.expiry.map(|it| {
             it.saturating_add_signed(space.at_key(key).now() - first_now).min(EXPIRY_MAX)

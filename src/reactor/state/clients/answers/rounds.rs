@@ -137,7 +137,13 @@ fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
 /// Once a reply has not fitted or a source is missing, what follows is not read: the client asks for it again, in order.
 fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
+    let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
+    let (mut ahead, mut fetched) = (calls.filter_map(|it| Some((it.slot()?, it.value))), 0_usize);
     for operation in batch.operations() {
+        if fetched == 0 && batch.len() > 1 {
+            fetched = machine.prefetch_calls(&mut ahead);
+        }
+        fetched = fetched.saturating_sub(1);
         if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge)) {
             builder.push(answer(Status::ReplyFull, 0, applied), None);
         } else if operation.kind == OperationKind::Call {
