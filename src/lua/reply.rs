@@ -25,7 +25,7 @@ pub(crate) fn encode(
     is_resp3: bool,
     size_max: usize,
 ) -> Result<Vec<u8>> {
-    let mut encoder = Encoder { meter, is_resp3, size_max, out: Vec::new() };
+    let mut encoder = Encoder { meter, is_resp3, size_max, out: Vec::with_capacity(64) };
     encoder.value(value, 0)?;
     Ok(encoder.out)
 }

@@ -84,7 +84,7 @@ impl<'a> Run<'a> {
             suspension,
             collection,
             host,
-            reply: Vec::new(),
+            reply: Vec::with_capacity(256),
             work_granted: 0,
             is_resp3: false,
             registry: registry::Registry::default(),

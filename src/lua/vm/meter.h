@@ -155,24 +155,30 @@ static uint64_t hash_words(const char *bytes, size_t size, uint64_t seed) {
   }
 }
 
-/* Charges a new string, and hashes it for tables and for interning. `bucket` comes with its seed. */
-static inline unsigned hash_string(const char *bytes, size_t size, int is_collected, uint64_t *bucket) {
+/* Charges a string, and hashes it for interning. No script can see this hash. */
+static inline uint64_t bucket_of(const char *bytes, size_t size, int is_collected, uint64_t seed) {
   if (is_collected && size > SHORT_STRING_MAX) {
     if (meter.is_on) add_memory(size + 48);
     if (size > CACHED_STRING_MAX) surcharge((size - CACHED_STRING_MAX) / 32);
     spend(60 + size / 32);
-    *bucket = hash_words(bytes, size, *bucket);
+  } else {
+    request(size + 48);
+    spend(size / 4);
+  }
+  if (size >= 64) return hash_words(bytes, size, seed);
+  uint64_t key = mix(seed, 1), spread = mix(key, size);
+  for (; size >= 8; size -= 8, bytes += 8) spread = fold(word_at(bytes) ^ spread, key | 1);
+  while (size > 0) spread = mix(spread, bytes[--size]);
+  return spread;
+}
+
+/* The hash of a new string, which decides its place in tables. */
+static inline unsigned hash_string(const char *bytes, size_t size, int is_collected) {
+  if (is_collected && size > SHORT_STRING_MAX) {
     if (size <= 2 * HASHED_END) return hash_words(bytes, size, 0);
     return hash_words(bytes + size - HASHED_END, HASHED_END, hash_words(bytes, HASHED_END, size));
   }
-  request(size + 48);
-  spend(size / 4);
   unsigned hash = size;
-  uint64_t spread = *bucket;
-  for (size_t left = size; left > 0; left--) {
-    hash ^= (hash << 5) + (hash >> 2) + (unsigned char)bytes[left - 1];
-    spread = mix(spread, bytes[left - 1]);
-  }
-  *bucket = spread;
+  while (size > 0) hash ^= (hash << 5) + (hash >> 2) + (unsigned char)bytes[--size];
   return hash;
 }
