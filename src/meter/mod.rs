@@ -108,6 +108,12 @@ pub fn extend_call(work: u64) {
     METER.with(|meter| meter.work_max.set(meter.work_max.get().saturating_add(work)));
 }
 
+/// All work of this thread so far, charged or paced.
+#[inline]
+pub fn spent() -> u64 {
+    METER.with(|meter| meter.spent.get())
+}
+
 /// The work of the current call so far.
 #[inline]
 pub fn used() -> u64 {

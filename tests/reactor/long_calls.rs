@@ -138,3 +138,19 @@ fn a_transaction_whose_reply_fits_no_frame_runs_once() {
         assert_eq!(door.say(client, "GET {u}visits"), "$1 1");
     }
 }
+
+#[test]
+fn a_short_log_that_is_long_to_replay_gets_a_snapshot() {
+    let mut door = door();
+    let client = door.connect(1);
+    let mut snapshots_after = |steps: u32| {
+        let call = format!(r#"EVAL "for i = 1, {steps} do end redis.call('incr', 'a')" 1 a"#);
+        for _ in 0..25 {
+            assert_eq!(door.say(client, &call), "$-1");
+        }
+        door.pass(50);
+        door.cluster.groups().iter().filter(|(_, it)| it.snapshot_index.0 > 0).count()
+    };
+    assert_eq!(snapshots_after(1), 0);
+    assert_eq!(snapshots_after(2_000_000), 3, "one on each replica of its group");
+}

@@ -15,7 +15,10 @@ impl Core {
         self.sockets.submit_to_clients(&mut self.ring);
 
         let until_tick = Wait { events: 1, at_most: self.ticks.next().since(self.now) };
-        let wait = self.gather.wait(self.now).unwrap_or(until_tick);
+        let mut wait = self.gather.wait(self.now).unwrap_or(until_tick);
+        if let Some(due) = self.reactor.write_due() {
+            wait.at_most = wait.at_most.min(due.since(self.now));
+        }
         let has_work = self.stepped
             || self.sockets.has_unread()
             || self.reactor.deadline() <= self.now

@@ -39,6 +39,12 @@ impl Machine {
         meter::is_slice_over()
     }
 
+    /// The instructions that machines have done on this thread so far. Only differences mean anything.
+    #[inline]
+    pub fn work_done() -> u64 {
+        meter::spent()
+    }
+
     /// Whether a [`Suspended`] has this machine's content.
     #[inline]
     pub const fn is_suspended(&self) -> bool {

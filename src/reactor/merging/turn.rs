@@ -242,7 +242,7 @@ pub(crate) fn cover_lanes(host: &mut Host, effects: &mut Effects) {
         }
         host.merges.crowded.remove(&group);
         if let Some(i) = state {
-            return host.core.make_trim(&host.replicas[i], effects);
+            return host.core.make_trim(&mut host.replicas[i], effects);
         }
     }
 }

@@ -24,6 +24,7 @@ use crate::effects::Effects;
 use crate::recovery;
 use crate::replica::Replica;
 use crate::state::movement::state::slots_of;
+use crate::state::storage::persistence::Stager;
 
 /// No time passes.
 const NOW: Time = Time(0);
@@ -119,7 +120,7 @@ impl Offline {
         }
         let stamp = forcing.stamps[&group.base()];
         replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.output);
-        self.core.persistence.stage(group, &mut replica.output);
+        self.core.persistence.stage(group, &mut replica.output, Stager::Other);
         Ok(survivor(replica))
     }
 

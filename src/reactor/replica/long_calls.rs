@@ -13,6 +13,7 @@
 //! memory of half-made results grows with the number of groups.
 
 use sunstar_base::{Time, WallTime};
+use sunstar_kv::Machine;
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
@@ -66,12 +67,18 @@ impl Replica {
     ) -> bool {
         let applying = Applying { entry, waiting: &waiting, context: self.context(core) };
         let Core { outbox, map, .. } = core;
-        let hosted = self.hosted(map);
-        let Some(rest) = outbox.answers.apply(hosted, applying, &mut outbox.replies) else {
-            return true;
-        };
+        let (hosted, before) = (self.hosted(map), Machine::work_done());
+        let rest = outbox.answers.apply(hosted, applying, &mut outbox.replies);
+        self.count_work(core, before);
+        let Some(rest) = rest else { return true };
         self.suspend(Work::Entry { entry: entry.clone(), waiting, rest });
         false
+    }
+
+    fn count_work(&mut self, core: &mut Core, before: u64) {
+        let work = Machine::work_done() - before;
+        self.durable.replay_work += work;
+        core.retention.recent_work += work;
     }
 
     pub(super) fn suspend_read(&mut self, round: Round, time: WallTime, rest: ReadRest) {
@@ -101,8 +108,10 @@ impl Replica {
                 let context = self.context(core);
                 let applying = Applying { entry: &entry, waiting: &waiting, context };
                 let Core { outbox, map, .. } = core;
-                let hosted = self.hosted(map);
-                match outbox.answers.resume_entry(hosted, applying, rest, &mut outbox.replies) {
+                let (hosted, before) = (self.hosted(map), Machine::work_done());
+                let rest = outbox.answers.resume_entry(hosted, applying, rest, &mut outbox.replies);
+                self.count_work(core, before);
+                match rest {
                     Some(rest) => self.suspend(Work::Entry { entry, waiting, rest }),
                     None => self.end_suspended_entry(core, now, &entry),
                 }

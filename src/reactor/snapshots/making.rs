@@ -49,7 +49,8 @@ impl Core {
     }
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
-    pub(crate) fn make_trim(&mut self, replica: &Replica, effects: &mut Effects) {
+    pub(crate) fn make_trim(&mut self, replica: &mut Replica, effects: &mut Effects) {
+        replica.durable.replay_work = 0;
         let place = match replica.place_covered() {
             Some(covered) => (covered.clone(), None),
             None => replica.place(&self.map),

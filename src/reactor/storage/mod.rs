@@ -6,5 +6,6 @@
 pub(crate) mod disk_full;
 pub(crate) mod durable;
 pub(crate) mod old_entries;
+mod replay;
 pub(crate) mod rewriting;
 mod skipped;

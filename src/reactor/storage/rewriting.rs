@@ -22,6 +22,7 @@
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
 
+use super::replay::cover_costly;
 use super::skipped::cover_skipped;
 use crate::core::Core;
 use crate::effects::Effects;
@@ -51,6 +52,9 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     }
     if host.core.snapshots.can_make(now) {
         cover_shrunk(host, effects);
+    }
+    if host.core.snapshots.can_make(now) {
+        cover_costly(host, effects);
     }
     let can_make = host.core.snapshots.can_make(now);
     let log = host.core.persistence.log();
@@ -82,7 +86,7 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     } else if let Some((_, i)) = heaviest {
         // If not now, then in the turn in which its call ends.
         if !host.replicas[i].machine.is_suspended() {
-            host.core.make_trim(&host.replicas[i], effects);
+            host.core.make_trim(&mut host.replicas[i], effects);
         }
     } else if holders.iter().any(|holder| is_to_be_covered(host, now, holder.group)) {
         // The state of a lane's group is elsewhere: its snapshot is awaited.

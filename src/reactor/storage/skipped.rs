@@ -30,7 +30,7 @@ fn maybe_cover(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects)
     if replica.lanes.merging.as_ref().map_or(snapshot_index, |it| it.covered) < index {
         let has_passed = replica.applied_index() >= index && !replica.machine.is_suspended();
         if has_passed && host.may_cover(i) && host.core.snapshots.can_make(now) {
-            host.core.make_trim(replica, effects);
+            host.core.make_trim(&mut host.replicas[i], effects);
         }
         return false;
     }

@@ -7,6 +7,7 @@ use sunstar_wire::client::Outcome;
 use crate::core::Core;
 use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
+use crate::state::storage::persistence::Stager;
 
 impl Replica {
     /// Performs what Raft asked for, short of the log write that `Persistence` makes of all groups.
@@ -19,7 +20,8 @@ impl Replica {
         self.tell_certainty();
         self.tell_state(core, now);
         self.apply_deferred = !self.apply_deferred && self.writes_before_applying();
-        core.persistence.stage(self.group, &mut self.output);
+        let stager = self.stager(core, now);
+        core.persistence.stage(self.group, &mut self.output, stager);
         let mut messages = std::mem::take(&mut self.output.messages);
         for message in messages.drain(..) {
             self.send(core, now, &message);
@@ -51,6 +53,20 @@ impl Replica {
         for request in std::mem::take(&mut self.output.snapshots) {
             self.begin_sending(core, request.to, now);
         }
+    }
+
+    fn stager(&self, core: &Core, now: Time) -> Stager {
+        if self.output.entries.is_empty() || self.is_merged() {
+            return Stager::Other;
+        }
+        if !self.is_leader() {
+            return Stager::Follower(now);
+        }
+        let members = self.raft.configuration();
+        let others =
+            members.voters.iter().filter(|&&it| it != core.config.node && core.peers.is_up(it));
+        let is_spare = !members.is_joint() && others.count() > members.voters.len() / 2;
+        if is_spare { Stager::SpareLeader } else { Stager::Other }
     }
 
     /// Proposes what other nodes' replicas forwarded here.

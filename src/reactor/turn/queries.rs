@@ -156,6 +156,11 @@ impl Reactor {
         self.host.core.outbox.answers.locality
     }
 
+    /// When a log write is due that was put off. Unlike the rest of [`Self::deadline`], it should not wait for a coarse timer.
+    pub fn write_due(&self) -> Option<Time> {
+        self.host.core.persistence.write_due()
+    }
+
     /// The epoch of the map that this core goes by.
     pub fn map_epoch(&self) -> u64 {
         self.host.core.map.epoch

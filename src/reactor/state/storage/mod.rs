@@ -23,6 +23,8 @@ pub(crate) struct Retention {
     pub rewriting: Option<Rewriting>,
     /// A segment that cannot be read back: only snapshots can free it.
     pub unreadable: Option<SegmentId>,
+    /// Instructions that entries have taken since the cost of a replay was last added up.
+    pub recent_work: u64,
 }
 
 impl Retention {
@@ -57,6 +59,8 @@ pub(crate) struct Durable {
     pub index: Index,
     /// Entries up to here are not read back for followers (`storage::skipped`). At most `snapshot_index`.
     pub withheld: Index,
+    /// Instructions that entries have taken since its last snapshot began. A restart would take them again.
+    pub replay_work: u64,
 }
 
 impl Durable {
@@ -66,6 +70,7 @@ impl Durable {
             snapshot_index: raft.applied_index(),
             index: raft.last_index(),
             withheld: Index::ZERO,
+            replay_work: 0,
         }
     }
 
@@ -75,7 +80,7 @@ impl Durable {
 
     /// A received snapshot up to `index` has replaced the state.
     pub(crate) fn installed(&mut self, index: Index) {
-        self.snapshot_index = index;
+        (self.snapshot_index, self.replay_work) = (index, 0);
     }
 }
 

@@ -4,6 +4,9 @@
 //! into, or, if it staged none, for the newest batch already issued. That is more than Raft asks
 //! (a vote need not wait for another group's entries) and costs nothing, since batches complete in
 //! order anyway.
+//!
+//! Followers alone can commit an entry. So on a core that also follows busy groups, a leader's own copy waits for the
+//! write that their entries need anyway.
 
 use std::collections::VecDeque;
 
@@ -22,6 +25,22 @@ const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
 
 /// How often a segment is asked for again after the disk was full.
 const SEGMENT_RETRY_AFTER: Micros = Micros::from_secs(1);
+
+/// So long after a follower's entries, more are expected. It is the longest that a slow follower delays a commit.
+const FOLLOWING_FOR: Micros = Micros::from_millis(1);
+
+/// So many bytes of own copies are worth a write.
+const OWN_BYTES_MAX: usize = 64 << 10;
+
+/// Who stages entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stager {
+    /// A follower, at this time.
+    Follower(Time),
+    /// A leader that has a majority without itself.
+    SpareLeader,
+    Other,
+}
 
 /// What waits for durability.
 #[derive(Debug)]
@@ -45,6 +64,9 @@ pub(crate) struct Persistence {
     issued: VecDeque<(BatchNumber, Vec<Release>)>,
     /// The newest batch issued.
     newest: BatchNumber,
+    /// Bytes of spare leaders' entries that are staged, and until when they may wait for a follower's.
+    own_bytes: usize,
+    following_until: Time,
     /// When the window is to be sealed, if it is open.
     seal_at: Option<Time>,
     /// No spare segment could be made for want of room; what is left of the present one is the
@@ -78,6 +100,8 @@ impl Persistence {
             staged: Vec::new(),
             issued: VecDeque::new(),
             newest,
+            own_bytes: 0,
+            following_until: Time(0),
             seal_at: None,
             full: false,
             retry_at: None,
@@ -100,9 +124,9 @@ impl Persistence {
         &mut self.log
     }
 
-    /// Whether a batch staged now would be issued this turn.
+    /// Whether the disk could take a batch staged now in this turn.
     pub(crate) fn accepts(&self) -> bool {
-        self.log.in_flight() < self.in_flight_max && !self.log.has_staged()
+        self.log.in_flight() < self.in_flight_max && self.log.staged_bytes() == self.own_bytes
     }
 
     /// Whether the disk is full: the log has its reserve left and cannot grow.
@@ -118,15 +142,20 @@ impl Persistence {
     }
 
     /// Stages what a step wants durable, and what waits for it. Empties those parts of `output`.
-    pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output) {
+    pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, by: Stager) {
         if let Some(hard_state) = output.hard_state.take() {
             let raft::HardState { term, vote } = hard_state;
             self.log.stage_hard_state(group, wal::HardStateRecord { term, vote });
         }
-        let mut last = None;
+        let (mut last, before) = (None, self.log.staged_bytes());
         for entry in output.entries.drain(..) {
             last = Some((entry.term, entry.index));
             self.log.stage_entry(group, convert::record_of(entry));
+        }
+        match by {
+            Stager::Follower(now) if last.is_some() => self.following_until = now + FOLLOWING_FOR,
+            Stager::SpareLeader => self.own_bytes += self.log.staged_bytes() - before,
+            Stager::Follower(_) | Stager::Other => {}
         }
         if std::mem::take(&mut output.doubt_ended) {
             self.log.stage_certainty(group);
@@ -147,7 +176,11 @@ impl Persistence {
 
     /// Issues what is staged, as one batch unless it is huge, if the disk can take another write.
     pub(crate) fn issue(&mut self, now: Time, effects: &mut Effects) {
-        while self.log.in_flight() < self.in_flight_max
+        if !self.may_wait(now) {
+            self.own_bytes = 0;
+        }
+        while self.own_bytes == 0
+            && self.log.in_flight() < self.in_flight_max
             && let Some(batch) = self.log.seal(&mut self.scratch)
         {
             self.newest = batch;
@@ -206,7 +239,20 @@ impl Persistence {
 
     /// When something here wants a turn.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.seal_at.into_iter().chain(self.retry_at).min()
+        self.seal_at.into_iter().chain(self.retry_at).chain(self.write_due()).min()
+    }
+
+    /// When the own copies that wait are written by themselves.
+    pub(crate) fn write_due(&self) -> Option<Time> {
+        (self.own_bytes > 0).then_some(self.following_until)
+    }
+
+    /// Whether only own copies are staged, and a follower's entries are likely to join them.
+    fn may_wait(&self, now: Time) -> bool {
+        now < self.following_until
+            && self.own_bytes == self.log.staged_bytes()
+            && self.own_bytes < OWN_BYTES_MAX
+            && self.staged.iter().all(|release| matches!(release, Release::Appended(..)))
     }
 
     /// Whether nothing is staged, in flight or waiting.
@@ -306,3 +352,6 @@ impl Persistence {
         (self.batches, self.bytes, self.waits)
     }
 }
+
+#[cfg(test)]
+mod tests;
