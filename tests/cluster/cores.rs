@@ -1,9 +1,11 @@
-//! The number of cores changes between two starts: groups move to other cores' logs, and lose nothing.
+//! Nodes with several cores: who gets connections, and how groups move to other cores' logs when the number changes.
 
 use sunstar::client::Command;
 use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_until};
 
+use crate::resp::start_with;
 use crate::support::{connect, testbed};
 
 #[test]
@@ -97,4 +99,19 @@ fn a_quorum_is_recovered_with_another_number_of_cores() {
     assert_eq!(said.lines().filter(|line| line.starts_with("now ")).count(), 7, "{said}");
     cluster.node(0).start();
     wait_until("the survivor serves alone", || cluster.node(0).is_ready());
+}
+
+#[test]
+fn redis_connections_go_to_all_cores_but_the_one_that_executes() {
+    let (cluster, doors) =
+        start_with(Shape { nodes: 1, smp: 4 }, &["--resp-forward", "--groups=1"]);
+    wait_until("the node is ready", || cluster.all()[0].is_ready());
+    let mut clients: Vec<_> = (0..60).map(|_| Connection::connect(doors[0])).collect();
+    assert!(clients.iter_mut().all(|client| client.ask("SET a 1") == "+OK"));
+    let (_, metrics) = cluster.all()[0].get("/metrics");
+    let lines = metrics.lines().filter(|line| line.starts_with("sunstar_core_connections{"));
+    let counts: Vec<f64> =
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect();
+    let is_even = [0, 2, 3].iter().all(|&core| (16.0..=24.0).contains(&counts[core]));
+    assert!(is_even && counts[1] == 0.0, "{counts:?}");
 }

@@ -44,17 +44,30 @@ impl Core {
             false
         };
         for (port, stream, address) in self.listening.accept(self.now, not_yet, keep) {
-            if port == Port::Admin {
-                self.admit_administrator(stream);
-            } else if let Some(token) =
-                self.sockets.insert(Handed::new(stream, address), Role::Arriving(port))
-            {
-                self.begin_handshake(token, port);
+            let config = &self.node.config;
+            let core = match port {
+                Port::Admin => {
+                    self.admit_administrator(stream);
+                    continue;
+                }
+                // A core that is still loading would leave it unanswered.
+                Port::Resp if not_yet.is_none() => {
+                    self.dealer.deal(self.peering.map(), config.node, config.cores())
+                }
+                _ => self.id,
+            };
+            let handed = Handed::new(stream, address);
+            if core == self.id {
+                self.admit(handed, port);
+            } else {
+                self.mesh.send(core, Letter::RespClient(handed));
             }
         }
     }
 
-    fn begin_handshake(&mut self, token: Token, port: Port) {
+    /// Begins the handshake of a new connection.
+    pub(super) fn admit(&mut self, handed: Handed, port: Port) {
+        let Some(token) = self.sockets.insert(handed, Role::Arriving(port)) else { return };
         if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
             self.end_handshake(oldest, &CloseReason::Displaced);
         }

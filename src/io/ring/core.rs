@@ -11,6 +11,7 @@ use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
 
 use super::authentication::Authentication;
 use super::buffers::clients_max;
+use super::dealer::Dealer;
 use super::dialling::Dialler;
 use super::gather::Gather;
 use super::keeper::Keeper;
@@ -61,6 +62,7 @@ pub(crate) struct Core {
     pub(super) mesh: Mesh,
     pub(super) disk: Disk,
     pub(super) listening: Listening,
+    pub(super) dealer: Dealer,
     pub(super) dialler: Dialler,
     pub(super) sockets: Sockets,
     /// Bytes that clients' sockets may hold.
@@ -140,6 +142,7 @@ impl Core {
             ring,
             mesh,
             disk,
+            dealer: Dealer::new(id),
             dialler: Dialler::new(bell),
             sockets: Sockets::default(),
             buffers_max: clients_max(config.core_memory()),

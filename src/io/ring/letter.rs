@@ -19,6 +19,8 @@ pub(super) enum Letter {
     Core(CoreMessage),
     /// A client's socket, its handshake read, for the core that owns its group.
     Client(Handed, Option<Box<Credentials>>),
+    /// A Redis client's socket, just accepted.
+    RespClient(Handed),
     /// A peer's socket, its handshake done, for the core it named.
     Link(Handed, PeerCore),
     /// From core 0, about other nodes.

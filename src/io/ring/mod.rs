@@ -18,6 +18,7 @@ mod authentication;
 mod buffers;
 mod clients;
 mod core;
+mod dealer;
 mod dialling;
 mod encryption;
 mod gather;

@@ -12,6 +12,7 @@ use super::questions::Questions;
 use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
+use crate::security::Port;
 use crate::system::Completion;
 
 /// Letters taken from one core in one turn, at most.
@@ -276,6 +277,7 @@ impl Core {
             Letter::Client(handed, credentials) => {
                 self.adopt_client(handed, credentials.as_deref());
             }
+            Letter::RespClient(handed) => self.admit(handed, Port::Resp),
             Letter::Security(security) => self.adopt_security(security),
             Letter::EditUsers { ticket, request } => {
                 self.edit_users(EditAsker::Gateway(from, ticket), *request);
