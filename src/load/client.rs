@@ -3,8 +3,11 @@
 use sunstar_base::{Sequence, SessionId, Time};
 use sunstar_client::blocking::Machine;
 use sunstar_client::core::{Core, Counters};
-use sunstar_client::{Command, Completion, Options};
+use sunstar_client::{
+    Applied, Command, Completion, Doubt, Effect, Evidence, Options, Outcome, Place,
+};
 use sunstar_history as history;
+use sunstar_wire::resp::{Reader, Token};
 
 use super::options::LoadOptions;
 
@@ -64,7 +67,28 @@ pub(super) enum Ended<'a> {
     },
 }
 
-impl Ended<'_> {
+impl<'a> Ended<'a> {
+    /// What a reply in RESP says of its command.
+    pub(super) fn of_reply(ticket: u64, reply: &'a [u8]) -> Self {
+        let told =
+            |outcome| Self::Told(Completion { ticket, outcome, evidence: Evidence::default() });
+        let applied = |effect, number, value| {
+            told(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
+        };
+        match Reader::new(reply).token() {
+            Ok(Token::Simple(_)) => applied(Effect::Done, 0, &[]),
+            Ok(Token::Integer(number)) => applied(Effect::Done, number, &[]),
+            Ok(Token::Bulk(value)) => applied(Effect::Done, 0, value),
+            Ok(Token::Null | Token::NullArray) => applied(Effect::NotFound, 0, &[]),
+            Ok(Token::Error(error)) if !error.starts_with(b"UNCERTAIN ") => Self::Refused {
+                ticket,
+                words: str::from_utf8(error).unwrap_or("an unreadable error"),
+            },
+            // Our door says so at the end of its patience; and no load asks for arrays.
+            _ => told(Outcome::Unknown(Doubt::TimedOut)),
+        }
+    }
+
     /// As given to `submit`.
     pub(super) const fn ticket(&self) -> u64 {
         match self {

@@ -1,15 +1,20 @@
 //! The command line of the load engine, shared by `sunstar bench` and `sunstar-load`.
 
+use std::fmt::Display;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+use serde::Serialize;
 use sunstar_base::slot_runs;
 use sunstar_client::{Access, Options};
 
 use super::access::AccessFlags;
-use super::{Distribution, LoadOptions, Protocol, Report, Workload};
+use super::data_types::{DataType, TypedLoad};
+use super::sweep::{HEAD, Point, sweep};
+use super::{Distribution, LoadOptions, Protocol, Workload, chart};
 
 /// One value of a flag, not several.
 type SlotRuns = Vec<slot_runs::Run>;
@@ -26,9 +31,12 @@ struct Arguments {
     /// The commands to send.
     #[arg(long, value_enum, default_value = "put")]
     workload: WorkloadName,
-    /// Percentage of gets in the mixed workload; the rest are puts.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(0..=100))]
-    read_percent: u32,
+    /// Percentage of reads [default: 50 in the mixed workload, 0 in those of Redis' types and scripts].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=100))]
+    read_percent: Option<u32>,
+    /// Elements that each hash, list, set, sorted set or stream grows to.
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
+    elements: u32,
     /// Number of clients, each with its own sessions and sockets [default: 4, or --in-flight if
     /// lower].
     #[arg(long)]
@@ -46,6 +54,13 @@ struct Arguments {
     /// (open loop). Without it, a command starts when another ends (closed loop).
     #[arg(long)]
     rate: Option<u64>,
+    /// Run an open loop at each of these rates, such as 1000,5000,20000, and report each. Without
+    /// rates: at nine, up to the highest that a closed loop reaches.
+    #[arg(long, value_name = "RATES", num_args = 0..=1, value_delimiter = ',', conflicts_with_all = ["rate", "history", "hgrm"])]
+    sweep: Option<Vec<u64>>,
+    /// Draw the sweep's latency over throughput in this file.
+    #[arg(long, value_name = "FILE", requires = "sweep")]
+    svg: Option<PathBuf>,
     /// Number of distinct keys, 16 bytes each.
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
@@ -102,6 +117,36 @@ enum WorkloadName {
     Get,
     /// Gets and puts; see --read-percent.
     Mixed,
+    /// HSET; reads are HGET.
+    Hash,
+    /// LPUSH, and RPOP once a list is full; reads are LINDEX.
+    List,
+    /// SADD and SREM; reads are SISMEMBER.
+    Set,
+    /// ZADD; reads are ZRANK.
+    SortedSet,
+    /// XADD with MAXLEN; reads are XLEN.
+    Stream,
+    /// A Lua script that sets and gets a key; reads only get it.
+    Script,
+}
+
+impl WorkloadName {
+    const fn parts(self) -> (Workload, Option<DataType>) {
+        let data_type = match self {
+            Self::Put => return (Workload::Put, None),
+            Self::Append => return (Workload::Append, None),
+            Self::Get => return (Workload::Get, None),
+            Self::Mixed => return (Workload::Mixed, None),
+            Self::Hash => DataType::Hash,
+            Self::List => DataType::List,
+            Self::Set => DataType::Set,
+            Self::SortedSet => DataType::SortedSet,
+            Self::Stream => DataType::Stream,
+            Self::Script => DataType::Script,
+        };
+        (Workload::Mixed, Some(data_type))
+    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -138,8 +183,8 @@ Exit codes: 0 every command was answered; 1 some were rejected or have an unknow
 pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
     match measure(&arguments) {
-        Ok(report) if report.is_clean() => ExitCode::SUCCESS,
-        Ok(_) => ExitCode::from(1),
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::from(1),
         Err(message) => {
             eprintln!("{program}: {message}");
             ExitCode::from(2)
@@ -147,28 +192,81 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     }
 }
 
-fn measure(arguments: &Arguments) -> Result<Report, String> {
+/// Returns whether every command was answered.
+fn measure(arguments: &Arguments) -> Result<bool, String> {
     let options = options(arguments, arguments.access.read()?);
-    let report = super::run(&options, &mut |progress| eprintln!("{progress}"))
-        .map_err(|error| error.to_string())?;
-    match arguments.output {
-        Output::Text => println!("{report}"),
-        Output::Json => {
-            println!("{}", serde_json::to_string(&report).expect("numbers and text"));
-        }
+    let (_, data_type) = arguments.workload.parts();
+    let typed = data_type.map(|data_type| TypedLoad { data_type, elements: arguments.elements });
+    if typed.is_some() && arguments.history.is_some() {
+        return Err("--history records only the workloads put, append, get and mixed".into());
     }
+    if let Some(rates) = &arguments.sweep {
+        return measure_sweep(arguments, (&options, typed), rates);
+    }
+    let mut tell = |progress| {
+        eprintln!("{progress}");
+        true
+    };
+    let report = super::run_typed(&options, typed, &mut tell).map_err(|error| error.to_string())?;
+    arguments.output.print(&report);
     if let Some(path) = &arguments.hgrm {
-        write_hgrm(path, &report)?;
+        write(path, &report.hgrm())?;
     }
-    Ok(report)
+    Ok(report.is_clean())
 }
 
-fn write_hgrm(path: &Path, report: &Report) -> Result<(), String> {
-    std::fs::write(path, report.hgrm())
-        .map_err(|error| format!("cannot write {}: {error}", path.display()))
+fn measure_sweep(
+    arguments: &Arguments,
+    (options, typed): (&LoadOptions, Option<TypedLoad>),
+    rates: &[u64],
+) -> Result<bool, String> {
+    if let Some(path) = &arguments.svg {
+        // A wrong path is to show before minutes of load. An earlier chart stays until there is a new one.
+        File::options().append(true).create(true).open(path).map_err(|it| unwritable(path, &it))?;
+    }
+    if rates.is_empty() {
+        eprintln!("A closed loop finds the highest rate first.");
+    }
+    let mut head = (arguments.output == Output::Text).then_some(HEAD);
+    let mut tell = |point: &Point| {
+        if let Some(head) = head.take() {
+            println!("{head}");
+        }
+        arguments.output.print(point);
+    };
+    let mut run = |options: &LoadOptions| super::run_typed(options, typed, &mut |_| true);
+    let points = sweep(options, rates, &mut run, &mut tell).map_err(|error| error.to_string())?;
+    if let Some(failure) = points.iter().find_map(|point| point.report.first_failure.as_ref()) {
+        eprintln!("first failure: {failure}");
+    }
+    if let Some(path) = &arguments.svg {
+        let workload = arguments.workload.to_possible_value().expect("none is skipped");
+        let title =
+            format!("Workload {}, protocol {}", workload.get_name(), options.protocol.name());
+        write(path, &chart::draw(&title, &points))?;
+    }
+    Ok(points.iter().all(|point| point.report.is_clean()))
+}
+
+impl Output {
+    fn print(self, result: &(impl Display + Serialize)) {
+        match self {
+            Self::Text => println!("{result}"),
+            Self::Json => println!("{}", serde_json::to_string(result).expect("numbers and text")),
+        }
+    }
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    std::fs::write(path, text).map_err(|error| unwritable(path, &error))
+}
+
+fn unwritable(path: &Path, error: &std::io::Error) -> String {
+    format!("cannot write {}: {error}", path.display())
 }
 
 fn options(arguments: &Arguments, access: Access) -> LoadOptions {
+    let (workload, data_type) = arguments.workload.parts();
     LoadOptions {
         targets: arguments.target.clone(),
         protocol: match arguments.protocol {
@@ -176,13 +274,8 @@ fn options(arguments: &Arguments, access: Access) -> LoadOptions {
             ProtocolName::Resp => Protocol::Resp,
             ProtocolName::RespCluster => Protocol::RespCluster,
         },
-        workload: match arguments.workload {
-            WorkloadName::Put => Workload::Put,
-            WorkloadName::Append => Workload::Append,
-            WorkloadName::Get => Workload::Get,
-            WorkloadName::Mixed => Workload::Mixed,
-        },
-        read_percent: arguments.read_percent,
+        workload,
+        read_percent: arguments.read_percent.unwrap_or(if data_type.is_some() { 0 } else { 50 }),
         connections: arguments.connections.unwrap_or(arguments.in_flight.clamp(1, 4)),
         in_flight: arguments.in_flight,
         duration: arguments.duration.into(),

@@ -6,8 +6,9 @@ use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
 use super::client::{Client, Ended};
+use super::data_types::TypedLoad;
 use super::mix::{Choice, Kind, Mix};
-use super::options::{LoadError, LoadOptions};
+use super::options::{LoadError, LoadOptions, Protocol};
 use super::ports::{DOUBT_AFTER, describe_wrong};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
@@ -20,6 +21,8 @@ pub(super) struct Engine<'a, C> {
     sockets: Sockets,
     clients: Vec<Driven<C>>,
     mix: Mix,
+    /// The values of its answers are replies in RESP, which may be errors.
+    has_calls: bool,
     /// What each outstanding command is; its ticket is its place here.
     slots: Vec<Slot>,
     /// Places in `slots` that are free.
@@ -70,14 +73,17 @@ struct Tally {
 
 impl<'a, C: Client> Engine<'a, C> {
     /// Connects every client.
-    pub(super) fn connect(options: &'a LoadOptions) -> Result<Self, LoadError> {
+    pub(super) fn connect(
+        options: &'a LoadOptions,
+        typed: Option<TypedLoad>,
+    ) -> Result<Self, LoadError> {
         let mut clients = Vec::with_capacity(options.connections);
         for number in 0..options.connections {
             let rest = usize::from(number < options.in_flight % options.connections);
             let share = options.in_flight / options.connections + rest;
             clients.push(Driven { client: C::new(options, number), outstanding: 0, share });
         }
-        let unused = Slot { choice: Mix::new(options).first_write(0), started: Time(0) };
+        let unused = Slot { choice: Mix::new(options, typed).first_write(0), started: Time(0) };
         let places = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
         let recorder = match &options.history {
@@ -89,7 +95,8 @@ impl<'a, C: Client> Engine<'a, C> {
             clock,
             sockets: Sockets::with_access(options.access.clone())?,
             clients,
-            mix: Mix::new(options),
+            mix: Mix::new(options, typed),
+            has_calls: typed.is_some() && options.protocol == Protocol::Native,
             slots: vec![unused; options.in_flight],
             free: (0..places).rev().collect(),
             in_flight: 0,
@@ -277,6 +284,14 @@ impl<'a, C: Client> Engine<'a, C> {
         // What was answered after this turn's time was read must not seem to have been answered before.
         let taken = self.recorder.as_ref().map(|_| self.clock.now());
         while let Some(ended) = driven.client.take_ended() {
+            let ended = match ended {
+                Ended::Told(Completion { ticket, outcome: Outcome::Applied(it), .. })
+                    if self.has_calls =>
+                {
+                    Ended::of_reply(ticket, it.value)
+                }
+                ended => ended,
+            };
             if let (Some(recorder), Some(taken)) = (&mut self.recorder, taken) {
                 recorder.end(&ended, taken);
             }

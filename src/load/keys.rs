@@ -20,33 +20,42 @@ pub(super) struct Keys {
     distribution: Distribution,
     /// The digits of each key, where they are not its number: those of chosen slots.
     digits: Vec<u64>,
+    prefix: Prefix,
 }
 
 /// Bytes of a key.
 pub(super) const KEY_SIZE: usize = 16;
 
 /// What every key begins with; the rest are decimal digits.
-const PREFIX: &[u8; 5] = b"load-";
+pub(super) type Prefix = &'static [u8; 5];
+
+/// That of strings.
+pub(super) const PREFIX: Prefix = b"load-";
 
 impl Keys {
     /// `count` keys of these slots; of all, if none are named.
-    pub(super) fn new(count: u64, distribution: Distribution, slots: &[Run]) -> Self {
+    pub(super) fn new(
+        prefix: Prefix,
+        count: u64,
+        distribution: Distribution,
+        slots: &[Run],
+    ) -> Self {
         let mut digits = Vec::new();
         if !slots.is_empty() {
             let is_wanted = |digits: &u64| {
-                let slot = Slot::of_key(&spelled(*digits)).number();
+                let slot = Slot::of_key(&spelled(prefix, *digits)).number();
                 slots.iter().any(|&(first, last)| (first..=last).contains(&slot))
             };
             let count = usize::try_from(count).expect("checked with the options");
             digits = (0..).filter(is_wanted).take(count).collect();
         }
-        Self { count, distribution, digits }
+        Self { count, distribution, digits, prefix }
     }
 
     /// The bytes of the key numbered `number`.
     pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
         let listed = usize::try_from(number).ok().and_then(|number| self.digits.get(number));
-        spelled(listed.copied().unwrap_or(number))
+        spelled(self.prefix, listed.copied().unwrap_or(number))
     }
 
     /// The number of the next key, `0..count`.
@@ -59,11 +68,11 @@ impl Keys {
 }
 
 /// A key with such digits.
-fn spelled(number: u64) -> [u8; KEY_SIZE] {
+fn spelled(prefix: Prefix, number: u64) -> [u8; KEY_SIZE] {
     let mut bytes = [b'0'; KEY_SIZE];
-    bytes[..PREFIX.len()].copy_from_slice(PREFIX);
+    bytes[..prefix.len()].copy_from_slice(prefix);
     let mut rest = number;
-    for digit in bytes[PREFIX.len()..].iter_mut().rev() {
+    for digit in bytes[prefix.len()..].iter_mut().rev() {
         *digit = b'0' + u8::try_from(rest % 10).expect("a digit");
         rest /= 10;
     }
@@ -119,14 +128,14 @@ mod tests {
 
     #[test]
     fn keys_have_their_size_and_differ() {
-        let keys = Keys::new(100_000_000_000, Distribution::Uniform, &[]);
+        let keys = Keys::new(PREFIX, 100_000_000_000, Distribution::Uniform, &[]);
         assert_eq!(&keys.key(0), b"load-00000000000");
         assert_eq!(&keys.key(98_765_432_109), b"load-98765432109");
     }
 
     #[test]
     fn keys_of_chosen_slots_are_in_these_and_differ() {
-        let keys = Keys::new(1_000, Distribution::Uniform, &[(5, 9), (16_383, 16_383)]);
+        let keys = Keys::new(PREFIX, 1_000, Distribution::Uniform, &[(5, 9), (16_383, 16_383)]);
         let all: BTreeSet<_> = (0..1_000).map(|number| keys.key(number)).collect();
         assert_eq!(all.len(), 1_000);
         let slots: BTreeSet<_> = all.iter().map(|key| Slot::of_key(key).number()).collect();
@@ -135,7 +144,7 @@ mod tests {
 
     #[test]
     fn zipfian_prefers_as_ycsb_does() {
-        let keys = Keys::new(1_000, Distribution::Zipfian, &[]);
+        let keys = Keys::new(PREFIX, 1_000, Distribution::Zipfian, &[]);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = BTreeMap::new();
         let draws = 200_000;
@@ -152,7 +161,7 @@ mod tests {
 
     #[test]
     fn uniform_prefers_none() {
-        let keys = Keys::new(10, Distribution::Uniform, &[]);
+        let keys = Keys::new(PREFIX, 10, Distribution::Uniform, &[]);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = [0_u32; 10];
         for _ in 0..100_000 {

@@ -2,14 +2,20 @@
 
 use sunstar_client::{Applied, Command};
 
-use super::keys::{KEY_SIZE, Keys};
-use super::options::{LoadOptions, Workload};
+use super::data_types::{Access, Operands, TypedLoad};
+use super::keys::{KEY_SIZE, Keys, PREFIX};
+use super::options::{LoadOptions, Protocol, Workload};
 
 /// Chooses commands, seeded.
 #[derive(Debug)]
 pub(super) struct Mix {
     workload: Workload,
     read_percent: u32,
+    /// With it, gets and puts stand for the reads and writes of that type.
+    typed: Option<TypedLoad>,
+    is_native: bool,
+    /// Storage for a typed command.
+    call: Vec<u8>,
     keys: Keys,
     random: fastrand::Rng,
     value_size: usize,
@@ -27,6 +33,7 @@ pub(super) struct Choice {
     pub(super) kind: Kind,
     /// Where in the pattern the value begins.
     window: usize,
+    element: u32,
 }
 
 /// What is done with the key.
@@ -35,7 +42,7 @@ pub(super) enum Kind {
     Get,
     Put,
     Append,
-    /// A put of nothing: an appended value begins anew.
+    /// A put of nothing: an appended value begins anew. Of a list, a pop.
     Empty,
 }
 
@@ -47,13 +54,21 @@ const APPENDED_MAX: i64 = 1024;
 const WINDOWS: usize = 251;
 
 impl Mix {
-    pub(super) fn new(options: &LoadOptions) -> Self {
+    pub(super) fn new(options: &LoadOptions, typed: Option<TypedLoad>) -> Self {
         let mut random = fastrand::Rng::with_seed(options.seed);
         let length = options.value_size + WINDOWS;
         Self {
             workload: options.workload,
             read_percent: options.read_percent,
-            keys: Keys::new(options.keys, options.distribution, &options.slots),
+            typed,
+            is_native: options.protocol == Protocol::Native,
+            call: Vec::new(),
+            keys: Keys::new(
+                typed.map_or(PREFIX, TypedLoad::prefix),
+                options.keys,
+                options.distribution,
+                &options.slots,
+            ),
             value_size: options.value_size,
             pattern: (0..length).map(|_| random.alphanumeric() as u8).collect(),
             random,
@@ -64,7 +79,7 @@ impl Mix {
     /// The next command of the workload.
     pub(super) fn choose(&mut self) -> Choice {
         if let Some(key) = self.to_empty.pop() {
-            return Choice { key, kind: Kind::Empty, window: 0 };
+            return Choice { key, kind: Kind::Empty, window: 0, element: 0 };
         }
         let kind = match self.workload {
             Workload::Append => Kind::Append,
@@ -73,18 +88,42 @@ impl Mix {
             Workload::Put | Workload::Mixed => Kind::Put,
         };
         let window = self.random.usize(0..WINDOWS);
-        Choice { key: self.keys.choose(&mut self.random), kind, window }
+        Choice { key: self.keys.choose(&mut self.random), kind, window, element: self.element() }
     }
 
     /// The command that writes the key numbered `key` for the first time.
     pub(super) fn first_write(&mut self, key: u64) -> Choice {
-        Choice { key, kind: Kind::Put, window: self.random.usize(0..WINDOWS) }
+        Choice {
+            key,
+            kind: Kind::Put,
+            window: self.random.usize(0..WINDOWS),
+            element: self.element(),
+        }
+    }
+
+    fn element(&mut self) -> u32 {
+        self.typed.map_or(0, |typed| self.random.u32(0..typed.elements))
     }
 
     /// Calls `submit` with the command chosen.
-    pub(super) fn command<R>(&self, choice: Choice, submit: impl FnOnce(Command<'_>) -> R) -> R {
+    pub(super) fn command<R>(
+        &mut self,
+        choice: Choice,
+        submit: impl FnOnce(Command<'_>) -> R,
+    ) -> R {
         let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key);
         let value = &self.pattern[choice.window..choice.window + self.value_size];
+        if let Some(typed) = self.typed {
+            let access = match choice.kind {
+                Kind::Get => Access::Read,
+                Kind::Put | Kind::Append => Access::Write,
+                Kind::Empty => Access::Shrink,
+            };
+            let operands = Operands { key, value, element: choice.element, score: choice.window };
+            self.call.clear();
+            typed.write_call((access, self.is_native), &operands, &mut self.call);
+            return submit(Command::Call { key, call: &self.call, reads: access == Access::Read });
+        }
         submit(match choice.kind {
             Kind::Get => Command::Get { key },
             Kind::Put => Command::Put { key, value },
@@ -95,7 +134,11 @@ impl Mix {
 
     /// Learns from an answer.
     pub(super) fn learn(&mut self, choice: Choice, applied: &Applied<'_>) {
-        if choice.kind == Kind::Append && applied.number > APPENDED_MAX {
+        let is_too_long = match (self.typed, choice.kind) {
+            (Some(typed), Kind::Put) => typed.is_too_long(applied.number),
+            (_, kind) => kind == Kind::Append && applied.number > APPENDED_MAX,
+        };
+        if is_too_long {
             self.to_empty.push(choice.key);
         }
     }

@@ -14,8 +14,10 @@
 //! What started within the measured time is counted to its end: nothing is cut off.
 
 pub mod access;
+mod chart;
 mod client;
 pub mod command_line;
+mod data_types;
 mod engine;
 mod keys;
 mod mix;
@@ -25,6 +27,7 @@ pub mod ports;
 mod recorder;
 mod report;
 mod resp;
+mod sweep;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +35,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::core::Core;
 
 use client::Client;
+use data_types::TypedLoad;
 use engine::Engine;
 use resp::RespClient;
 
@@ -59,18 +63,28 @@ pub fn run_while(
     options: &LoadOptions,
     goes_on: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
+    run_typed(options, None, goes_on)
+}
+
+/// The same. With `typed`, its commands take the place of gets and puts.
+fn run_typed(
+    options: &LoadOptions,
+    typed: Option<TypedLoad>,
+    goes_on: &mut dyn FnMut(Progress) -> bool,
+) -> Result<Report, LoadError> {
     options.check()?;
     match options.protocol {
-        Protocol::Native => load::<Core>(options, goes_on),
-        Protocol::Resp | Protocol::RespCluster => load::<RespClient>(options, goes_on),
+        Protocol::Native => load::<Core>(options, typed, goes_on),
+        Protocol::Resp | Protocol::RespCluster => load::<RespClient>(options, typed, goes_on),
     }
 }
 
 fn load<C: Client>(
     options: &LoadOptions,
+    typed: Option<TypedLoad>,
     goes_on: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
-    let mut engine = Engine::<C>::connect(options)?;
+    let mut engine = Engine::<C>::connect(options, typed)?;
     if options.preload && options.reads_occur() {
         engine.preload();
     }

@@ -103,7 +103,7 @@ impl Report {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "latencies fit 52 bits")]
-fn millis(micros: u64) -> f64 {
+pub(super) fn millis(micros: u64) -> f64 {
     micros as f64 / 1e3
 }
 

@@ -18,12 +18,11 @@ pub(super) mod slots;
 
 use std::collections::VecDeque;
 
+use sunstar_base::call::arguments_of;
 use sunstar_base::{ConnectionId, Micros, SLOT_COUNT, Slot, Time};
 use sunstar_client::blocking::Machine;
 use sunstar_client::core::{Action, Counters};
-use sunstar_client::{
-    Applied, Command, Completion, Credentials, Doubt, Effect, Evidence, Outcome, Place, Rejection,
-};
+use sunstar_client::{Command, Completion, Credentials, Doubt, Evidence, Outcome, Rejection};
 use sunstar_wire::handshake::is_lasting_refusal;
 use sunstar_wire::resp::{Reader, Token};
 
@@ -123,7 +122,10 @@ impl Client for RespClient {
 
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>) {
         self.now = self.now.max(now);
-        let (key, reads) = (command.key(), matches!(command, Command::Get { .. }));
+        let (key, reads) = (
+            command.key(),
+            matches!(command, Command::Get { .. } | Command::Call { reads: true, .. }),
+        );
         let slot = if self.is_cluster { Slot::of_key(key) } else { Slot::default() };
         let asks = Asks::Command { ticket, slot, reads };
         let awaited = Awaited { asks, deadline: now + self.patience, moves: 0 };
@@ -131,6 +133,9 @@ impl Client for RespClient {
             Command::Get { key } => self.ask(awaited, &[b"GET", key]),
             Command::Put { key, value } => self.ask(awaited, &[b"SET", key, value]),
             Command::Append { key, value } => self.ask(awaited, &[b"APPEND", key, value]),
+            Command::Call { call, .. } => {
+                self.ask(awaited, &arguments_of(call).expect("the load has made it"));
+            }
             other => unreachable!("no load has {other:?}"),
         }
     }
@@ -140,7 +145,7 @@ impl Client for RespClient {
             return Some(Ended::Told(completion));
         }
         let (at, ticket, reply) = self.next_answer()?;
-        Some(ended(ticket, self.links[at].bytes(&reply)))
+        Some(Ended::of_reply(ticket, self.links[at].bytes(&reply)))
     }
 
     fn has_ended(&self) -> bool {
@@ -463,23 +468,4 @@ impl RespClient {
 /// The place of a link, as `owners` has it.
 fn place(at: usize) -> u16 {
     u16::try_from(at).expect("a cluster has at most a thousand servers")
-}
-
-/// What a reply says of its command.
-fn ended(ticket: u64, reply: &[u8]) -> Ended<'_> {
-    let told = |outcome| Ended::Told(Completion { ticket, outcome, evidence: Evidence::default() });
-    let applied = |effect, number, value| {
-        told(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
-    };
-    match Reader::new(reply).token() {
-        Ok(Token::Simple(_)) => applied(Effect::Done, 0, &[]),
-        Ok(Token::Integer(number)) => applied(Effect::Done, number, &[]),
-        Ok(Token::Bulk(value)) => applied(Effect::Done, 0, value),
-        Ok(Token::Null | Token::NullArray) => applied(Effect::NotFound, 0, &[]),
-        Ok(Token::Error(error)) if !error.starts_with(b"UNCERTAIN ") => {
-            Ended::Refused { ticket, words: str::from_utf8(error).unwrap_or("an unreadable error") }
-        }
-        // Our door says so at the end of its patience; and no load asks for arrays.
-        _ => told(Outcome::Unknown(Doubt::TimedOut)),
-    }
 }

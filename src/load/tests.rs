@@ -8,7 +8,8 @@ use sunstar_fake_cluster::cluster::Faults;
 use sunstar_fake_cluster::serve::Served;
 use sunstar_history::{History, check};
 
-use super::{LoadError, LoadOptions, Protocol, Workload, run};
+use super::sweep::sweep;
+use super::{LoadError, LoadOptions, Protocol, Report, Workload, run};
 
 fn options(served: &Served) -> LoadOptions {
     LoadOptions {
@@ -173,4 +174,22 @@ fn who_is_no_cluster_says_so() {
     let address = &served.addresses[0];
     let words = format!("({address} said: ERR This instance has cluster support disabled)");
     assert!(error.contains(&words) && error.ends_with("--protocol resp"), "{error}");
+}
+
+#[test]
+fn a_sweep_rises_to_the_rate_of_a_closed_loop_and_ends_where_the_cluster_falls_behind() {
+    let served = Served::start(1, Faults::default());
+    let options = options(&served);
+    let model = run(&options, &mut |_| {}).expect("it serves");
+    let rates_with = |highest_open: f64| {
+        let mut run = |options: &LoadOptions| {
+            let open =
+                |rate| f64::from(u32::try_from(rate).expect("it is small")).min(highest_open);
+            Ok(Report { ops_per_s: options.rate.map_or(1_000.0, open), ..model.clone() })
+        };
+        let points = sweep(&options, &[], &mut run, &mut |_| {}).expect("no run fails");
+        points.iter().map(|point| point.rate).collect::<Vec<_>>()
+    };
+    assert_eq!(rates_with(1_000.0), [50, 100, 250, 400, 500, 650, 800, 900, 1_000]);
+    assert_eq!(rates_with(420.0), [50, 100, 250, 400, 500]);
 }

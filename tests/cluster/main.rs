@@ -18,6 +18,7 @@ mod inspect;
 mod kill;
 mod leaving;
 mod lifecycle;
+mod load;
 mod long_values;
 mod machine;
 mod manual;

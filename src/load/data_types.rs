@@ -1,0 +1,103 @@
+//! Loads on Redis' data types and scripts.
+
+use sunstar_base::call::push_argument;
+
+use super::keys::Prefix;
+
+/// What the keys hold, and how they are used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DataType {
+    Hash,
+    List,
+    Set,
+    SortedSet,
+    Stream,
+    Script,
+}
+
+/// A load of Redis' commands. Each key stays at about so many `elements`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TypedLoad {
+    pub(super) data_type: DataType,
+    pub(super) elements: u32,
+}
+
+/// What one command works with.
+pub(super) struct Operands<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) value: &'a [u8],
+    /// Below `elements`.
+    pub(super) element: u32,
+    pub(super) score: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+    /// Takes an element off a list that has grown too long.
+    Shrink,
+}
+
+const WRITING_SCRIPT: &[u8] =
+    b"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])";
+const READING_SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
+
+impl TypedLoad {
+    /// Each type has its own keys, so one load can follow another.
+    pub(super) const fn prefix(self) -> Prefix {
+        match self.data_type {
+            DataType::Hash => b"loadh",
+            DataType::List => b"loadl",
+            DataType::Set => b"loads",
+            DataType::SortedSet => b"loadz",
+            DataType::Stream => b"loadx",
+            DataType::Script => b"load-",
+        }
+    }
+
+    /// Appends a command as a call. `is_native`: for a group, which knows scripts by another name than a gateway does.
+    pub(super) fn write_call(
+        self,
+        (access, is_native): (Access, bool),
+        Operands { key, value, element, score }: &Operands<'_>,
+        call: &mut Vec<u8>,
+    ) {
+        let mut numbers = [itoa::Buffer::new(); 2];
+        let [first, second] = &mut numbers;
+        let name = first.format(*element).as_bytes();
+        let words: &[&[u8]] = match (self.data_type, access) {
+            (DataType::Hash, Access::Read) => &[b"HGET", key, name],
+            (DataType::Hash, _) => &[b"HSET", key, name, value],
+            (DataType::List, Access::Read) => &[b"LINDEX", key, name],
+            (DataType::List, Access::Write) => &[b"LPUSH", key, value],
+            (DataType::List, Access::Shrink) => &[b"RPOP", key],
+            (DataType::Set, Access::Read) => &[b"SISMEMBER", key, name],
+            (DataType::Set, _) if score % 2 == 0 => &[b"SADD", key, name],
+            (DataType::Set, _) => &[b"SREM", key, name],
+            (DataType::SortedSet, Access::Read) => &[b"ZRANK", key, name],
+            (DataType::SortedSet, _) => &[b"ZADD", key, second.format(*score).as_bytes(), name],
+            (DataType::Stream, Access::Read) => &[b"XLEN", key],
+            (DataType::Stream, _) => {
+                let length = second.format(self.elements).as_bytes();
+                &[b"XADD", key, b"MAXLEN", length, b"*", b"field", value]
+            }
+            (DataType::Script, Access::Read) if is_native => {
+                &[b"RUN_RO", b"", b"", b"", READING_SCRIPT, b"1", key]
+            }
+            (DataType::Script, _) if is_native => {
+                &[b"RUN", b"", b"", b"", WRITING_SCRIPT, b"1", key, value]
+            }
+            (DataType::Script, Access::Read) => &[b"EVAL_RO", READING_SCRIPT, b"1", key],
+            (DataType::Script, _) => &[b"EVAL", WRITING_SCRIPT, b"1", key, value],
+        };
+        for word in words {
+            push_argument(call, word);
+        }
+    }
+
+    /// Whether a write that was answered with this number has left its key too long.
+    pub(super) fn is_too_long(self, length: i64) -> bool {
+        self.data_type == DataType::List && length > self.elements.into()
+    }
+}

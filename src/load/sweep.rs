@@ -1,0 +1,80 @@
+//! A series of open loops at rising rates, which shows how latency grows with throughput.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::report::millis;
+use super::{LoadError, LoadOptions, Report};
+
+/// The rates of a sweep, in percent of what a closed loop reaches. Latency rises fastest near the end.
+const PERCENTS: [u32; 9] = [5, 10, 25, 40, 50, 65, 80, 90, 100];
+
+/// One open loop.
+#[derive(Debug, Serialize)]
+pub(super) struct Point {
+    /// Commands begun per second.
+    pub(super) rate: u64,
+    #[serde(flatten)]
+    pub(super) report: Report,
+}
+
+/// The head of a table whose rows are points.
+pub(super) const HEAD: &str =
+    "      rate    answered/s     p50 ms     p99 ms   p99.9 ms   errors  unknown";
+
+/// Runs a load at each rate, and tells `tell` of each. Without `rates`, a closed loop finds the highest first.
+///
+/// It ends early once the cluster falls behind: at higher rates, latency would only measure the length of the run.
+pub(super) fn sweep(
+    options: &LoadOptions,
+    rates: &[u64],
+    run: &mut dyn FnMut(&LoadOptions) -> Result<Report, LoadError>,
+    tell: &mut dyn FnMut(&Point),
+) -> Result<Vec<Point>, LoadError> {
+    let (mut options, mut rates) = (options.clone(), rates.to_vec());
+    for &rate in &rates {
+        LoadOptions { rate: Some(rate), ..options.clone() }.check()?;
+    }
+    if rates.is_empty() {
+        let highest = run(&options)?.ops_per_s;
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
+        let part = |percent| (highest * f64::from(percent) / 100.0).max(1.0) as u64;
+        (rates, options.preload) = (PERCENTS.map(part).into(), false);
+    }
+    rates.sort_unstable();
+    rates.dedup();
+    let mut points = Vec::new();
+    for rate in rates {
+        options.rate = Some(rate);
+        let point = Point { rate, report: run(&options)? };
+        tell(&point);
+        let is_behind = point.is_behind();
+        points.push(point);
+        if is_behind {
+            break;
+        }
+        options.preload = false;
+    }
+    Ok(points)
+}
+
+impl Point {
+    #[expect(clippy::cast_precision_loss, reason = "rates fit 52 bits")]
+    fn is_behind(&self) -> bool {
+        self.report.ops_per_s < 0.9 * self.rate as f64
+    }
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Report { ops_per_s, p50_us, p99_us, p999_us, errors, unknown, .. } = self.report;
+        let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(millis);
+        write!(
+            f,
+            "{:>10} {ops_per_s:>13.0} {p50:>10.3} {p99:>10.3} {p999:>10.3} {errors:>8} {unknown:>8}",
+            self.rate
+        )?;
+        if self.is_behind() { f.write_str("  (falls behind)") } else { Ok(()) }
+    }
+}
