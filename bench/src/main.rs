@@ -6,6 +6,7 @@
 mod across;
 mod child;
 mod compare;
+mod cores;
 mod cpu;
 mod error;
 #[cfg(feature = "server")]
@@ -66,6 +67,8 @@ enum Command {
     Large(large::Options),
     /// Transactions and reads across three groups, beside one group.
     Across(across::Options),
+    /// How one node's throughput grows with its cores.
+    Cores(cores::Options),
     /// Throughput by how many groups there are, all busy or most at rest.
     Groups(groups::Options),
     /// What a write costs the reactors alone, by how many groups share the work: CPU time in one thread.
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
         Command::Snapshot(options) => snapshot::run(&options),
         Command::Large(options) => large::run(&options),
         Command::Across(options) => across::run(&options),
+        Command::Cores(options) => cores::run(&options),
         Command::Groups(options) => groups::run(&options),
         Command::Turns(options) => turns::run(&options),
         Command::Movement(options) => movement::run(&options),

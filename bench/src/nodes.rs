@@ -280,6 +280,8 @@ pub(crate) struct Shape {
     pub(crate) forward: bool,
     /// Whether pipelines keep their order only within a slot.
     pub(crate) unordered: bool,
+    /// Whether each core has a CPU of its own, and polls.
+    pub(crate) polls: bool,
     /// Whether they use TLS, with the files of `make_certificates`.
     pub(crate) tls: bool,
     /// How long what one node says to another is on its way, besides what the kernel takes.
@@ -306,6 +308,7 @@ impl Default for Shape {
             redis: false,
             forward: false,
             unordered: false,
+            polls: false,
             tls: false,
             distance,
             skew,
@@ -403,6 +406,9 @@ fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, Be
     }
     if shape.forward {
         cluster.set("resp-forward", true);
+    }
+    if shape.polls {
+        cluster.set("overprovisioned", false);
     }
     if shape.unordered {
         cluster.set("resp-unordered-pipelines", true);

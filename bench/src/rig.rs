@@ -122,10 +122,35 @@ impl Rig {
     /// # Errors
     /// If a command fails.
     pub(crate) fn drive(&self, address: SocketAddr, load: &Load) -> Result<Drove, BenchError> {
+        self.drive_with(address, load, "")
+    }
+
+    /// The same after a second of warm-up, by so many threads.
+    ///
+    /// # Errors
+    /// If a command fails.
+    pub(crate) fn drive_warm(
+        &self,
+        address: SocketAddr,
+        load: &Load,
+        threads: usize,
+    ) -> Result<Drove, BenchError> {
+        let threads = if threads > 1 { format!("--threads {threads} ") } else { String::new() };
+        self.drive_with(address, load, &format!("--warmup 1 {threads}"))
+    }
+
+    /// `flags`: each followed by a space.
+    fn drive_with(
+        &self,
+        address: SocketAddr,
+        load: &Load,
+        flags: &str,
+    ) -> Result<Drove, BenchError> {
         let Load { clients, pipeline, value_size, command, .. } = load;
         // Larger values get fewer keys, so that every load works on as many bytes.
         let keys = self.options.keys * VALUE_SIZE as u64 / *value_size as u64;
-        let line = format!("-c {clients} -P {pipeline} -r {keys} -d {value_size} -- {command}");
+        let line =
+            format!("{flags}-c {clients} -P {pipeline} -r {keys} -d {value_size} -- {command}");
         self.benchmark(address, Length::Seconds(self.options.seconds.get()), &line)
     }
 

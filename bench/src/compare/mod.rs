@@ -27,7 +27,7 @@ use serde_json::json;
 
 pub(crate) use self::drive::Begin;
 pub(crate) use self::etcd::Etcd;
-pub(crate) use self::ours::start_client;
+pub(crate) use self::ours::{measure as bench_natively, start_client};
 pub(crate) use self::report::{Drove, Operation, Ratio, Run, Spread, Summary, median, to_f64};
 use self::report::{Pair, Work, summarize};
 #[cfg(feature = "server")]

@@ -54,7 +54,7 @@ pub(crate) fn start_client(
 ///
 /// # Errors
 /// If the cluster cannot be reached.
-pub(super) fn measure(
+pub(crate) fn measure(
     program: &Path,
     cluster: &Nodes,
     connections: usize,

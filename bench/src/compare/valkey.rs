@@ -35,6 +35,7 @@ pub(crate) fn measure(rig: &Rig) -> Result<Results, BenchError> {
         Load::set().pipelined(),
         Load::get().pipelined(),
         Load::new("`HSET`", "HSET hash:__rand_int__ field __data__").pipelined(),
+        Load::new("`ZADD` to one key", "ZADD ranking __rand_int__ member:__rand_int__").pipelined(),
         Load::new("`EVAL` of `SET` and `GET`", &eval).pipelined(),
         Load {
             value_size: 16 << 10,

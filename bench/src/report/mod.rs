@@ -18,6 +18,7 @@ use clap::ValueEnum;
 use self::caption::Caption;
 use crate::compare::Etcd;
 use crate::compare::groups::Layout;
+use crate::cores::{self, CORES};
 use crate::error::BenchError;
 use crate::rig::{self, Rig};
 
@@ -79,6 +80,8 @@ enum Section {
     Valkey,
     /// The same beside three etcd nodes.
     Etcd,
+    /// Eight cores beside one.
+    Cores,
     /// Defaults beside one group and many, on three nodes with four cores.
     ThreeNodes,
     /// The same on one node with sixteen cores.
@@ -113,7 +116,7 @@ impl Section {
         let valkey = || options.rig.valkey_version();
         Ok(match self {
             Self::Valkey | Self::Memory => Some(format!("Valkey {}", valkey()?)),
-            Self::ThreeNodes | Self::OneNode | Self::Restart => {
+            Self::Cores | Self::ThreeNodes | Self::OneNode | Self::Restart => {
                 Some(format!("`valkey-benchmark` {}", valkey()?))
             }
             Self::Etcd => Some(format!("etcd {}", Etcd::version(&options.etcd)?)),
@@ -151,6 +154,7 @@ impl Section {
         match self {
             Self::Valkey => throughput::beside_valkey(rig),
             Self::Etcd => throughput::beside_etcd(rig, &options.etcd),
+            Self::Cores => cores::measure(rig, CORES.into()).map(|it| plain(it.describe(rig))),
             Self::ThreeNodes => throughput::by_groups(rig, Layout { nodes: 3, cores: 4 }),
             Self::OneNode => throughput::by_groups(rig, Layout { nodes: 1, cores: 16 }),
             Self::Failover => failover::measure(rig).map(plain),
