@@ -14,7 +14,7 @@ use sunstar_client::{Access, Options};
 use super::access::AccessFlags;
 use super::data_types::{DataType, TypedLoad};
 use super::sweep::{HEAD, Point, sweep};
-use super::{Distribution, LoadOptions, Protocol, Workload, chart};
+use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
 
 /// One value of a flag, not several.
 type SlotRuns = Vec<slot_runs::Run>;
@@ -57,6 +57,7 @@ struct Arguments {
     /// Run an open loop at each of these rates, such as 1000,5000,20000, and report each. Without
     /// rates: at nine, up to the highest that a closed loop reaches.
     #[arg(long, value_name = "RATES", num_args = 0..=1, value_delimiter = ',', conflicts_with_all = ["rate", "history", "hgrm"])]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     sweep: Option<Vec<u64>>,
     /// Draw the sweep's latency over throughput in this file.
     #[arg(long, value_name = "FILE", requires = "sweep")]
@@ -73,7 +74,7 @@ struct Arguments {
     /// Size in bytes of each value written or appended.
     #[arg(long, default_value_t = 16)]
     value_size: usize,
-    /// Skip writing every key before a workload that reads; reads may then find no value.
+    /// Skip filling every key before a workload that reads; reads may then find no value.
     #[arg(long)]
     no_preload: bool,
     /// Random seed; the same seed generates the same commands.
@@ -119,9 +120,9 @@ enum WorkloadName {
     Mixed,
     /// HSET; reads are HGET.
     Hash,
-    /// LPUSH, and RPOP once a list is full; reads are LINDEX.
+    /// LPUSH, and LTRIM once a list is full; reads are LINDEX.
     List,
-    /// SADD and SREM; reads are SISMEMBER.
+    /// SADD and SREM, which leave a set half full; reads are SISMEMBER.
     Set,
     /// ZADD; reads are ZRANK.
     SortedSet,
@@ -161,7 +162,7 @@ enum DistributionName {
 enum Output {
     /// A table.
     Text,
-    /// One JSON object.
+    /// One JSON object; of a sweep, one for each rate.
     Json,
 }
 
@@ -221,29 +222,29 @@ fn measure_sweep(
     rates: &[u64],
 ) -> Result<bool, String> {
     if let Some(path) = &arguments.svg {
-        // A wrong path is to show before minutes of load. An earlier chart stays until there is a new one.
-        File::options().append(true).create(true).open(path).map_err(|it| unwritable(path, &it))?;
+        check_writable(path).map_err(|error| unwritable(path, &error))?;
     }
     if rates.is_empty() {
         eprintln!("A closed loop finds the highest rate first.");
     }
-    let mut head = (arguments.output == Output::Text).then_some(HEAD);
-    let mut tell = |point: &Point| {
-        if let Some(head) = head.take() {
-            println!("{head}");
+    let workload = arguments.workload.to_possible_value().expect("none is skipped");
+    let title = format!("Workload {}, protocol {}", workload.get_name(), options.protocol.name());
+    let mut tell = |points: &[Point]| {
+        if points.len() == 1 && arguments.output == Output::Text {
+            println!("{HEAD}");
         }
-        arguments.output.print(point);
+        arguments.output.print(&points[points.len() - 1]);
+        arguments.svg.iter().try_for_each(|path| write(path, &chart::draw(&title, points)))
     };
-    let mut run = |options: &LoadOptions| super::run_typed(options, typed, &mut |_| true);
-    let points = sweep(options, rates, &mut run, &mut tell).map_err(|error| error.to_string())?;
+    // A rate far beyond the cluster's would take many times its duration to catch up.
+    let seconds_max = (arguments.warmup + 2 * arguments.duration).as_secs_f64();
+    let mut run = |options: &LoadOptions| {
+        let mut goes_on = |progress: Progress| progress.elapsed_s < seconds_max;
+        super::run_typed(options, typed, &mut goes_on).map_err(|error| error.to_string())
+    };
+    let points = sweep(options, rates, &mut run, &mut tell)?;
     if let Some(failure) = points.iter().find_map(|point| point.report.first_failure.as_ref()) {
         eprintln!("first failure: {failure}");
-    }
-    if let Some(path) = &arguments.svg {
-        let workload = arguments.workload.to_possible_value().expect("none is skipped");
-        let title =
-            format!("Workload {}, protocol {}", workload.get_name(), options.protocol.name());
-        write(path, &chart::draw(&title, &points))?;
     }
     Ok(points.iter().all(|point| point.report.is_clean()))
 }
@@ -255,6 +256,13 @@ impl Output {
             Self::Json => println!("{}", serde_json::to_string(result).expect("numbers and text")),
         }
     }
+}
+
+/// A wrong path is to show before minutes of load. It leaves the file as it was.
+fn check_writable(path: &Path) -> std::io::Result<()> {
+    let is_new = !path.exists();
+    File::options().append(true).create(true).open(path)?;
+    if is_new { std::fs::remove_file(path) } else { Ok(()) }
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {

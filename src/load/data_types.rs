@@ -35,7 +35,7 @@ pub(super) struct Operands<'a> {
 pub(super) enum Access {
     Read,
     Write,
-    /// Takes an element off a list that has grown too long.
+    /// Trims a list that has grown too long.
     Shrink,
 }
 
@@ -71,7 +71,9 @@ impl TypedLoad {
             (DataType::Hash, _) => &[b"HSET", key, name, value],
             (DataType::List, Access::Read) => &[b"LINDEX", key, name],
             (DataType::List, Access::Write) => &[b"LPUSH", key, value],
-            (DataType::List, Access::Shrink) => &[b"RPOP", key],
+            (DataType::List, Access::Shrink) => {
+                &[b"LTRIM", key, b"0", second.format(self.elements - 1).as_bytes()]
+            }
             (DataType::Set, Access::Read) => &[b"SISMEMBER", key, name],
             (DataType::Set, _) if score % 2 == 0 => &[b"SADD", key, name],
             (DataType::Set, _) => &[b"SREM", key, name],
@@ -94,6 +96,11 @@ impl TypedLoad {
         for word in words {
             push_argument(call, word);
         }
+    }
+
+    /// The writes that fill one key.
+    pub(super) fn first_writes(self) -> u64 {
+        if self.data_type == DataType::Script { 1 } else { self.elements.into() }
     }
 
     /// Whether a write that was answered with this number has left its key too long.

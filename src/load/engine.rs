@@ -139,13 +139,13 @@ impl<'a, C: Client> Engine<'a, C> {
         Ok(())
     }
 
-    /// Writes every key once, uncounted.
+    /// Fills every key, uncounted.
     pub(super) fn preload(&mut self) {
-        let mut next = 0;
-        while next < self.options.keys || self.in_flight > 0 {
+        let (mut next, count) = (0, self.mix.first_writes());
+        while next < count || self.in_flight > 0 {
             let now = self.clock.now();
             for position in 0..self.clients.len() {
-                while next < self.options.keys && self.has_room(position) {
+                while next < count && self.has_room(position) {
                     let choice = self.mix.first_write(next);
                     self.begin(position, choice, now, now);
                     next += 1;
@@ -180,6 +180,8 @@ impl<'a, C: Client> Engine<'a, C> {
                 && !goes_on(self.progress(start, &mut seconds_of))
             {
                 end = end.min(self.clock.now());
+                // An open loop that is behind gives up what it has not begun.
+                intended = end;
             }
         }
         let cpu = process_cpu().0 - cpu_before.unwrap_or_default().0;

@@ -52,6 +52,10 @@ impl Keys {
         Self { count, distribution, digits, prefix }
     }
 
+    pub(super) const fn count(&self) -> u64 {
+        self.count
+    }
+
     /// The bytes of the key numbered `number`.
     pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
         let listed = usize::try_from(number).ok().and_then(|number| self.digits.get(number));

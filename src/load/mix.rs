@@ -42,7 +42,7 @@ pub(super) enum Kind {
     Get,
     Put,
     Append,
-    /// A put of nothing: an appended value begins anew. Of a list, a pop.
+    /// A put of nothing: an appended value begins anew. Of a list, a trim.
     Empty,
 }
 
@@ -91,13 +91,21 @@ impl Mix {
         Choice { key: self.keys.choose(&mut self.random), kind, window, element: self.element() }
     }
 
-    /// The command that writes the key numbered `key` for the first time.
-    pub(super) fn first_write(&mut self, key: u64) -> Choice {
+    /// How many commands fill all keys.
+    pub(super) fn first_writes(&self) -> u64 {
+        self.keys.count().saturating_mul(self.typed.map_or(1, TypedLoad::first_writes))
+    }
+
+    /// The one of them that has this number.
+    pub(super) fn first_write(&mut self, number: u64) -> Choice {
+        let (key, element) = (number % self.keys.count(), number / self.keys.count());
+        // An odd window would remove a set's member.
+        let window = self.random.usize(0..WINDOWS) & !usize::from(self.typed.is_some());
         Choice {
             key,
             kind: Kind::Put,
-            window: self.random.usize(0..WINDOWS),
-            element: self.element(),
+            window,
+            element: element.try_into().expect("below `elements`"),
         }
     }
 

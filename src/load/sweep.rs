@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::report::millis;
-use super::{LoadError, LoadOptions, Report};
+use super::{LoadOptions, Report};
 
 /// The rates of a sweep, in percent of what a closed loop reaches. Latency rises fastest near the end.
 const PERCENTS: [u32; 9] = [5, 10, 25, 40, 50, 65, 80, 90, 100];
@@ -23,19 +23,22 @@ pub(super) struct Point {
 pub(super) const HEAD: &str =
     "      rate    answered/s     p50 ms     p99 ms   p99.9 ms   errors  unknown";
 
-/// Runs a load at each rate, and tells `tell` of each. Without `rates`, a closed loop finds the highest first.
+/// Runs a load at each rate, and after each tells `tell` all points so far. Without `rates`, a closed loop finds the highest first.
 ///
 /// It ends early once the cluster falls behind: at higher rates, latency would only measure the length of the run.
 pub(super) fn sweep(
     options: &LoadOptions,
     rates: &[u64],
-    run: &mut dyn FnMut(&LoadOptions) -> Result<Report, LoadError>,
-    tell: &mut dyn FnMut(&Point),
-) -> Result<Vec<Point>, LoadError> {
+    run: &mut dyn FnMut(&LoadOptions) -> Result<Report, String>,
+    tell: &mut dyn FnMut(&[Point]) -> Result<(), String>,
+) -> Result<Vec<Point>, String> {
     let (mut options, mut rates) = (options.clone(), rates.to_vec());
-    for &rate in &rates {
-        LoadOptions { rate: Some(rate), ..options.clone() }.check()?;
-    }
+    let mut run = |options: &LoadOptions| match run(options)? {
+        Report { ops: 0, first_failure: Some(failure), .. } => {
+            Err(format!("every command failed: {failure}"))
+        }
+        report => Ok(report),
+    };
     if rates.is_empty() {
         let highest = run(&options)?.ops_per_s;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
@@ -48,9 +51,9 @@ pub(super) fn sweep(
     for rate in rates {
         options.rate = Some(rate);
         let point = Point { rate, report: run(&options)? };
-        tell(&point);
         let is_behind = point.is_behind();
         points.push(point);
+        tell(&points)?;
         if is_behind {
             break;
         }

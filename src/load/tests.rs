@@ -187,7 +187,7 @@ fn a_sweep_rises_to_the_rate_of_a_closed_loop_and_ends_where_the_cluster_falls_b
                 |rate| f64::from(u32::try_from(rate).expect("it is small")).min(highest_open);
             Ok(Report { ops_per_s: options.rate.map_or(1_000.0, open), ..model.clone() })
         };
-        let points = sweep(&options, &[], &mut run, &mut |_| {}).expect("no run fails");
+        let points = sweep(&options, &[], &mut run, &mut |_| Ok(())).expect("no run fails");
         points.iter().map(|point| point.rate).collect::<Vec<_>>()
     };
     assert_eq!(rates_with(1_000.0), [50, 100, 250, 400, 500, 650, 800, 900, 1_000]);

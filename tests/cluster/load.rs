@@ -46,6 +46,10 @@ fn every_type_is_loaded_in_both_protocols_and_stays_bounded() {
             let length: u32 = redis.ask(&format!("{length}00000000000"))[1..].parse().unwrap();
             assert!((3..=24).contains(&length), "{protocol}, {workload}: {length}");
         }
+        reports(&format!(
+            "--protocol {protocol} --target {target} --workload set --read-percent 100 --keys 2 --duration 1ms"
+        ));
+        assert_eq!(redis.ask("SCARD loads00000000001"), ":16", "reads find full keys");
         assert_eq!(redis.ask("SET loadh00000000000 text"), "+OK");
         let output = bench(&format!(
             "--protocol {protocol} --target {target} --workload hash --keys 1 --duration 50ms"
@@ -65,6 +69,8 @@ fn a_sweep_reports_each_rate_and_draws_them() {
     let svg = std::fs::read_to_string(&chart).unwrap();
     assert_eq!(svg.matches("<circle").count(), 3 * rates.len(), "{svg}");
 
+    let output = bench(&format!("{line}.new --keys 0"));
+    assert!(!output.status.success() && !chart.with_extension("svg.new").exists());
     let output = bench(&format!("{line}/inside"));
     assert!(String::from_utf8_lossy(&output.stderr).contains("cannot write"), "{output:?}");
     assert_eq!((output.status.code(), output.stdout.len()), (Some(2), 0));
