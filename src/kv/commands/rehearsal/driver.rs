@@ -159,7 +159,7 @@ impl Script<'_> {
         let (mut copies, room) = (empty_state(), run.room());
         copies.tables.set_moment(Moment { now_ms: run.groups.date(), ..copies.tables.moment() });
         copies.distant.0 = room as u64;
-        let limits = Limits { work_max: run.groups.work_max, ..Limits::STANDARD };
+        let limits = run.groups.limits;
         let mut space = space_on(&mut copies, dispatch, room);
         (space.limits, space.sources) = (&limits, self.sources.clone());
         space.origin.place.index.0 = run.groups.setting.nonce;

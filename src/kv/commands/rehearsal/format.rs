@@ -64,6 +64,8 @@ pub(super) struct Reading {
     /// The instructions that a call may take in this group, and those that the queries have taken.
     pub(super) work_max: u64,
     pub(super) work: u64,
+    /// The bytes that its reply may have.
+    pub(super) reply_max: u64,
 }
 
 /// A key in all databases.
@@ -149,12 +151,13 @@ impl Header {
 
 impl Reading {
     pub(super) fn write(self, out: &mut Vec<u8>) {
-        write_words([self.date, self.date_ahead_ms.cast_unsigned(), self.work_max, self.work], out);
+        let Self { date, date_ahead_ms, work_max, work, reply_max } = self;
+        write_words([date, date_ahead_ms.cast_unsigned(), work_max, work, reply_max], out);
     }
 
     pub(super) fn take(bytes: &mut &[u8]) -> Option<Self> {
-        let [date, ahead, work_max, work] = take_words(bytes)?;
-        Some(Self { date, date_ahead_ms: ahead.cast_signed(), work_max, work })
+        let [date, ahead, work_max, work, reply_max] = take_words(bytes)?;
+        Some(Self { date, date_ahead_ms: ahead.cast_signed(), work_max, work, reply_max })
     }
 }
 

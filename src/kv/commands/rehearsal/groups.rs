@@ -11,7 +11,9 @@ use sunstar_txn::rehearsal::{Bodies, Cue};
 
 use super::format::{Header, PLAN, REPLAY, Reading, Told, digest_of_write, take_told};
 use super::link::{Link, Setting};
+use crate::api::limits::Limits;
 use crate::calls::failure::Failure;
+use crate::calls::memory::size;
 use crate::calls::remote::digest_of;
 use crate::calls::work;
 use crate::commands::cross::hold::ExecutionContext;
@@ -51,7 +53,7 @@ pub(super) struct Groups {
     /// Of all writes.
     pub(super) bytes: usize,
     /// What the groups allow a call.
-    pub(super) work_max: u64,
+    pub(super) limits: Limits,
     /// The number of the last scratch copy.
     scratches: u64,
     /// A key has changed, or a scratch copy is gone.
@@ -100,7 +102,17 @@ impl Groups {
     pub(super) fn new(link: Link, setting: Setting, number: u32) -> Self {
         let scratches = content_hash::of_words(setting.nonce, &[number.into()]);
         let (all, writers, date, bytes, is_stale) = Default::default();
-        Self { link, setting, all, writers, date, bytes, work_max: u64::MAX, scratches, is_stale }
+        Self {
+            link,
+            setting,
+            all,
+            writers,
+            date,
+            bytes,
+            limits: Limits { work_max: u64::MAX, ..Limits::STANDARD },
+            scratches,
+            is_stale,
+        }
     }
 
     pub(super) const fn has_ranges(&self) -> bool {
@@ -222,14 +234,15 @@ impl Groups {
             for exchange in &mut open {
                 let receipt = receipts.remove(&exchange.slot).unwrap_or_default();
                 let mut rest = &receipt[..];
-                let Some(Reading { date, date_ahead_ms, work_max, work }) =
+                let Some(Reading { date, date_ahead_ms, work_max, work, reply_max }) =
                     Reading::take(&mut rest)
                 else {
                     self.is_stale = true;
                     return Err(STALE);
                 };
                 meter::charge_bytes(work, receipt.len());
-                self.work_max = self.work_max.min(work_max);
+                self.limits.work_max = self.limits.work_max.min(work_max);
+                self.limits.long_reply_max = self.limits.long_reply_max.min(size(reply_max));
                 let own = self.participant(exchange.slot);
                 own.clock.get_or_insert(Clock { date, date_ahead_ms, between });
                 exchange.header.reads += 1;

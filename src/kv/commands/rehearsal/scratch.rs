@@ -132,8 +132,8 @@ impl Asking<'_> {
             }
         }
         let (date, date_ahead_ms, mut receipt) = (space.date(), space.date_ahead(), Vec::new());
-        let work_max = space.limits.work_max;
-        Reading { date, date_ahead_ms, work_max, work: self.work }.write(&mut receipt);
+        let (work_max, reply_max) = (space.limits.work_max, space.limits.long_reply_max as u64);
+        Reading { date, date_ahead_ms, work_max, work: self.work, reply_max }.write(&mut receipt);
         receipt.extend_from_slice(&replies);
         Ok(receipt)
     }
