@@ -19,7 +19,7 @@ const PATIENCE: Micros = Micros::from_secs(4);
 const RETRY_AFTER: Micros = Micros::from_millis(20);
 
 const UNCERTAIN: &str = "UNCERTAIN outcome unknown: the change may be stored, but a majority of every group has not \
-    confirmed it. See `sunstar ctl health` and ACL LIST";
+    confirmed it. See `sunstar ctl health`, and ACL LIST or CONFIG GET";
 
 /// How many users were deleted, or an error that begins with its code.
 pub type EditAnswer = Result<usize, String>;
@@ -103,9 +103,9 @@ impl<A> Editor<A> {
                     job.audited("unknown", Err(UNCERTAIN.to_owned()))
                 }
                 Stage::Waiting { ref obstacle, .. } if now >= job.deadline => {
-                    Err(format!("TRYAGAIN the users were not changed: {obstacle}"))
+                    Err(format!("TRYAGAIN the {} were not changed: {obstacle}", job.edit.subject()))
                 }
-                Stage::Waiting { .. } if job.asker.is_none() && guard.users().version > 0 => Ok(0),
+                Stage::Waiting { .. } if job.asker.is_none() && guard.users().is_stored => Ok(0),
                 Stage::Waiting { not_before, .. }
                     if now >= not_before && guard.freshness() == Freshness::Current =>
                 {
@@ -127,10 +127,10 @@ impl<A> Editor<A> {
         }
     }
 
-    /// Version 0 has the first password already, so storing it takes no rule.
+    /// A table without users has the first password already, so storing it takes no rule.
     fn offer_first_password(&mut self, guard: &Guard, now: Time) {
         if self.queue.is_empty()
-            && guard.users().version == 0
+            && !guard.users().is_stored
             && guard.policy().first_password.is_some()
         {
             self.push(

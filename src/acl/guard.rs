@@ -88,9 +88,7 @@ impl Guard {
     /// The node's settings were read again.
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = policy;
-        if self.users.version == 0 {
-            self.users = Users::first(policy.first_password);
-        }
+        self.users = self.users.clone().with_first_password(policy.first_password);
     }
 
     /// Takes what the reactor knows. A table that cannot be read lets nobody in.
@@ -99,7 +97,8 @@ impl Guard {
         if table.version <= self.users.version {
             return;
         }
-        if let Some(mut users) = Users::decode(table.version, &table.bytes) {
+        if let Some(users) = Users::decode(table.version, &table.bytes) {
+            let mut users = users.with_first_password(self.policy.first_password);
             users.share_unchanged(&self.users);
             self.users = users;
         } else {
@@ -167,7 +166,7 @@ impl Guard {
             return Err(LoginError::Outdated);
         }
         // A random key cannot be guessed, and a guesser on a node's host must not stop its forwarding.
-        let is_unguessable = name == NODE_USER && self.users.version > 0;
+        let is_unguessable = name == NODE_USER && self.users.is_stored;
         if self.throttle.holds(source, now) && !is_unguessable {
             return Err(LoginError::Throttled);
         }

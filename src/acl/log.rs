@@ -31,7 +31,7 @@ pub enum Reason {
 pub struct Event {
     /// What was refused.
     pub reason: Reason,
-    /// `toplevel`, `multi`, `native` or `admin`.
+    /// `toplevel`, `multi`, `lua`, `native` or `admin`.
     pub context: &'static str,
     /// The command, route, key or channel.
     pub object: Vec<u8>,

@@ -1,4 +1,4 @@
-//! The cluster's table of users, its bytes (`schema/users.md`), and edits to it.
+//! The cluster's table of users and settings, its bytes (`schema/users.md`), and edits to it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,12 +6,14 @@ use std::rc::Rc;
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::USER_TABLE_MAX;
+use sunstar_base::settings::{self, ClusterSettings};
 
 use crate::password::Digest;
 use crate::selector::{Catalogue, has_spaces};
 use crate::user::{DEFAULT_USER, User};
 
-const FORMAT: &[u8] = b"1";
+/// That of a table without settings, which programs before cluster version 5 read too.
+const PLAIN_FORMAT: &[u8] = b"1";
 /// Bytes of a name, at most: it has to fit a native client's handshake.
 pub(crate) const NAME_MAX: usize = 1_024;
 /// Rules of one user, at most. Checking a command may look at each.
@@ -22,10 +24,13 @@ const RULES_MAX: usize = 4_096;
 pub struct Users {
     /// 0 until the table is first stored.
     pub(crate) version: u64,
-    /// What a node presents when it forwards commands that it has checked. Random from version 1 on.
+    /// Whether the table has users. Until then each node goes by its own first password, also if settings are stored.
+    pub(crate) is_stored: bool,
+    /// What a node presents when it forwards commands that it has checked. Random once users are stored.
     pub(crate) node_key: Digest,
     /// Always includes the default user.
     by_name: BTreeMap<Vec<u8>, Rc<User>>,
+    settings: ClusterSettings,
 }
 
 /// A change to the table.
@@ -35,6 +40,8 @@ pub enum Edit {
     Set(Vec<u8>, Vec<Vec<u8>>),
     /// `ACL DELUSER`, with names.
     Delete(Vec<Vec<u8>>),
+    /// `CONFIG SET`, with the settings that change.
+    Configure(ClusterSettings),
 }
 
 impl Users {
@@ -42,12 +49,32 @@ impl Users {
     pub fn first(password: Option<Digest>) -> Self {
         let node_key = password.unwrap_or(Digest([0; 32])).derive(b"node");
         let user = User::unrestricted(DEFAULT_USER, 0, password);
-        Self { version: 0, node_key, by_name: [(user.name.clone(), Rc::new(user))].into() }
+        let (by_name, settings) =
+            ([(user.name.clone(), Rc::new(user))].into(), ClusterSettings::default());
+        Self { version: 0, is_stored: false, node_key, by_name, settings }
     }
 
-    /// Reads a table, unless the bytes are none.
+    /// The same table on a node with another first password.
+    pub(crate) fn with_first_password(self, password: Option<Digest>) -> Self {
+        if self.is_stored {
+            return self;
+        }
+        Self { version: self.version, settings: self.settings, ..Self::first(password) }
+    }
+
+    /// Reads a table, unless the bytes are none. One without users has those of a node without a password.
     pub fn decode(version: u64, bytes: &[u8]) -> Option<Self> {
-        let [FORMAT, key, ref records @ ..] = arguments_of(bytes)?[..] else { return None };
+        let items = arguments_of(bytes)?;
+        let (settings, rest) = match items[..] {
+            [PLAIN_FORMAT, ref rest @ ..] if !rest.is_empty() => (ClusterSettings::default(), rest),
+            [settings::FORMAT, settings, ref rest @ ..] => {
+                (ClusterSettings::decode(settings)?, rest)
+            }
+            _ => return None,
+        };
+        let &[key, ref records @ ..] = rest else {
+            return Some(Self { version, settings, ..Self::first(None) });
+        };
         let mut users = BTreeMap::new();
         for record in records {
             let [name, created, ref rules @ ..] = arguments_of(record)?[..] else { return None };
@@ -56,7 +83,13 @@ impl Users {
             users.insert(name.to_vec(), Rc::new(user));
         }
         let node_key = Digest(key.try_into().ok()?);
-        users.contains_key(DEFAULT_USER).then_some(Self { version, node_key, by_name: users })
+        users.contains_key(DEFAULT_USER).then_some(Self {
+            version,
+            is_stored: true,
+            node_key,
+            by_name: users,
+            settings,
+        })
     }
 
     /// Takes over from `earlier` the users that have not changed, so that their addresses tell that they have not.
@@ -76,7 +109,23 @@ impl Users {
                     .chain(user.rules()),
             )
         });
-        call_of([FORMAT.to_vec(), self.node_key.0.to_vec()].into_iter().chain(records))
+        let head = if self.settings.is_empty() {
+            vec![PLAIN_FORMAT.to_vec()]
+        } else {
+            vec![settings::FORMAT.to_vec(), self.settings.encode()]
+        };
+        let users = [self.node_key.0.to_vec()].into_iter().chain(records);
+        call_of(head.into_iter().chain(users.filter(|_| self.is_stored)))
+    }
+
+    /// Whether it has users of its own, and not just settings.
+    pub const fn is_stored(&self) -> bool {
+        self.is_stored
+    }
+
+    /// The cluster's settings.
+    pub const fn settings(&self) -> &ClusterSettings {
+        &self.settings
     }
 
     /// Rises with each edit.
@@ -99,7 +148,7 @@ impl Users {
         self.by_name.values().map(|user| &**user)
     }
 
-    /// The bytes of the next version, and how many users it deletes. `random` becomes the node key of version 1.
+    /// The bytes of the next version, and how many users it deletes. `random` becomes the node key of the first users.
     ///
     /// # Errors
     /// What Redis answers to such an edit.
@@ -109,8 +158,10 @@ impl Users {
         catalogue: Catalogue,
         random: [u8; 32],
     ) -> Result<(Vec<u8>, usize), String> {
-        let node_key = if self.version == 0 { Digest(random) } else { self.node_key };
-        let mut next = Self { version: self.version + 1, node_key, by_name: self.by_name.clone() };
+        let mut next = Self { version: self.version + 1, ..self.clone() };
+        if !self.is_stored && !matches!(edit, Edit::Configure(_)) {
+            (next.is_stored, next.node_key) = (true, Digest(random));
+        }
         let deleted = match edit {
             Edit::Set(name, rules) => next.set(name, rules, catalogue).map(|()| 0)?,
             Edit::Delete(names) if names.iter().any(|name| name == DEFAULT_USER) => {
@@ -119,6 +170,10 @@ impl Users {
             Edit::Delete(names) => {
                 names.iter().filter_map(|name| next.by_name.remove(name)).count()
             }
+            Edit::Configure(changes) => {
+                changes.iter().for_each(|(name, value)| next.settings.set(name, value));
+                0
+            }
         };
         let bytes = next.encode();
         if bytes.len() > USER_TABLE_MAX {
@@ -126,7 +181,11 @@ impl Users {
                 "ERR All users together may take {USER_TABLE_MAX} bytes: delete some first"
             ));
         }
-        debug_assert_eq!(Self::decode(next.version, &bytes), Some(next), "does not read back");
+        debug_assert_eq!(
+            Self::decode(next.version, &bytes),
+            Some(next.with_first_password(None)),
+            "does not read back"
+        );
         Ok((bytes, deleted))
     }
 
@@ -198,12 +257,26 @@ impl Edit {
                 )
             }
             Self::Delete(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
+            Self::Configure(changes) => {
+                changes.iter().fold("config set".to_owned(), |text, (name, value)| {
+                    format!("{text} {name} {value:?}")
+                })
+            }
         }
+    }
+
+    /// What it changes, for people.
+    pub(crate) const fn subject(&self) -> &'static str {
+        if matches!(self, Self::Configure(_)) { "settings" } else { "users" }
     }
 }
 
 impl fmt::Debug for Edit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if matches!(self, Self::Set(..)) { "acl setuser" } else { "acl deluser" })
+        f.write_str(match self {
+            Self::Set(..) => "acl setuser",
+            Self::Delete(_) => "acl deluser",
+            Self::Configure(_) => "config set",
+        })
     }
 }

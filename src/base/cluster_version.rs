@@ -144,6 +144,21 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
+    /// Whether the table of users also holds the cluster's settings, and leaders evict keys by them.
+    pub const fn has_settings(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether gateways answer questions about their clients for each other.
+    pub const fn lists_all_clients(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether a script's call names its client, and a group says what the script has done.
+    pub const fn observes_scripts(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether a group runs no command that follows one which it cannot run now.
     pub const fn stops_chains(self) -> bool {
         self.0 >= Self::FIFTH.0

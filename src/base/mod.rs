@@ -12,6 +12,8 @@ mod cluster_version;
 pub mod collections;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod decimal;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod eviction;
 #[doc(hidden)]
 pub mod float;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -33,6 +35,8 @@ pub mod resp;
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod scope;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod settings;
 pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;

@@ -28,6 +28,7 @@ pub mod grants;
 mod index;
 mod keys;
 pub mod rights;
+pub mod script_notes;
 pub mod signature;
 #[cfg(test)]
 mod tests;

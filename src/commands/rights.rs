@@ -71,7 +71,9 @@ impl Command {
     /// What it needs with these arguments, which include its names.
     pub fn needs<'a>(&'a self, args: &'a [&'a [u8]]) -> impl Iterator<Item = Need<'a>> + Clone {
         let keys = self.keys.iter().flat_map(move |keys| {
-            let access = self.access_to(keys, args).into();
+            // `PFCOUNT` is listed as Redis lists it, which caches the count in the key.
+            let access = KeyAccess::from(self.access_to(keys, args));
+            let access = KeyAccess { write: access.write && !self.reads(), ..access };
             let named = keys.find(args.len(), |at| args[at]);
             named
                 .map(move |at| Need::Key(args[at], access))
@@ -85,6 +87,13 @@ impl Command {
         };
         keys.chain(args.iter().copied().skip(1).take(count).map(need))
     }
+}
+
+/// Redis' error for a `SORT` with these arguments, whose user may not read what `pattern`, one of them, names.
+pub fn denial_of_pattern(args: &[&[u8]], pattern: &[u8]) -> String {
+    let option = args.windows(2).find(|pair| std::ptr::eq(pair[1], pattern)).map(|pair| pair[0]);
+    let option = if option.is_some_and(|it| it.eq_ignore_ascii_case(b"by")) { "BY" } else { "GET" };
+    format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")
 }
 
 impl KeyAccess {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_placement::{NodeInfo, ShardMap};
 
+use super::exporting::Exporter;
 use super::reloading::Reloader;
 use super::security::Security;
 
@@ -65,6 +66,8 @@ pub struct NodeConfig {
     pub security: Security,
     /// Where later versions of that come from.
     pub reloader: Reloader,
+    /// What makes the file for `SYNC`.
+    pub exporter: Option<Exporter>,
 }
 
 /// How cores use the kernel.
@@ -83,7 +86,7 @@ pub struct RespConfig {
     pub doors: Vec<RespDoor>,
     /// Whether `doors` serve every slot, whoever leads its group.
     pub forward: bool,
-    /// Further listeners, which always do. No client is redirected to them.
+    /// Further listeners, which always do. Only Sentinel sends clients to them.
     pub plain_doors: Vec<RespDoor>,
     /// What becomes of work on keys of several groups.
     pub cross_group: CrossGroup,
@@ -131,9 +134,18 @@ impl RespConfig {
 
     /// Where other nodes send cluster clients: the address of each door, with commas between.
     pub(super) fn advertised(&self) -> Option<String> {
-        let doors: Vec<&str> = self.doors.iter().map(|door| door.advertised.as_str()).collect();
-        (!doors.is_empty()).then(|| doors.join(","))
+        addresses_of(self.doors.iter())
     }
+
+    /// The same for clients of Sentinel.
+    pub(super) fn advertised_plain(&self) -> Option<String> {
+        addresses_of(self.listeners().filter(|(_, forwards)| *forwards).map(|(door, _)| door))
+    }
+}
+
+fn addresses_of<'a>(doors: impl Iterator<Item = &'a RespDoor>) -> Option<String> {
+    let addresses: Vec<&str> = doors.map(|door| door.advertised.as_str()).collect();
+    (!addresses.is_empty()).then(|| addresses.join(","))
 }
 
 /// A single node for tests. These are not the program's defaults: its table of settings overwrites them.
@@ -172,6 +184,7 @@ impl Default for NodeConfig {
             resp: None,
             security: Security::default(),
             reloader: Reloader::default(),
+            exporter: None,
         }
     }
 }

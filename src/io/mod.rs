@@ -18,6 +18,7 @@ pub mod bench;
 mod config;
 mod data_dir;
 mod disk;
+mod exporting;
 mod node;
 mod reloading;
 mod ring;
@@ -33,6 +34,7 @@ pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };
 pub use disk::{segment_of, snapshot_of};
+pub use exporting::Exporter;
 pub use node::{DiskProfile, Finding, Grade, check_machine};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,

@@ -193,6 +193,11 @@ const DATA: &[Family] = &[
         "Keys that expired while this node led their group",
         Sum(|it| it.status.expired_keys),
     ),
+    counter(
+        "sunstar_evicted_keys",
+        "Keys that were evicted while this node led their group",
+        Sum(|it| it.status.evicted_keys),
+    ),
     gauge(
         "sunstar_sessions",
         "Native sessions in the groups that this node leads",

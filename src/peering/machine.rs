@@ -47,6 +47,8 @@ pub struct Settings {
     pub election_timeout: Micros,
     /// Where Redis clients reach the node, separated by commas.
     pub resp_address: Option<String>,
+    /// The same of the listeners that serve every key.
+    pub plain_address: Option<String>,
     /// Encodes a map for a node that was removed.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
 }
@@ -66,6 +68,8 @@ pub struct PeerNode {
     pub smp: u16,
     /// Where Redis clients reach it.
     pub resp_address: Option<String>,
+    /// The same of the listeners that serve every key.
+    pub plain_address: Option<String>,
     /// On core 0: how far its clock is ahead, once it has answered a ping.
     pub clock: Option<ClockOffset>,
     /// On core 0: how long its last answer to a ping took.

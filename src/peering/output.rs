@@ -69,8 +69,8 @@ pub struct Reached {
 /// What core 0 tells the other cores, unless noted otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
-    /// A node is up, and serves Redis clients at these addresses.
-    Up(Reached, Option<String>),
+    /// A node is up, and serves Redis clients at these addresses: those for cluster clients, and the plain ones.
+    Up(Reached, [Option<String>; 2]),
     /// A node is down.
     Down(NodeId),
     /// Another incarnation of a node is accepted.

@@ -7,7 +7,7 @@ use crate::blocking::{Blocking, PERSISTENCE};
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::node::{Settings, View};
-use crate::node_wide::{Inquiries, Monitors};
+use crate::node_wide::{Inquiries, Monitors, Sentinel};
 use crate::plan::{Steps, Way};
 use crate::protocol::Verdict;
 use crate::pubsub::PubSub;
@@ -29,6 +29,7 @@ pub struct Gateway {
     pub(crate) scripts: Scripts,
     pub(crate) inquiries: Inquiries,
     pub(crate) monitors: Monitors,
+    pub(crate) sentinel: Sentinel,
     pub(crate) tracker: Tracker,
     pub(crate) barriers: Barriers,
     pub(crate) blocking: Blocking,
@@ -48,6 +49,7 @@ impl Gateway {
             scripts: Scripts::default(),
             inquiries: Inquiries::default(),
             monitors: Monitors::default(),
+            sentinel: Sentinel::default(),
             tracker: Tracker::default(),
             barriers: Barriers::default(),
             blocking: Blocking::default(),

@@ -54,7 +54,7 @@ fn view(leader: impl Fn(u32) -> Option<u64>) -> View {
     let map = ShardMap::initial((1..=3).map(info).collect(), 3).expect("three nodes");
     let node = |id: u64| {
         let resp_address = Some(format!("h{id}:637{id}"));
-        NodeView { resp_address, is_up: true, since: Time(0) }
+        NodeView { plain_address: resp_address.clone(), resp_address, is_up: true, since: Time(0) }
     };
     View {
         cluster: ClusterId(7),
@@ -187,7 +187,10 @@ impl Door {
                     self.gateway.users_edited(ticket, answer, self.now);
                 }
                 Output::PubSub(message) => self.broker(message),
-                Output::Hold { .. } | Output::TellChanges { .. } => {}
+                Output::Export { ticket, .. } => {
+                    self.gateway.exported(ticket, Err("there is no disk".to_owned()), self.now);
+                }
+                Output::Hold { .. } | Output::TellChanges { .. } | Output::Purge => {}
                 Output::Tell { core, message } => self.letters.push((core, message)),
             }
         }

@@ -55,7 +55,7 @@ pub fn main() -> ExitCode {
         }
     }
     let done = match (name, matches.subcommand()) {
-        ("start", _) => node::start::run(file, matches),
+        ("start", _) => node::start::run(file, matches, backup::export_for_sync),
         ("dev", _) => dev::run(matches),
         ("import", _) => migration::import(matches),
         ("export", _) => backup::export(matches),

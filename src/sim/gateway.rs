@@ -146,8 +146,10 @@ impl Process {
             }
             Output::PubSub(message) => self.core(core).step(reach.now, Input::PubSub(message)),
             // These only bound the memory of sockets, which is not simulated.
-            Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
-            Output::EditUsers { .. } => unreachable!("no simulated client sends ACL"),
+            Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } | Output::Purge => {}
+            Output::EditUsers { .. } | Output::Export { .. } => {
+                unreachable!("no simulated client administers")
+            }
             Output::Core(action) => unreachable!("the transport routes {action:?} itself"),
         }
     }
@@ -207,12 +209,18 @@ impl Core {
         if is_same {
             return None;
         }
-        let me =
-            NodeView { resp_address: Some(Port::Redis.of(old.node)), is_up: true, since: Time(0) };
+        let me = NodeView {
+            resp_address: Some(Port::Redis.of(old.node)),
+            is_up: true,
+            ..NodeView::default()
+        };
         let mut nodes = BTreeMap::from([(old.node, me)]);
         for (&id, peer) in peers {
             let resp_address = peer.resp_address.clone();
-            nodes.insert(id, NodeView { resp_address, is_up: peer.up, since: peer.since });
+            nodes.insert(
+                id,
+                NodeView { resp_address, plain_address: None, is_up: peer.up, since: peer.since },
+            );
         }
         Some(View { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
     }

@@ -382,6 +382,7 @@ fn peering_settings(config: &ReactorConfig) -> sunstar_peering::Settings {
         smp,
         election_timeout,
         resp_address,
+        plain_address: None,
         encode_map,
     }
 }

@@ -96,6 +96,8 @@ pub struct PeerHelloReply {
     pub map: Option<(u64, Vec<u8>)>,
     /// Where clients of Redis reach the sender, `host:port`, with commas between several.
     pub resp_address: Option<String>,
+    /// The same of the listeners that serve every key.
+    pub plain_address: Option<String>,
 }
 
 /// The failure detector's question; its answer bears the same number.
@@ -273,6 +275,7 @@ impl PeerHelloReply {
             map: self.map.as_ref().map(|(_, map)| body.create_vector(map)),
             epoch: self.map.as_ref().map_or(0, |(epoch, _)| *epoch),
             resp_address: self.resp_address.as_deref().map(|text| body.create_string(text)),
+            plain_address: self.plain_address.as_deref().map(|text| body.create_string(text)),
         };
         let root = schema::PeerHelloReply::create(body, &args);
         encoder.finish(FrameKind::PeerHelloReply, root, out);
@@ -294,6 +297,7 @@ impl PeerHelloReply {
             refusal: reply.refusal().map(str::to_owned),
             map: reply.map().map(|map| (reply.epoch(), map.bytes().to_vec())),
             resp_address: reply.resp_address().map(str::to_owned),
+            plain_address: reply.plain_address().map(str::to_owned),
         })
     }
 }

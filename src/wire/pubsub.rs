@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use sunstar_base::call::push_argument as push_blob;
 use sunstar_base::limits::VALUE_MAX;
+use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 use sunstar_base::{GroupId, Micros};
 
 use super::WireError;
 use super::backup::Fields;
 
-/// Bytes of channel names in one acknowledgement, at most.
-pub const NAMES_MAX: usize = 2 << 20;
+/// Bytes of names in one acknowledgement, at most: the lines of some 25,000 clients.
+pub const NAMES_MAX: usize = 8 << 20;
 
 /// Bytes of a batch, at most, apart from a [long message](Batch::long_message): well within a frame between nodes.
 pub const BATCH_MAX: usize = 6 << 20;
@@ -43,6 +44,16 @@ pub struct Notifications {
 }
 
 impl Notifications {
+    /// What this version of the cluster's settings says, if anything. It wins over every value that was not stored.
+    pub fn stored(version: u64, settings: &ClusterSettings) -> Option<Self> {
+        let letters = settings.get(KEYSPACE_EVENTS)?.bytes().filter(u8::is_ascii);
+        Some(Self {
+            stamp: 1 << 63 | version,
+            letters: letters.fold(0, |letters, letter| letters | 1 << letter),
+            spread: settings.get(SPREAD_EVENTS) == Some("yes"),
+        })
+    }
+
     /// Whether it has this ASCII letter.
     pub const fn has(&self, letter: u8) -> bool {
         self.letters >> letter & 1 == 1
@@ -66,6 +77,8 @@ pub enum Request<'a> {
     Begin(BatchId, Kind, &'a [u8], u32),
     /// Its bytes from this offset on. With the last ones, deliver it and count the receivers.
     Piece(BatchId, u32, &'a [u8]),
+    /// Do to your clients what this `CLIENT` command does, which the client with this ID has sent as these bytes.
+    Clients(u64, &'a [u8]),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -80,7 +93,7 @@ pub struct Batch {
 pub struct Answer {
     /// Receivers or subscribers.
     pub count: u32,
-    /// The result of [`Request::List`].
+    /// The result of [`Request::List`], or the lines of [`Request::Clients`].
     pub names: BTreeSet<Vec<u8>>,
     /// Names were left out, for [`NAMES_MAX`].
     pub is_partial: bool,
@@ -179,6 +192,11 @@ impl Batch {
                 id.write(out);
                 out.extend(offset.to_le_bytes());
                 push_blob(out, bytes);
+            }
+            Request::Clients(asker, command) => {
+                out.push(7);
+                out.extend(asker.to_le_bytes());
+                push_blob(out, command);
             }
         }
         self.count += 1;
@@ -324,6 +342,7 @@ fn read_request<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, WireError> {
             Request::Begin(BatchId::read(fields)?, kind, channel, fields.u32()?)
         }
         6 => Request::Piece(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
+        7 => Request::Clients(fields.u64()?, fields.blob()?),
         tag => return Err(unknown("request", tag)),
     })
 }
@@ -352,6 +371,7 @@ mod tests {
             Request::Lost(Micros(4)),
             Request::Begin(ID, Kind::Channel, b"news", 5 << 20),
             Request::Piece(ID, 1 << 20, b"bytes"),
+            Request::Clients(5, b"command"),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
             let packet = Packet::Batch(ID, request.into());

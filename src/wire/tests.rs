@@ -229,6 +229,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         refusal,
         map,
         resp_address: Some("host:6379".to_owned()),
+        plain_address: Some("host:6380".to_owned()),
     };
     let replaced = vec![Replaced { node, incarnation, generation: 1 }];
     let ping = Ping { number: 8, replaced, ..Ping::default() };

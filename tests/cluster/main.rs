@@ -39,6 +39,7 @@ mod rot;
 mod routing;
 #[cfg(test)]
 mod security;
+mod settings;
 mod skipping;
 mod starts;
 mod support;

@@ -1,6 +1,7 @@
 //! Clients of Redis at the gateway of one node, or of each, before real reactors.
 
 mod gateways;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ pub(crate) struct Door {
     /// The gateways of other nodes, and the node of each client that has chosen one.
     others: BTreeMap<NodeId, Gateway>,
     homes: BTreeMap<ConnectionId, NodeId>,
+    keepers: BTreeMap<NodeId, users::Keeper>,
     /// By the gateway's node and its name for the connection.
     links: BTreeMap<(NodeId, ConnectionId), Link>,
     links_made: u64,
@@ -130,6 +132,7 @@ impl Door {
             settings,
             others,
             homes,
+            keepers: BTreeMap::new(),
             links,
             links_made,
             stalled,
@@ -293,6 +296,7 @@ impl Door {
     /// The gateway dies with its clients, and a new one starts. `is_noticed`: the nodes see its connections close.
     pub(crate) fn restart(&mut self, is_noticed: bool) {
         self.drop_links(FIRST, is_noticed);
+        self.keepers.remove(&FIRST);
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
         self.gateway.see_version(self.cluster.reactor(NodeId(1)).cluster_version());
         self.gateway.enable_barriers();
@@ -316,6 +320,7 @@ impl Door {
         self.cluster.round();
         self.is_deaf &= self.deaf_after.is_some();
         for at in self.gateways() {
+            self.keep_users(at);
             self.turn(at);
         }
     }
@@ -364,7 +369,11 @@ impl Door {
         let now = self.cluster.now;
         while let Some(output) = self.at(at).poll() {
             match output {
-                Output::EditUsers { .. } => unreachable!("no client sends ACL"),
+                Output::EditUsers { ticket, request } => {
+                    let (author, edit) = *request;
+                    self.keepers.entry(at).or_default().editor.request(ticket, author, edit, now);
+                }
+                Output::Export { .. } => unreachable!("no client sends SYNC"),
                 Output::Core(Action::Connect { connection, address }) => {
                     let mut nodes = self.cluster.map().nodes.iter();
                     let node = nodes.find(|node| node.client_address == address);
@@ -395,7 +404,10 @@ impl Door {
                     self.closed.push(connection);
                     self.at(at).closed(connection);
                 }
-                Output::Pause { .. } | Output::Resume { .. } | Output::Hold { .. } => {}
+                Output::Pause { .. }
+                | Output::Resume { .. }
+                | Output::Hold { .. }
+                | Output::Purge => {}
                 Output::TellChanges { wanted } => {
                     self.cluster.step(at, Input::TellChanges { wanted });
                 }
@@ -452,7 +464,8 @@ fn view(cluster: &Cluster) -> View {
     let leader = |group: GroupId| Some((group, cluster.leader(group)?));
     let node = |id: NodeId| {
         let resp_address = Some(format!("h{id}:6379"));
-        (id, NodeView { resp_address, is_up: true, since: Time(0) })
+        let plain_address = resp_address.clone();
+        (id, NodeView { resp_address, plain_address, is_up: true, ..NodeView::default() })
     };
     View {
         cluster: ClusterId(7),

@@ -17,13 +17,16 @@ mod across_values;
 mod across_waiters;
 mod collections;
 mod consumer_groups;
+mod eviction;
 mod fields;
 mod fourth_version;
 mod histories;
 mod leaving;
 mod one_group;
 mod rivals;
+mod settings;
 mod sizes;
+mod tools;
 
 use super::front_door::Door;
 

@@ -96,7 +96,7 @@ impl Clients {
         let keys = (0_u64..u64::MAX).map(|number| format!("{number:016}"));
         let keys = keys.filter(|key| !options.local || is_led_here(key));
         let keys = keys.take(KEYS_MAX.min(VALUES_MAX / options.value_size.max(1))).collect();
-        let up = NodeView { resp_address: None, is_up: true, since: Time(0) };
+        let up = NodeView { is_up: true, ..NodeView::default() };
         let view = View {
             cluster: ClusterId(7),
             node: own,

@@ -53,6 +53,8 @@ family! {
     CALL_SLOTHASH("slothash", -1, [READONLY], Safe, "", "Returns the hash of a slot's content.") {}
     CALL_SPUBLISH("spublish", 3, [WRITE ELEMENTS], Safe, "", "SPUBLISH from a script.")
         { channels: Channels::First, version: ClusterVersion::THIRD }
+    CALL_STOPPED("stopped", 1, [READONLY], Safe, "", "Says how long ago a script was stopped at its limit.")
+        { version: ClusterVersion::FIFTH }
     CALL_SWAPSLOTS("swapslots", 3, [WRITE], Safe, "", "Swaps two databases from a slot on.")
         { version: ClusterVersion::THIRD }
     CALL_UNWATCH("unwatch", -3, [WRITE], Safe, "", "Releases the marks of watched keys.")

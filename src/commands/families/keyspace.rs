@@ -29,7 +29,10 @@ family! {
     SCAN("scan", -2, [READONLY], Safe, "2.8.0", "Iterates over the key names in the database.")
         { synopsis: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
           tips: &[NONDETERMINISTIC, SPECIAL_REQUEST, SPECIAL_RESPONSE], in_scripts: Runs }
-    WAIT("wait", 3, [NOSCRIPT], Safe, "3.0.0",
+    WAIT("wait", 3, [], Safe, "3.0.0",
         "Blocks until the asynchronous replication of all preceding write commands sent by the connection is completed.")
-        { synopsis: "numreplicas timeout", topics: Categories::CONNECTION, tips: &[ALL_SHARDS, AGG_MIN] }
+        { synopsis: "numreplicas timeout", topics: Categories::CONNECTION, tips: &[ALL_SHARDS, AGG_MIN], in_scripts: Runs }
+    WAITAOF("waitaof", 4, [], Safe, "7.2.0", "Says on how many nodes the connection's writes are durable.")
+        { synopsis: "numlocal numreplicas timeout", topics: Categories::CONNECTION, tips: &[ALL_SHARDS, AGG_MIN],
+          in_scripts: Runs, version: ClusterVersion::FIFTH }
 }

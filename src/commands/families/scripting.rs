@@ -27,7 +27,7 @@ family! {
         FUNCTION_FLUSH("function|flush", -2, [WRITE NOSCRIPT], Safe, "7.0.0", "Deletes all libraries and functions.")
             { synopsis: "[flush-type: ASYNC | SYNC]", tips: &[ALL_SHARDS, ALL_SUCCEEDED] }
         FUNCTION_KILL("function|kill", 2, [NOSCRIPT ALLOW_BUSY], Safe, "7.0.0",
-            "Fails: functions end at their limits.")
+            "Waits until a running function was stopped at its limit.")
             { tips: &[ALL_SHARDS, ONE_SUCCEEDED] }
         FUNCTION_LIST("function|list", -2, [NOSCRIPT], Safe, "7.0.0", "Returns information about all libraries.")
             { synopsis: "[LIBRARYNAME library-name-pattern] [WITHCODE]", tips: &[UNORDERED] }
@@ -49,7 +49,8 @@ family! {
             { synopsis: "sha1 ...", tips: &[ALL_SHARDS, AGG_AND] }
         SCRIPT_FLUSH("script|flush", -2, [NOSCRIPT], Safe, "2.6.0", "Removes all scripts.")
             { synopsis: "[flush-type: ASYNC | SYNC]", tips: &[ALL_NODES, ALL_SUCCEEDED] }
-        SCRIPT_KILL("script|kill", 2, [NOSCRIPT ALLOW_BUSY], Safe, "2.6.0", "Fails: scripts end at their limits.")
+        SCRIPT_KILL("script|kill", 2, [NOSCRIPT ALLOW_BUSY], Safe, "2.6.0",
+            "Waits until a running script was stopped at its limit.")
             { tips: &[ALL_SHARDS, ONE_SUCCEEDED] }
         SCRIPT_LOAD("script|load", 3, [NOSCRIPT STALE], Safe, "2.6.0", "Stores a script for the whole cluster.")
             { synopsis: "script", tips: &[ALL_NODES, ALL_SUCCEEDED] }

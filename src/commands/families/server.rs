@@ -41,6 +41,11 @@ family! {
         ACL_HELP("acl|help", 2, [LOADING STALE], Safe, "6.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]
+    BGREWRITEAOF("bgrewriteaof", 1, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "1.0.0",
+        "Does nothing: logs are compacted by themselves.")
+        { version: ClusterVersion::FIFTH }
+    BGSAVE("bgsave", -1, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "1.0.0", "Does nothing: every write is durable.")
+        { synopsis: "[SCHEDULE]", version: ClusterVersion::FIFTH }
     COMMAND("command", -1, [LOADING STALE], Safe, "2.8.13", "Returns detailed information about all commands.")
         { topics: Categories::CONNECTION, tips: &[UNORDERED] } [
         COMMAND_COUNT("command|count", 2, [LOADING STALE], Safe, "2.8.13", "Returns a count of commands.") {}
@@ -70,7 +75,7 @@ family! {
             "Resets the server's statistics.")
             { tips: &[ALL_NODES, ALL_SUCCEEDED] }
         CONFIG_REWRITE("config|rewrite", 2, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "2.8.0",
-            "Persists the effective configuration to file.")
+            "Makes this node's settings those of the cluster.")
             { tips: &[ALL_NODES, ALL_SUCCEEDED] }
         CONFIG_SET("config|set", -4, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "2.0.0",
             "Sets configuration parameters in-flight.")
@@ -87,7 +92,7 @@ family! {
         { synopsis: "[flush-type: ASYNC | SYNC]", topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, ALL_SUCCEEDED],
           in_scripts: Runs }
     INFO("info", -1, [LOADING STALE], Dangerous, "1.0.0", "Returns information and statistics about the server.")
-        { synopsis: "[section ...]", tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE] }
+        { synopsis: "[section ...]", tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE], in_scripts: Runs }
     LASTSAVE("lastsave", 1, [LOADING STALE FAST], Dangerous, "1.0.0",
         "Returns the Unix timestamp of the last successful save to disk.")
         { topics: Categories::ADMIN, tips: &[NONDETERMINISTIC] }
@@ -138,8 +143,40 @@ family! {
     ]
     MONITOR("monitor", 1, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "1.0.0",
         "Listens for all requests received by the server in real-time.") {}
+    REPLCONF("replconf", -1, [ADMIN NOSCRIPT LOADING STALE ALLOW_BUSY UNAUDITED], Dangerous, "3.0.0",
+        "Says what a following SYNC is to send.")
+        { synopsis: "[(option value) ...]", version: ClusterVersion::FIFTH }
     ROLE("role", 1, [NOSCRIPT LOADING STALE FAST], Dangerous, "2.8.12", "Returns the replication role.")
         { topics: Categories::ADMIN }
+    SAVE("save", 1, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "1.0.0", "Does nothing: every write is durable.")
+        { version: ClusterVersion::FIFTH }
+    SENTINEL("sentinel", -2, [], Safe, "2.8.4", "A container for Redis Sentinel commands.")
+        { version: ClusterVersion::FIFTH } [
+        SENTINEL_CKQUORUM("sentinel|ckquorum", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.4",
+            "Says whether this node reaches a majority.")
+            { synopsis: "master-name" }
+        SENTINEL_GET_MASTER_ADDR_BY_NAME("sentinel|get-master-addr-by-name", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous,
+            "2.8.4", "Returns the address of a node that serves every key.")
+            { synopsis: "master-name" }
+        SENTINEL_MASTER("sentinel|master", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.4",
+            "Describes that node.")
+            { synopsis: "master-name" }
+        SENTINEL_MASTERS("sentinel|masters", 2, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.4",
+            "Describes that node under each of the cluster's names.") {}
+        SENTINEL_MYID("sentinel|myid", 2, [ADMIN LOADING STALE UNAUDITED], Dangerous, "6.2.0",
+            "Returns the ID of this node.") {}
+        SENTINEL_REPLICAS("sentinel|replicas", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "5.0.0",
+            "Returns nothing: no node is only a replica.")
+            { synopsis: "master-name" }
+        SENTINEL_SENTINELS("sentinel|sentinels", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.4",
+            "Describes the other nodes.")
+            { synopsis: "master-name" }
+        SENTINEL_SLAVES("sentinel|slaves", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.0",
+            "Returns nothing: no node is only a replica.")
+            { synopsis: "master-name" }
+        SENTINEL_HELP("sentinel|help", 2, [LOADING STALE], Safe, "6.2.0",
+            "Returns helpful text about the different subcommands.") {}
+    ]
     SLOWLOG("slowlog", -2, [], Safe, "2.2.12", "A container for slow log commands.") {} [
         SLOWLOG_GET("slowlog|get", -2, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.2.12",
             "Returns the slow log's entries.")
@@ -155,6 +192,8 @@ family! {
     ]
     SWAPDB("swapdb", 3, [WRITE FAST], Dangerous, "4.0.0", "Swaps two databases.")
         { synopsis: "index1 index2", topics: Categories::KEYSPACE, in_scripts: Runs }
+    SYNC("sync", 1, [ADMIN NOSCRIPT], Dangerous, "1.0.0", "Sends one moment of the cluster as an RDB file.")
+        { version: ClusterVersion::FIFTH }
     TIME("time", 1, [LOADING STALE FAST], Safe, "2.6.0", "Returns the server time.")
         { tips: &[NONDETERMINISTIC], in_scripts: Runs }
 }

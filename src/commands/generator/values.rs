@@ -40,6 +40,7 @@ pub(super) fn draw(command: &Command, name: &str, all: &[&str], random: &mut Rng
         (_, "offset") => &["0", "1", "300"],
         (_, "cursor" | "index1") => &["0"],
         (_, "db" | "index2") => &["1"],
+        (Id::WAIT | Id::WAITAOF, "timeout") => &["1"],
         (_, "timeout") => &["0.02", "0.2"],
         (_, "seconds") => &["100000000"],
         (_, "milliseconds") => &["100000000000"],

@@ -19,7 +19,7 @@ pub fn reset_default_user(
     password: Digest,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let stored = read_users(&config.data_dir, config.cluster)?;
-    let users = Users::decode(stored.version, &stored.bytes).ok_or(
+    let users = Users::decode(stored.version, &stored.bytes).filter(Users::is_stored).ok_or(
         "this node has stored no users: check --data-dir, or just start it with --password-file",
     )?;
     let _lock = DataDir::open_formatted(config)?;

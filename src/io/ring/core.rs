@@ -13,6 +13,7 @@ use super::authentication::Authentication;
 use super::buffers::clients_max;
 use super::dealer::Dealer;
 use super::dialling::Dialler;
+use super::exports::Sending;
 use super::gather::Gather;
 use super::keeper::Keeper;
 use super::listeners::{Listeners, Listening};
@@ -20,6 +21,7 @@ use super::lookout::Lookout;
 use super::mesh::Mesh;
 use super::meters::Meters;
 use super::parting::Parting;
+use super::purging::Purging;
 use super::questions::Questions;
 use super::replaying::Replaying;
 use super::resp_listener::RespListener;
@@ -52,6 +54,8 @@ pub(crate) struct Core {
     /// For Redis clients, if the node serves them. Otherwise from when `lookout` asks for it.
     pub(super) resp: Option<Box<RespListener>>,
     pub(super) lookout: Lookout,
+    pub(super) sending: Option<Sending>,
+    pub(super) purging: Purging,
     pub(super) gather: Gather<(Token, Role)>,
     /// Until all cores have applied their logs.
     pub(super) replaying: Option<Replaying>,
@@ -107,6 +111,7 @@ impl Core {
             smp: config.cores(),
             election_timeout: config.election_timeout,
             resp_address: config.resp.as_ref().and_then(RespConfig::advertised),
+            plain_address: config.resp.as_ref().and_then(RespConfig::advertised_plain),
             encode_map,
         };
         mesh.listen_on(&ring)?;
@@ -127,6 +132,8 @@ impl Core {
                 .as_ref()
                 .map(|resp| Box::new(RespListener::new(&node, resp, id.0, map.clone(), &auth))),
             lookout: Lookout::default(),
+            sending: None,
+            purging: Purging::default(),
             peering: Peering::new(settings, map, incarnations),
             gather: Gather::new(),
             parting: Parting::default(),

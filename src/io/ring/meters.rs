@@ -43,7 +43,7 @@ impl Meters {
     }
 
     /// The kernel keeps the thread's CPU time anyway, so no turn reads a clock for this.
-    fn busy(&self) -> Micros {
+    pub(super) fn busy(&self) -> Micros {
         let cpu = clock_gettime(ClockId::ThreadCPUTime);
         let cpu = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1_000).cast_unsigned();
         self.busy.update(|before| before.max(Micros(cpu.saturating_sub(self.polled.0))));

@@ -13,6 +13,7 @@ use super::letter::Letter;
 use super::resp_listener::{KEEPALIVE_SECONDS, figures_of};
 use super::role::CloseReason;
 use super::sockets::Token;
+use crate::system::allocator;
 
 impl Core {
     pub(super) fn resp_connected(&mut self, token: Token) {
@@ -102,6 +103,8 @@ impl Core {
             Output::EditUsers { ticket, request } => {
                 self.mesh.send(CoreId(0), Letter::EditUsers { ticket, request });
             }
+            Output::Export { ticket, connection } => self.begin_export(ticket, connection),
+            Output::Purge => allocator::purge(),
             Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
             Output::Core(_) => unreachable!("the transport routes the client core"),

@@ -166,12 +166,18 @@ fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: &Node
         if id == config.node {
             return NodeView {
                 resp_address: config.resp.as_ref().and_then(RespConfig::advertised),
+                plain_address: config.resp.as_ref().and_then(RespConfig::advertised_plain),
                 is_up: true,
                 since: Time(0),
             };
         }
         let peer = peering.nodes().get(&id).cloned().unwrap_or_default();
-        NodeView { resp_address: peer.resp_address, is_up: peer.up, since: peer.since }
+        NodeView {
+            resp_address: peer.resp_address,
+            plain_address: peer.plain_address,
+            is_up: peer.up,
+            since: peer.since,
+        }
     };
     let leader = |group: GroupId| Some((group, reactor.nearest_leader_of(group)?));
     View {
@@ -232,6 +238,7 @@ fn totals_of(reactor: &Reactor) -> NodeFigures {
             .map(|group| group.expiring_keys.saturating_mul(group.expiring_in_ms))
             .fold(0, u64::saturating_add),
         expired_keys: status.expired_keys,
+        evicted_keys: status.evicted_keys,
         held_keys: status.groups.iter().map(|group| group.keys).sum(),
         state_bytes: status.state_bytes,
         full_cores: u64::from(status.disk_full),

@@ -13,7 +13,7 @@ use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::security::Port;
-use crate::system::Completion;
+use crate::system::{Completion, allocator};
 
 /// Letters taken from one core in one turn, at most.
 const LETTERS_MAX: usize = 1_024;
@@ -238,6 +238,12 @@ impl Core {
         self.pump_peering();
         // What failed for want of descriptors or disk space is tried again.
         self.take_rare_events();
+        self.pump_export();
+        if self.purging.is_period_over(self.now)
+            && self.purging.is_due(self.now, self.meters.busy(), self.reactor.held_bytes())
+        {
+            allocator::purge();
+        }
         if let Some(listener) = &mut self.resp {
             listener.tick(self.now, &self.node, &self.reactor, &self.peering);
             if listener.transport.gateway.is_busy() {

@@ -1,5 +1,6 @@
 //! Safe wrappers of the kernel's interfaces. Nothing here knows about the server.
 
+pub(super) mod allocator;
 mod bell;
 mod block_memory;
 pub(super) mod calls;

@@ -55,6 +55,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) brings_data: bool,
     /// Whether a script runs the current command.
     pub(crate) is_scripted: bool,
+    /// Whether its keys count as used (`uses`).
+    pub(crate) touches: bool,
     /// What its scripts have read, if its client wants to know.
     pub(crate) read_keys: Option<ReadKeys>,
     /// The sources that the call's scripts name.
@@ -155,6 +157,7 @@ impl<'a> Keyspace<'a> {
             working_bytes: 0,
             brings_data: false,
             is_scripted: false,
+            touches: true,
             read_keys: None,
             sources: BTreeMap::new(),
             attempt: Attempt::Only,

@@ -15,6 +15,7 @@ pub(crate) mod number;
 pub(crate) mod remote;
 pub(crate) mod reply;
 pub(crate) mod usage;
+mod uses;
 pub(crate) mod version4;
 pub(crate) mod wait;
 pub(crate) mod whole;

@@ -54,6 +54,9 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     {
         space.slot = Slot::of_key(key);
     }
+    if space.tables().notes_use() {
+        space.touch_keys(args);
+    }
     if space.tables().recorder().wants_keys() {
         return notifications::observe(space, args, |space| handler(space, args, reply));
     }
@@ -107,6 +110,7 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_SCANSLOTS => slots::scan_on,
         CallCommand::CALL_SESSION => once::session,
         CallCommand::CALL_SLOTHASH => load::hash,
+        CallCommand::CALL_STOPPED => scripts::stopped,
         CallCommand::CALL_SWAPSLOTS => slots::swap_on,
         CallCommand::CALL_UNWATCH => watch::unwatch,
         CallCommand::CALL_VERSION => watch::version,

@@ -1,6 +1,6 @@
 //! What entries and reads leave for the host to take: events, changed keys, served waiters and counts.
 
-use sunstar_base::Change;
+use sunstar_base::{Change, WallTime};
 use sunstar_store::effects::{Changes, Event};
 use sunstar_txn::locks::FREE;
 
@@ -8,6 +8,7 @@ use super::Machine;
 use crate::api::lookups::Lookups;
 use crate::commands::blocking::lost;
 use crate::locks::queue;
+use crate::state::script_notes::Stop;
 
 impl Machine {
     /// From now on records nothing, or messages and these classes of keyspace events: for each, the bit with the ASCII
@@ -39,6 +40,20 @@ impl Machine {
     /// What calls looked up since this was last asked.
     pub fn take_lookups(&self) -> Lookups {
         self.state().lookups.take()
+    }
+
+    /// Adds to `notes` what scripts have done since the last time, if somebody wants it (`schema/scripts.md`).
+    #[inline]
+    pub fn drain_script_notes(&mut self, notes: Option<&mut Vec<u8>>) {
+        self.state_mut().script_notes.get_mut().drain(notes);
+    }
+
+    /// Suspended work has ended, at the log time `now`. If a script was stopped, `SCRIPT KILL` wants to know when.
+    pub fn note_resumed(&mut self, now: WallTime) {
+        let last_stop = &mut self.state_mut().script_notes.get_mut().last_stop;
+        if *last_stop == Stop::JustNow {
+            *last_stop = Stop::At(now.0 / 1_000);
+        }
     }
 
     /// How many calls have used keys of several slots since this was last asked. It is no part of the state.

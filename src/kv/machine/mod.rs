@@ -3,6 +3,7 @@
 mod atomic;
 pub(crate) mod batch;
 mod effects;
+mod eviction;
 mod movement;
 mod outline;
 pub(crate) mod slices;
@@ -308,7 +309,10 @@ impl Machine {
             && is_open(self.tables(), at, key, LockMode::Shared)
             || makes(Mistake::FrozenRead) && frozen()
             || makes(Mistake::HeldSlotRead) && self.tables().owns(at.slot);
-        let value = || self.tables().live_at(at, Name::of_key(key));
+        let value = || {
+            self.tables().touch(at, Name::of_key(key));
+            self.tables().live_at(at, Name::of_key(key))
+        };
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod held_replies;
 pub(crate) mod metadata;
 pub(crate) mod reply_parts;
 pub(crate) mod scratches;
+pub(crate) mod script_notes;
 pub(crate) mod session;
 pub(crate) mod sources;
 pub(crate) mod transactions;
@@ -18,6 +19,7 @@ use sunstar_store::slots::{Ownership, Savepoint, SlotTables};
 
 use self::held_replies::HeldReplies;
 use self::scratches::Scratches;
+use self::script_notes::ScriptNotes;
 use self::sources::Sources;
 use crate::api::allowance::Room;
 use crate::api::lookups::Lookups;
@@ -31,6 +33,7 @@ pub(crate) struct State {
     pub(crate) read_sources: RefCell<Sources>,
     /// What calls looked up since that was last asked.
     pub(crate) lookups: Cell<Lookups>,
+    pub(crate) script_notes: RefCell<ScriptNotes>,
     /// Calls that have used keys of several slots, since the host last asked. Only for statistics.
     pub(crate) multi_slot_calls: Cell<u64>,
     /// The token and reply of each waiter that the current entry has served.
@@ -70,6 +73,7 @@ impl State {
             sources: Sources::default(),
             read_sources: RefCell::default(),
             lookups: Cell::default(),
+            script_notes: RefCell::default(),
             multi_slot_calls: Cell::default(),
             served: Vec::new(),
             overruns: Vec::new(),

@@ -42,6 +42,7 @@ fn reply() -> PeerHelloReply {
         refusal: None,
         map: None,
         resp_address: None,
+        plain_address: None,
     }
 }
 

@@ -19,7 +19,7 @@ impl<S: Copy + Ord> Peering<S> {
     /// News from another core.
     pub fn told(&mut self, now: Time, news: News) {
         match news {
-            News::Up(reached, resp_address) => {
+            News::Up(reached, [resp_address, plain_address]) => {
                 let Reached { node, incarnation, smp, .. } = reached;
                 let peer = PeerNode {
                     up: true,
@@ -28,6 +28,7 @@ impl<S: Copy + Ord> Peering<S> {
                     incarnation,
                     smp,
                     resp_address,
+                    plain_address,
                     clock: None,
                     round_trip: None,
                     losses: self.nodes.get(&node).map_or(0, |before| before.losses),
@@ -128,7 +129,8 @@ impl<S: Copy + Ord> Peering<S> {
             .answered(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
         let first = self.incarnations().is_first(node);
-        self.announce(now, News::Up(Reached { node, incarnation, first, smp }, reply.resp_address));
+        let addresses = [reply.resp_address, reply.plain_address];
+        self.announce(now, News::Up(Reached { node, incarnation, first, smp }, addresses));
         Ok(())
     }
 
@@ -202,7 +204,8 @@ impl<S: Copy + Ord> Peering<S> {
         if peer.incarnation == incarnation {
             // This node had taken it for the first.
             let reached = Reached { node, incarnation, first: false, smp: peer.smp };
-            self.announce(now, News::Up(reached, peer.resp_address.clone()));
+            let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
+            self.announce(now, News::Up(reached, addresses));
         } else {
             self.close_all(
                 now,

@@ -111,6 +111,7 @@ impl<S: Copy + Ord> Peering<S> {
             refusal,
             map: self.map_for_removed(&hello),
             resp_address: self.settings.resp_address.clone(),
+            plain_address: self.settings.plain_address.clone(),
         };
         self.send(socket, |bytes| reply.encode(bytes));
         if let Some(refusal) = reply.refusal {

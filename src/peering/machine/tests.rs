@@ -42,6 +42,7 @@ fn node(id: u64, incarnation: u64) -> Peering<u32> {
         smp: 1,
         election_timeout: Micros::from_secs(1),
         resp_address: None,
+        plain_address: None,
         encode_map: |_| vec![1],
     };
     Peering::new(settings, map(&[1, 2], 1), Incarnations::default())

@@ -56,6 +56,9 @@ impl Replica {
         if !self.requests.has_commands() || !self.writes_allowances(core) {
             return true;
         }
+        if self.room.evicting.holds_commands {
+            return false;
+        }
         // Most commands grow the state by less than twice their bytes, and entries in flight are of about the same size.
         let growth = 2 * self.requests.command_bytes() as u64 * (1 + self.unapplied().min(8));
         let is_calm = self.room.asking.as_deref().is_some_and(|asking| {
@@ -68,16 +71,23 @@ impl Replica {
 
     /// Ends an entry's payload with the allowance.
     #[inline]
-    pub(crate) fn append_allowance(&self, payload: &mut AlignedBuf) {
-        if let Some(asking) = &self.room.asking {
-            payload.extend_from_slice(&asking.frame);
+    pub(crate) fn append_allowance(&self, core: &Core, payload: &mut AlignedBuf) {
+        let Some(asking) = self.room.asking.as_deref().filter(|it| !it.frame.is_empty()) else {
+            return;
+        };
+        match self.amended_allowance(core, asking) {
+            Some((bytes_max, is_final)) => {
+                payload.extend_from_slice(&asking.frame_of(bytes_max, is_final))
+            }
+            None => payload.extend_from_slice(&asking.frame),
         }
     }
 
     /// Whether commands wait for the members' answers, to go on to a lane.
     pub(crate) fn holds_for_lane(&self) -> bool {
         self.is_merged()
-            && self.room.asking.as_deref().is_some_and(|it| it.is_holding && it.is_open)
+            && (self.room.evicting.holds_commands
+                || self.room.asking.as_deref().is_some_and(|it| it.is_holding && it.is_open))
     }
 
     fn decide(&mut self, core: &mut Core, now: Time, growth: u64) -> bool {

@@ -154,7 +154,9 @@ impl Replica {
         } else if bytes < must && now < until {
             Some(Verdict::Pending)
         } else if bytes < ask.needed {
-            core.note_refusal(ask.needed.saturating_sub(ask.size));
+            if !core.maybe_evict_for(&ask, now) {
+                core.note_refusal(ask.needed.saturating_sub(ask.size));
+            }
             Some(Verdict::Exhausted)
         } else {
             Some(Verdict::Enough)

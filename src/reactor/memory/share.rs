@@ -19,7 +19,8 @@ impl Core {
         let (held, replicas) = (&self.held, self.memory.replicas);
         let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
         let (state, received, images) = (held.state, held.received, self.memory.image_bytes);
-        Usage { state, held: state + reserved, received, images, replicas }
+        let (evictable, to_free) = (held.evictable, self.memory.pressure.wanted_bytes());
+        Usage { state, evictable, to_free, held: state + reserved, received, images, replicas }
     }
 
     /// The core's part of the node's memory, for the status. Its states exceed that only if the node's exceed the whole.
@@ -49,7 +50,7 @@ impl Core {
     /// than it last refused.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         let Some(free) = self.config.memory_max.checked_sub(self.node_state()) else { return true };
-        self.memory.share.refused.is_some_and(|bytes| free < bytes)
+        self.memory.share.refused.is_some_and(|bytes| free < bytes) || self.is_at_maxmemory()
     }
 
     /// The node has refused a group so many bytes more.
@@ -117,11 +118,14 @@ impl Core {
         if usage == told {
             return false;
         }
-        let (memory, smp) = (self.config.memory_max, u64::from(self.config.smp));
+        let (memory, smp) = (self.state_limit(), u64::from(self.config.smp));
         let much = (memory / UNTOLD_PART / smp).max(UNTOLD_MIN);
         // The nearer the limit, the less it takes to cross it.
         let near = (memory.abs_diff(self.node_state()) / 2 / smp).clamp(UNTOLD_MIN, much);
         usage.state.abs_diff(told.state) >= near
+            || usage.evictable.abs_diff(told.evictable)
+                >= much.min(usage.evictable.max(told.evictable).max(1))
+            || usage.to_free != told.to_free
             || usage.received.abs_diff(told.received) >= much
             || usage.images.abs_diff(told.images) >= much
             || usage.held < told.held && self.portion().is_squeezed

@@ -44,6 +44,7 @@ pub(crate) fn note_memory(host: &mut Host, now: Time, i: usize) {
     if replica.room.claims.may_lapse(replica.machine.applied().1) {
         replica.let_claims_lapse(core, now);
     }
+    replica.note_use(core, now);
     replica.note_growth(core, now);
     replica.note_size(core);
 }
@@ -55,6 +56,7 @@ pub(crate) fn settle_memory(core: &mut Core, now: Time) {
     let has_room = needed > 0 && core.free() > 0 || stalled > 0 && core.spare() >= stalled;
     core.memory.share.is_news |= has_room;
     core.review_share(now);
+    core.note_pressure();
     core.memory.share.take(&mut core.forwards);
 }
 
@@ -157,6 +159,7 @@ impl Replica {
             RoomMessage::Offer(offer) => self.take_offer(core, now, from.0, offer),
             RoomMessage::Reclaim => self.give_room_back(core, now),
             RoomMessage::Stalled { bytes } => self.help_stalled(core, now, from.0, bytes),
+            RoomMessage::Shrink { bytes } => self.shrink_to(core, bytes),
         }
     }
 }

@@ -16,6 +16,10 @@ pub(crate) enum Word {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub state: u64,
+    /// The part of that which may be evicted.
+    pub evictable: u64,
+    /// What a command waits for that eviction is to free.
+    pub to_free: u64,
     /// The states, and what is reserved beyond them.
     pub held: u64,
     /// Snapshots on their way in.
@@ -30,6 +34,8 @@ impl Usage {
     pub(crate) fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
         Self {
             state: by(self.state, other.state),
+            evictable: by(self.evictable, other.evictable),
+            to_free: by(self.to_free, other.to_free),
             held: by(self.held, other.held),
             received: by(self.received, other.received),
             images: by(self.images, other.images),

@@ -95,6 +95,11 @@ impl Broker {
         self.due.into_iter().chain(self.scripted.front().map(|&(_, until)| until)).min()
     }
 
+    /// Takes the value of `notify-keyspace-events` that the cluster has stored, if any.
+    pub(crate) fn configure(&mut self, stored: Option<Notifications>) {
+        self.setting = self.setting.max(stored.unwrap_or_default());
+    }
+
     /// The batch that was just submitted has a script's message.
     pub(super) fn note_scripted(&mut self, now: Time) {
         self.scripted.push_back((self.numbered, now + ORDER_PATIENCE));

@@ -34,7 +34,7 @@ impl Replica {
         committed.shrink_to(COMMITTED_KEPT_MAX);
         self.output.committed = committed;
         if let Some(last) = last {
-            self.count_expired(core);
+            self.count_removals(core);
             self.tell_applied(core, now, last, cost);
         }
     }
@@ -64,7 +64,7 @@ impl Replica {
     /// An entry that was suspended is applied. Raft has been told of a merged one when the merge took it.
     pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
         self.note_applied(entry.index);
-        self.count_expired(core);
+        self.count_removals(core);
         if !self.is_merged() {
             self.tell_applied(core, now, entry.index, entry.cost());
         }

@@ -123,6 +123,8 @@ impl Replica {
         if !self.machine.is_suspended() {
             self.requests.suspension.ended_in = Some(core.long_calls.turn);
             core.long_calls.release(self.group);
+            let time = self.log_time(core, now);
+            self.machine.note_resumed(time);
         }
     }
 

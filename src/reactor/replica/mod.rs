@@ -151,10 +151,11 @@ impl Replica {
     }
 
     /// What it holds in memory now.
-    pub(crate) fn holdings(&self) -> Holdings {
+    fn holdings(&self, core: &Core) -> Holdings {
         let state = self.machine.bytes();
         Holdings {
             state,
+            evictable: core.memory.pressure.rule.map_or(0, |it| self.machine.evictable_bytes(it)),
             reserved: self.room.reserved().saturating_sub(state),
             entries: self.raft.entries_bytes() as u64,
             commands: (self.requests.command_bytes() + self.orders.bytes()) as u64,
@@ -176,7 +177,7 @@ impl Replica {
 
     /// Takes note of what it holds now.
     pub(crate) fn count(&mut self, core: &mut Core) {
-        let held = self.holdings();
+        let held = self.holdings(core);
         let before = std::mem::replace(&mut self.counted, held);
         core.held.replace(before, held);
     }

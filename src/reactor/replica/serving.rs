@@ -177,11 +177,15 @@ impl Replica {
             && !self.machine.is_suspended()
     }
 
-    /// Of all replicas that remove a key because it is due, the leader's counts.
-    pub(crate) fn count_expired(&mut self, core: &mut Core) {
-        let expired = self.machine.take_expired();
+    /// Of all replicas that remove a key because it is due or evicted, the leader's counts.
+    pub(crate) fn count_removals(&mut self, core: &mut Core) {
+        let (expired, evicted) = (self.machine.take_expired(), self.machine.take_evicted());
         if self.is_leader() {
             core.outbox.answers.counters.expired += expired;
+            core.outbox.answers.counters.evicted += evicted;
+        }
+        if let Some(asking) = self.room.asking.as_deref_mut().filter(|_| evicted > 0) {
+            asking.forget_refusal();
         }
     }
 

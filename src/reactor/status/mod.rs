@@ -37,6 +37,8 @@ pub struct CoreStatus {
     pub deduplicated: u64,
     /// Keys that expired in groups led here at the time.
     pub expired_keys: u64,
+    /// The same of those that were evicted.
+    pub evicted_keys: u64,
     /// Log batches made durable.
     pub log_writes: u64,
     /// Bytes of them.

@@ -29,6 +29,7 @@ use crate::master::versions::hold_version;
 use crate::members::Reviews;
 use crate::members::presence::snapshots_removed;
 use crate::members::whereabouts::ask_whereabouts;
+use crate::memory::evicting::evict;
 use crate::memory::turn::{note_memory, review_memory, settle_memory};
 use crate::merging::turn::{merge_lanes, next_stamp, note_merging, pass_commands_on};
 use crate::messages::master::MasterRequest;
@@ -137,6 +138,7 @@ impl Reactor {
         self.tick(now);
         self.backups.review(&mut self.host.core, now);
         review_memory(&mut self.host, now);
+        evict(&mut self.host, now, self.backups.is_paused());
         self.alarms.expire(&mut self.host, now, self.backups.is_paused());
         self.move_slots(now);
         self.comparisons.compare_states(&mut self.host, now);

@@ -20,6 +20,12 @@ use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
 use crate::time::stamps::{restart_log_time, wall_clock_lag};
 
 impl Reactor {
+    /// Bytes of states, log entries and images that the core holds, about.
+    pub const fn held_bytes(&self) -> u64 {
+        let core = &self.host.core;
+        core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
+    }
+
     /// The keys and the expiring keys of databases 1 and up, in the groups led here.
     pub fn database_sizes(&self) -> [(u64, u64); DATABASES as usize] {
         let mut totals = Default::default();
@@ -62,6 +68,7 @@ impl Reactor {
             reads: counters.reads,
             deduplicated: counters.deduplicated,
             expired_keys: counters.expired,
+            evicted_keys: counters.evicted,
             log_writes,
             log_bytes,
             log_segment_waits: waits.count,

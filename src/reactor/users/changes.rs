@@ -1,6 +1,7 @@
 //! The shard master's part: it logs a new table, and answers once the table has spread.
 
 use sunstar_base::limits::USER_TABLE_MAX;
+use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{ClusterVersion, Micros, Time, UserTable};
 use sunstar_wire::movement::Order;
 
@@ -30,7 +31,9 @@ impl Users {
         asker: Asker,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
-        if host.replicas[i].machine.version() < ClusterVersion::THIRD {
+        let version = host.replicas[i].machine.version();
+        let has_settings = !ClusterSettings::in_table(&table.bytes).is_empty();
+        if version < ClusterVersion::THIRD || has_settings && !version.has_settings() {
             return Err(refusal(
                 GroupReason::NotReady,
                 "the shard master is still recovering".to_owned(),

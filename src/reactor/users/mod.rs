@@ -1,4 +1,4 @@
-//! How the table of users reaches every core, and when a core may trust its copy.
+//! How the table of users reaches every core, and when a core may trust its copy. It also holds the cluster's settings.
 //!
 //! Owns [`Users`](state::Users). Offers `Effects::users` to whoever admits clients, and takes `changes` for the shard master.
 //!

@@ -1,9 +1,11 @@
 //! Every node's part: it notices a newer table, fetches it, stores it and says so.
 
+use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{ClusterVersion, CoreId, Micros, NodeId, Term, Time, UserTable};
 use sunstar_placement::META;
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
+use sunstar_wire::pubsub::Notifications;
 
 use super::state::{Progress, Users};
 use crate::admin::Administration;
@@ -81,6 +83,9 @@ impl Users {
         self.table.clone_from(table);
         self.review_soon();
         core.peers.users_version = table.version;
+        let settings = ClusterSettings::in_table(&table.bytes);
+        core.limit_memory(&settings);
+        core.broker.configure(Notifications::stored(table.version, &settings));
         if core.config.core == CoreId(0) {
             tell_other_cores(core, &UsersWord::Table(table.clone()));
         } else {

@@ -6,17 +6,17 @@ use sunstar_acl::{Demand, Event, Reason, User};
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::unscoped;
 use sunstar_commands::grants::Grants;
-use sunstar_commands::rights::{Denial, Need};
+use sunstar_commands::rights::{Denial, Need, denial_of_pattern};
 use sunstar_commands::{Command, Flags, Id};
 
 use crate::protocol::INNER;
 
 /// Commands of Redis 7.2 that rules may name although they are not served, so that existing rules can be kept.
 const OF_REDIS: &str = "\
-    bgrewriteaof bgsave cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
-    cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate \
-    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot debug failover migrate module|load \
-    module|loadex module|unload psync replconf replicaof restore-asking save shutdown slaveof sync waitaof";
+    cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange cluster|failover \
+    cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|reset cluster|saveconfig \
+    cluster|set-config-epoch cluster|setslot debug failover migrate module|load module|loadex module|unload psync \
+    replicaof restore-asking shutdown slaveof";
 
 const UNDECIDED: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
                          names, or begin the patterns with fixed text";
@@ -29,6 +29,8 @@ pub(crate) struct Refusal {
     object: Vec<u8>,
     /// No rule denies it: the check was given up.
     is_undecided: bool,
+    /// The error, if it is a pattern of `SORT`.
+    of_pattern: Option<String>,
 }
 
 /// The commands that rules may name: a [`sunstar_acl::Catalogue`].
@@ -56,6 +58,10 @@ pub(crate) fn check(user: &User, called: &'static Command, args: &[&[u8]]) -> Re
         })
         .map_err(|denial| match denial {
             Denial::Command => Refusal::command(called.name.as_bytes()),
+            Denial::Unmet(_, need @ Need::AllKeys(pattern)) => Refusal {
+                of_pattern: Some(denial_of_pattern(args, pattern)),
+                ..Refusal::unmet(need)
+            },
             Denial::Unmet(_, need) => Refusal::unmet(need),
             Denial::Undecided(need) => Refusal { is_undecided: true, ..Refusal::unmet(need) },
         })?;
@@ -179,7 +185,7 @@ impl Refusal {
     }
 
     fn of(reason: Reason, object: &[u8]) -> Self {
-        Self { reason, object: object.to_vec(), is_undecided: false }
+        Self { reason, object: object.to_vec(), is_undecided: false, of_pattern: None }
     }
 
     /// What `ACL DRYRUN` says.
@@ -196,6 +202,7 @@ impl Refusal {
     /// What the client is told.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
+            _ if let Some(error) = &self.of_pattern => error.clone(),
             Reason::Key | Reason::Channel if !self.is_undecided => {
                 format!("NOPERM No permissions to access a {}", self.reason.name())
             }

@@ -3,10 +3,10 @@
 use sunstar_base::Micros;
 use sunstar_base::decimal::read as integer;
 
-use crate::connection::{Connection, Ending, ReplyMode};
-use crate::context::{Part, Pause, Question};
+use crate::connection::{Connection, ReplyMode};
+use crate::context::{Pause, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, NOT_AN_INTEGER, SYNTAX, Verdict, too_many};
+use crate::protocol::{Args, SYNTAX, Verdict, too_many};
 
 pub(super) const BAD_NAME: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
@@ -62,7 +62,7 @@ fn switch(args: Args<'_>) -> Option<bool> {
     if args.is(2, "on") { Some(true) } else { args.is(2, "off").then_some(false) }
 }
 
-/// Nothing is evicted here: the wish is kept, and told by `CLIENT LIST`.
+/// No client is evicted here: the wish is kept, and told by `CLIENT LIST`.
 pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let Some(wish) = switch(args) else { return state.fail(SYNTAX) };
     state.modes.no_evict = wish;
@@ -87,24 +87,6 @@ pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> 
         return state.fail(SYNTAX);
     }
     Verdict::Done
-}
-
-/// A client that is held back by a pause is not blocked in this sense.
-pub(super) fn unblock(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 4 {
-        return state.fail(&too_many(args));
-    }
-    if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
-        let error = "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR";
-        return state.fail(error);
-    }
-    let Some(client) = integer(args.at(2)) else {
-        return state.fail(NOT_AN_INTEGER);
-    };
-    let ending = if args.is(3, "error") { Ending::Error } else { Ending::Timeout };
-    gateway.ask(state, Question::Unblock(client.cast_unsigned(), ending), |_, parts, writer| {
-        writer.integer(parts.iter().any(|part| matches!(part, Part::Count(1..))).into());
-    })
 }
 
 pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

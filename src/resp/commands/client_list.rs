@@ -1,55 +1,125 @@
-//! `CLIENT LIST`, `CLIENT INFO` and `CLIENT KILL`: the clients of all cores of the node.
+//! `CLIENT LIST`, `INFO`, `KILL` and `UNBLOCK`: the clients of all cores of the node, or of the cluster.
+//!
+//! To a plain client the cluster is one Redis, so it is shown the clients of all nodes, and may name any of them. The
+//! brokers of Pub/Sub carry its command to every gateway, which reads it anew.
 
-use sunstar_base::collections::ColdSort;
+use sunstar_acl::Users;
+use sunstar_base::decimal::read as integer;
 use sunstar_commands::Id;
+use sunstar_wire::pubsub::{Answer, Request};
+use sunstar_wire::resp::RequestParser;
 
-use crate::connection::{Connection, Filter};
-use crate::context::{Part, Question};
+use crate::blocking::{Blocking, unblock_clients};
+use crate::connection::{Connection, Ending, Filter};
+use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, LIMITS, NOT_AN_INTEGER, Verdict, too_many};
+use crate::pubsub::Shape;
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let text = state.describe(gateway.cx.now);
     state.reply(|writer| writer.verbatim(&text))
 }
 
-pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let filter =
-        Filter::read(Id::CLIENT_LIST, args, state.client.id, gateway.access.guard().users());
-    let filter = match filter {
-        Ok(filter) => filter,
+/// `LIST`, `KILL` and `UNBLOCK`. A client that is held back by a pause is not blocked in the sense of the last.
+pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let question = match question_of(args, state.client.id, gateway.access.guard().users()) {
+        Ok(question) => question,
         Err(error) => return state.fail(&error),
     };
-    gateway.ask(state, Question::Clients(filter), |_, parts, writer| {
-        let lines = parts.into_iter().flat_map(|part| match part {
-            Part::Clients(lines) => lines,
-            _ => Vec::new(),
-        });
-        let mut lines: Vec<_> = lines.collect();
-        lines.cold_sort_by_key(|&(client, _)| client);
-        let texts: Vec<String> = lines.into_iter().map(|(_, line)| line).collect();
-        writer.verbatim(&texts.concat());
+    let (shape, is_wide) = match &question {
+        Question::Clients(_) => (Shape::Clients, true),
+        // Whoever closes all clients of a kind may mean to drain this node.
+        Question::Kill(filter) => {
+            (if args.len() == 3 { Shape::Killed } else { Shape::Receivers }, filter.is_particular())
+        }
+        _ => (Shape::Receivers, true),
+    };
+    let cx = &gateway.cx;
+    if is_wide
+        && state.mode().forwards()
+        && cx.view.map.nodes.len() > 1
+        && cx.version.lists_all_clients()
+    {
+        let batch = Request::Clients(state.client.id, &args.to_request()).into();
+        return gateway.pubsub.survey(&mut gateway.cx, state, batch, shape);
+    }
+    gateway.ask(state, question, move |_, parts, writer| {
+        let mut sum = Answer::default();
+        parts.into_iter().for_each(|part| sum.add(answer_of(part)));
+        shape.write(&[sum], writer);
     })
 }
 
-pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let is_old_form = args.len() == 3;
-    let filter = if is_old_form {
-        Ok(Filter::of_address(&args.text(2)))
-    } else {
-        Filter::read(Id::CLIENT_KILL, args, state.client.id, gateway.access.guard().users())
-    };
-    let filter = match filter {
-        Ok(filter) => filter,
-        Err(error) => return state.fail(&error),
-    };
-    gateway.ask(state, Question::Kill(filter), move |_, parts, writer| {
-        let counts =
-            parts.iter().map(|part| if let Part::Count(count) = part { *count } else { 0 });
-        match counts.sum() {
-            0 if is_old_form => writer.error("ERR No such client"),
-            _ if is_old_form => writer.ok(),
-            count => writer.amount(count),
+fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, String> {
+    if args.is(1, "list") {
+        return Filter::read(Id::CLIENT_LIST, args, me, users).map(Question::Clients);
+    }
+    if args.is(1, "kill") && args.len() == 3 {
+        return Ok(Question::Kill(Filter::of_address(&args.text(2))));
+    }
+    if args.is(1, "kill") {
+        return Filter::read(Id::CLIENT_KILL, args, me, users).map(Question::Kill);
+    }
+    if args.len() > 4 {
+        return Err(too_many(args));
+    }
+    if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
+        return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
+    }
+    let client = args.get(2).and_then(integer).ok_or(NOT_AN_INTEGER)?;
+    let ending = if args.is(3, "error") { Ending::Error } else { Ending::Timeout };
+    Ok(Question::Unblock(client.cast_unsigned(), ending))
+}
+
+/// This core's answer to such a command of the client `asker`, whose node has checked it.
+pub(crate) fn serve_clients(
+    (cx, blocking): (&mut Context, &mut Blocking),
+    users: &Users,
+    asker: u64,
+    command: &[u8],
+) -> Answer {
+    let mut parser = RequestParser::default();
+    let is_whole = parser.step(command, &LIMITS).is_ok();
+    let args = Some(Args::new(&parser, command)).filter(|args| is_whole && args.len() >= 2);
+    let question = args.and_then(|args| question_of(args, asker, users).ok());
+    question.map_or_else(Answer::default, |it| answer_of(part_of_clients(cx, blocking, &it)))
+}
+
+/// This core's part of a question about clients. Those that are killed get the answers to what they have sent first.
+pub(crate) fn part_of_clients(
+    cx: &mut Context,
+    blocking: &mut Blocking,
+    question: &Question,
+) -> Part {
+    let now = cx.now;
+    match question {
+        Question::Clients(filter) => {
+            let meant = cx.connections.iter().filter(|client| filter.takes(client, now));
+            Part::Clients(meant.map(|client| (client.client.id, client.describe(now))).collect())
         }
-    })
+        Question::Kill(filter) => {
+            let meant = cx.connections.iter().filter(|client| filter.takes(client, now));
+            let doomed: Vec<_> = meant.map(|client| client.id).collect();
+            for &client in &doomed {
+                blocking.close_other(cx, client);
+            }
+            Part::Count(doomed.len())
+        }
+        Question::Unblock(id, ending) => Part::Count(unblock_clients(cx, Some(*id), *ending)),
+        _ => Part::Done,
+    }
+}
+
+fn answer_of(part: Part) -> Answer {
+    match part {
+        Part::Count(count) => {
+            Answer { count: count.try_into().unwrap_or(u32::MAX), ..Answer::default() }
+        }
+        Part::Clients(lines) => {
+            let name = |(id, line): (u64, String)| [&id.to_be_bytes(), line.as_bytes()].concat();
+            Answer { names: lines.into_iter().map(name).collect(), ..Answer::default() }
+        }
+        _ => Answer::default(),
+    }
 }

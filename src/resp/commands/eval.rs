@@ -11,6 +11,7 @@ use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT, MONITORED};
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
@@ -59,7 +60,10 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Ok(script) => script,
         Err(unresolved) => return state.give_up(unresolved),
     };
-    let way = script.way;
+    let (way, now) = (script.way, gateway.cx.now);
+    if gateway.cx.postponed.pause.is_some_and(|pause| pause.holds(way == Way::Write, now)) {
+        return gateway.cx.postpone(state);
+    }
     let slot = match keys::slot_of(declared_keys(command, args)) {
         _ if gateway.router.spreads_scripts(&gateway.cx, state) => {
             let mut slots: Vec<_> = declared_keys(command, args).map(Slot::of_key).collect();
@@ -107,9 +111,10 @@ pub(super) fn write_script_call(
     }
     let reads = command.reads() || flags.no_writes;
     let is_named = source.len() > INLINE_MAX && gateway.cx.version.keeps_scripts();
+    let words = flags_of(gateway, state, flags.allow_oom);
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
-        if flags.allow_oom { b"allow-oom" } else { b"" },
+        &words,
         gateway.access.grants_for(state),
         function.as_deref().unwrap_or_default().as_bytes(),
         if is_named { &name } else { &source },
@@ -121,6 +126,19 @@ pub(super) fn write_script_call(
     }
     let way = if reads { Way::Read } else { Way::Write };
     Ok(Script { way, source: is_named.then_some(Source { name, text: source }) })
+}
+
+/// The flags of a script's call. Only a user who lacks some right can be denied one, and so needs its client named.
+fn flags_of(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> {
+    let mut words = Vec::from_iter(allows_oom.then(|| ALLOW_OOM.to_vec()));
+    if gateway.cx.version.observes_scripts() {
+        let is_restricted = state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_rights());
+        words.extend(
+            is_restricted.then(|| [CLIENT, state.client.id.to_string().as_bytes()].concat()),
+        );
+        words.extend(gateway.monitors.is_active().then(|| MONITORED.to_vec()));
+    }
+    words.join(&b' ')
 }
 
 /// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments that follow

@@ -4,8 +4,8 @@ use sunstar_commands::Id;
 
 use super::{
     acl, acl_log, client, client_list, cluster, command, config, connection, databases, eval,
-    function, get_keys, help, info, keyspace, latency, memory, once, pubsub, script, server,
-    slow_log, tracking, transaction, watch,
+    function, get_keys, help, info, keyspace, latency, memory, once, pubsub, saving, script,
+    sentinel, server, slow_log, tracking, transaction, watch,
 };
 use crate::connection::Connection;
 use crate::gateway::Gateway;
@@ -45,14 +45,15 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::ACL_WHOAMI => Alone(acl::who_am_i),
         Id::ASKING => Here(cluster::asking),
         Id::AUTH => Alone(connection::auth),
+        Id::BGREWRITEAOF => Here(saving::rewrite),
+        Id::BGSAVE => Here(saving::save_later),
         Id::CLIENT_CACHING => Alone(tracking::caching),
         Id::CLIENT_CAPA => Alone(client::capa),
         Id::CLIENT_GETNAME => Alone(client::get_name),
         Id::CLIENT_GETREDIR => Alone(tracking::get_redirection),
         Id::CLIENT_ID => Alone(client::id),
         Id::CLIENT_INFO => Alone(client_list::info),
-        Id::CLIENT_KILL => Alone(client_list::kill),
-        Id::CLIENT_LIST => Alone(client_list::list),
+        Id::CLIENT_KILL | Id::CLIENT_LIST | Id::CLIENT_UNBLOCK => Alone(client_list::run),
         Id::CLIENT_NO_EVICT => Alone(client::no_evict),
         Id::CLIENT_NO_TOUCH => Alone(client::no_touch),
         Id::CLIENT_PAUSE => Alone(client::pause),
@@ -61,7 +62,6 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::CLIENT_SETNAME => Alone(client::set_name),
         Id::CLIENT_TRACKING => Alone(tracking::tracking),
         Id::CLIENT_TRACKINGINFO => Alone(tracking::tracking_info),
-        Id::CLIENT_UNBLOCK => Alone(client::unblock),
         Id::CLIENT_UNPAUSE => Alone(client::unpause),
         Id::CLUSTER_COUNT_FAILURE_REPORTS => Alone(cluster::failure_reports),
         Id::CLUSTER_COUNTKEYSINSLOT => Alone(keyspace::count_keys),
@@ -104,7 +104,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::HELLO => Alone(connection::hello),
         Id::INFO => Alone(info::info),
         Id::KEYS => Here(keyspace::keys),
-        Id::LASTSAVE => Here(server::last_save),
+        Id::LASTSAVE => Here(saving::last_save),
         Id::LATENCY_DOCTOR => Alone(latency::doctor),
         Id::LATENCY_GRAPH => Alone(latency::graph),
         Id::LATENCY_HISTOGRAM => Alone(latency::histogram),
@@ -131,8 +131,10 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::RANDOMKEY => Here(keyspace::random),
         Id::READONLY => Here(cluster::read_only),
         Id::READWRITE => Here(cluster::read_write),
+        Id::REPLCONF => Alone(saving::configure_sync),
         Id::RESET => Alone(connection::reset),
         Id::ROLE => Here(server::role),
+        Id::SAVE => Alone(saving::save),
         Id::SCAN => Here(keyspace::scan),
         Id::SCRIPT_DEBUG => Alone(script::debug),
         Id::SCRIPT_EXISTS => Alone(script::exists),
@@ -140,14 +142,22 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::SCRIPT_LOAD => Alone(script::load),
         Id::SCRIPT_SHOW => Alone(script::show),
         Id::SELECT => Here(databases::select),
+        Id::SENTINEL_CKQUORUM => Alone(sentinel::quorum),
+        Id::SENTINEL_GET_MASTER_ADDR_BY_NAME => Alone(sentinel::address),
+        Id::SENTINEL_MASTER => Alone(sentinel::master),
+        Id::SENTINEL_MASTERS => Alone(sentinel::masters),
+        Id::SENTINEL_MYID => Alone(sentinel::my_id),
+        Id::SENTINEL_REPLICAS | Id::SENTINEL_SLAVES => Alone(sentinel::replicas),
+        Id::SENTINEL_SENTINELS => Alone(sentinel::sentinels),
         Id::SESSION_OPEN => Alone(once::open),
         Id::SLOWLOG_GET => Alone(slow_log::get),
         Id::SLOWLOG_LEN => Alone(slow_log::length),
         Id::SLOWLOG_RESET => Alone(slow_log::reset),
         Id::SWAPDB => Alone(databases::swap),
+        Id::SYNC => Alone(saving::sync),
         Id::TIME => Here(server::time),
         Id::UNWATCH => Here(watch::unwatch),
-        Id::WAIT => Here(server::wait),
+        Id::WAIT | Id::WAITAOF => Here(saving::wait),
         Id::WATCH => Here(watch::watch),
         Id::ACL
         | Id::CLIENT
@@ -160,6 +170,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         | Id::OBJECT
         | Id::PUBSUB
         | Id::SCRIPT
+        | Id::SENTINEL
         | Id::SESSION
         | Id::SLOWLOG => Alone(by_subcommand),
         Id::ACL_HELP
@@ -174,6 +185,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         | Id::OBJECT_HELP
         | Id::PUBSUB_HELP
         | Id::SCRIPT_HELP
+        | Id::SENTINEL_HELP
         | Id::SESSION_HELP
         | Id::SLOWLOG_HELP
         | Id::XGROUP_HELP

@@ -173,7 +173,7 @@ LIST [LIBRARYNAME <pattern>] [WITHCODE]
 STATS
     Count them.
 KILL
-    Fails: a function that runs too long ends by itself.
+    Wait until a function that runs too long is stopped at its limit.
 FLUSH [ASYNC|SYNC]
     Delete all libraries.
 DUMP
@@ -254,11 +254,28 @@ EXISTS <sha1> [<sha1> ...]
 FLUSH [ASYNC|SYNC]
     Remove all scripts.
 KILL
-    Fails: a script that runs too long ends by itself.
+    Wait until a script that runs too long is stopped at its limit.
 LOAD <script>
     Store a script for the whole cluster.
 SHOW <sha1>
     Return the source of a script.",
+    ),
+    (Id::SENTINEL,
+        "\
+CKQUORUM <master-name>
+    Check that this node reaches a majority.
+GET-MASTER-ADDR-BY-NAME <master-name>
+    Return the address of a node that serves every key.
+MASTER <master-name>
+    Describe that node.
+MASTERS
+    Describe it under each name in the setting sentinel-master-names.
+MYID
+    Return the ID of this node.
+REPLICAS <master-name>
+    Return nothing: no node is only a replica.
+SENTINELS <master-name>
+    Describe the other nodes.",
     ),
     (Id::SESSION,
         "\

@@ -128,9 +128,11 @@ fn clients(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
             ("pubsub_clients", report.pubsub.clients),
             ("watching_clients", watching as u64),
             ("total_watched_keys", watched as u64),
+            ("total_blocking_keys", report.blocking.keys.len() as u64),
+            ("total_blocking_keys_on_nokey", report.blocking.streams.len() as u64),
         ],
     );
-    none_of(text, "clients_in_timeout_table total_blocking_keys total_blocking_keys_on_nokey");
+    none_of(text, "clients_in_timeout_table");
 }
 
 fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
@@ -140,7 +142,7 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
         ("used_memory", used),
         ("used_memory_rss", resident),
         ("used_memory_peak", peak),
-        ("maxmemory", cx.settings.memory),
+        ("maxmemory", cx.memory_max()),
     ] {
         line(text, format_args!("{name}:{bytes}"));
         line(text, format_args!("{name}_human:{}", human(bytes)));
@@ -149,7 +151,8 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     // All of what is counted as used is there for the sake of what clients have written.
     line(text, format_args!("used_memory_dataset:{used}"));
     line(text, format_args!("used_memory_dataset_perc:100.00%"));
-    line(text, format_args!("maxmemory_policy:noeviction"));
+    let policy = cx.stored.get("maxmemory-policy").unwrap_or("noeviction");
+    line(text, format_args!("maxmemory_policy:{policy}"));
     line(text, format_args!("mem_fragmentation_ratio:{}", hundredths(resident, used)));
     let beside = i128::from(resident) - i128::from(used);
     line(text, format_args!("mem_fragmentation_bytes:{beside}"));
@@ -234,7 +237,7 @@ fn stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
             ("total_net_output_bytes", statistics.bytes_out),
             ("rejected_connections", statistics.refused),
             ("expired_keys", statistics.expired),
-            ("evicted_keys", 0),
+            ("evicted_keys", statistics.evicted),
             ("evicted_clients", 0),
             ("keyspace_hits", statistics.hits),
             ("keyspace_misses", statistics.misses),

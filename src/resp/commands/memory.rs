@@ -1,18 +1,22 @@
 //! `MEMORY`: what the node's state takes. The allocator tells nothing.
 
+use sunstar_base::eviction::Eviction;
+
 use crate::connection::Connection;
 use crate::context::{Question, sum_of};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict};
 
-/// Percents of `--memory` from which on it is said to be little.
+/// Percents of the limit from which on it is said to be little.
 const SCARCE: u64 = 90;
 
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let (used, max) = (gateway.cx.view.figures.state_bytes, gateway.cx.settings.memory);
+    let (used, max) = (gateway.cx.view.figures.state_bytes, gateway.cx.memory_max());
     let percent = used.saturating_mul(100) / max.max(1);
-    let verdict = if percent >= SCARCE {
-        "writes are refused when it is full: delete keys, or give the node more (--memory)"
+    let verdict = if percent >= SCARCE && Eviction::of(&gateway.cx.stored).is_some() {
+        "keys are evicted when it is full (maxmemory-policy)"
+    } else if percent >= SCARCE {
+        "writes are refused when it is full: delete keys, or allow more (--memory, maxmemory)"
     } else {
         "that is no problem"
     };
@@ -26,9 +30,8 @@ pub(super) fn allocator(_: &mut Gateway, state: &mut Connection, _: Args<'_>) ->
     state.reply(|writer| writer.text("Stats not supported for the current allocator"))
 }
 
-/// What is freed is given back by itself.
-pub(super) fn purge(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.ok()
+pub(super) fn purge(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    gateway.broadcast(state, Question::Purge)
 }
 
 /// The figures of Redis that mean something here.

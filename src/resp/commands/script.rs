@@ -1,12 +1,19 @@
 //! `SCRIPT`, and finding a script by its source or its SHA-1.
 
+use std::collections::BTreeMap;
+
+use sunstar_base::call::call_of;
 use sunstar_base::sources::Name;
+use sunstar_base::{Slot, Time};
+use sunstar_client::Reply;
+use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
+use crate::plan::{Step, Steps, Way};
 use crate::protocol::{Args, Unresolved, Verdict};
-use crate::routing::{READ, TOO_OLD, WRITE};
+use crate::routing::{MultiStep, READ, TOO_OLD, WRITE};
 use crate::scripts::Program;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
@@ -80,8 +87,40 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
 }
 
-pub(super) fn kill(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.fail("NOTBUSY No scripts in execution right now.")
+/// A script runs on every replica, so none of them may cut it short. But one that runs away is soon stopped by its limit,
+/// and undone. A read of each group waits for that.
+pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let job = Kill { began: gateway.cx.now, is_stopped: false };
+    gateway.begin_steps(state, Way::Read, job, |steps| {
+        let firsts = steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
+        for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
+            if steps.served_from(slot.number()) == Some(slot) {
+                steps.send(Step { slot, part: 0 }, call_of(["STOPPED"]), true);
+            }
+        }
+    })
+}
+
+#[derive(Debug)]
+struct Kill {
+    began: Time,
+    /// Whether a group has stopped a script since.
+    is_stopped: bool,
+}
+
+impl MultiStep for Kill {
+    fn take(&mut self, _: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+        let waited_ms = (steps.now.since(self.began).0 / 1_000).cast_signed();
+        self.is_stopped |= matches!(outcome, Ok(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
+    }
+
+    fn answer(&self, writer: &mut Writer<'_>) {
+        if self.is_stopped {
+            writer.ok();
+        } else {
+            writer.error("NOTBUSY No scripts in execution right now.");
+        }
+    }
 }
 
 pub(super) fn debug(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

@@ -70,7 +70,12 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         }
     };
     let is_in_doubt = !watched.is_empty() || transaction.publishes;
-    if let Some(route) = route.take_if(|_| is_in_doubt || transaction.plain.is_empty()) {
+    let goes_first = is_in_doubt || transaction.plain.is_empty();
+    // A call that is sent later counts as its first command.
+    for id in transaction.called.iter().skip((!goes_first).into()) {
+        gateway.cx.stats.statistics.done_within(id.command(), 1, 0);
+    }
+    if let Some(route) = route.take_if(|_| goes_first) {
         let shape = if transaction.plain.is_empty() { Shape::Transaction } else { Shape::Queued };
         let verdict = gateway.router.send_calls(&mut gateway.cx, state, command, route, shape);
         if shape == Shape::Queued && verdict == Verdict::Begun {
@@ -82,7 +87,10 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     if transaction.count > 0 {
         // Without a key it is never asked for.
         let calls = route.map_or(Calls::Awaited, |route| {
-            Calls::Due(transaction.first.unwrap_or(command), route)
+            Calls::Due(
+                transaction.called.first().map_or(command, |id| id.command().container()),
+                route,
+            )
         });
         state.multi.exec = Some(Box::new(transaction.into_script(calls, false)));
     }

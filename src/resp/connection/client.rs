@@ -10,7 +10,7 @@ use crate::node::Listener;
 /// Who is at the other end, as `CLIENT LIST` shows it.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// As `CLIENT ID` says: no other connection of this node ever had it.
+    /// As `CLIENT ID` says: no other connection of the cluster has it.
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(super) local: SocketAddr,
@@ -67,6 +67,8 @@ pub(crate) struct Modes {
     pub(crate) read_only: bool,
     pub(crate) no_evict: bool,
     pub(crate) no_touch: bool,
+    /// It has said that `SYNC` is to send a file, and no changes after it.
+    pub(crate) wants_file: bool,
     /// It is shown what others execute.
     pub(crate) monitors: bool,
 }

@@ -90,6 +90,13 @@ impl Filter {
         self.criteria.push((criterion, must_hold));
     }
 
+    /// Whether it names its clients, by ID or address.
+    pub(crate) fn is_particular(&self) -> bool {
+        self.criteria
+            .iter()
+            .any(|it| matches!(it, (Criterion::Ids(_) | Criterion::Address(_), true)))
+    }
+
     pub(crate) fn takes(&self, connection: &Connection, now: Time) -> bool {
         !connection.is_gone
             && self.skipped != Some(connection.client.id)

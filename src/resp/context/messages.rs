@@ -48,6 +48,8 @@ pub(crate) enum Content {
     Tracks(bool),
     /// What changed, for them.
     Changed(Vec<Change>),
+    /// A client has asked `SENTINEL` about this name.
+    MasterName(String),
     /// To be echoed behind all changes that were sent so far.
     Barrier(u64),
     /// The echo.
@@ -93,6 +95,10 @@ pub(crate) enum Question {
     ForgetScripts,
     /// Asked of the node's editor of users instead of the cores, by this author.
     EditUsers(Box<(String, Edit)>),
+    /// To give free memory back to the system.
+    Purge,
+    /// Asked of the driver instead of the cores: to send this client an RDB file.
+    Export(ConnectionId),
 }
 
 /// One core's answer.
@@ -110,6 +116,8 @@ pub(crate) enum Part {
     Refusals(Vec<LogEntry>),
     /// The only part of its inquiry.
     Edited(EditAnswer),
+    /// Likewise. With an error, nothing of the file was sent.
+    Exported(Result<(), String>),
 }
 
 /// What all cores have done and hold.
@@ -129,6 +137,7 @@ pub(crate) fn sum_of(parts: Vec<Part>) -> Report {
         sum.longest = (sum.longest.0.max(query), sum.longest.1.max(replies));
         sum.watched = (sum.watched.0 + report.watched.0, sum.watched.1 + report.watched.1);
         sum.denied = std::array::from_fn(|at| sum.denied[at] + report.denied[at]);
+        sum.blocking.add(report.blocking);
         sum.pubsub.add(report.pubsub);
         sum.copies.add(report.copies);
         sum

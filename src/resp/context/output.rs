@@ -97,6 +97,15 @@ pub enum Output {
         /// Who asks, and for what.
         request: Box<(String, Edit)>,
     },
+    /// One moment of the cluster is to be sent to a client, as `SYNC` does; `exported` is to follow.
+    Export {
+        /// To be given back.
+        ticket: u64,
+        /// Which.
+        connection: ConnectionId,
+    },
+    /// This core is to give its free memory back to the system.
+    Purge,
     /// For this core's reactor (`Input::PubSub`), which answers by `brokered`.
     PubSub(ToBroker),
     /// This core's reactor is to tell what changes, or no longer (`Input::TellChanges`); `changed` has it.

@@ -26,6 +26,12 @@ impl Context {
             since(self.service.held_since, loading.is_some_and(|it| it.holds_commands));
     }
 
+    /// Whether the node knows how the cluster is, as of the last review.
+    pub(crate) fn has_majority(&self) -> bool {
+        let is_cut_off = self.service.out_since.is_some() && self.service.loading.is_none();
+        !is_cut_off && !self.view.is_in_minority()
+    }
+
     /// The error for a health check, once the outage has lasted.
     pub(crate) fn outage(&self, mode: Mode) -> Option<String> {
         let since = match mode {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use sunstar_base::eviction::maxmemory;
+use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{ClusterVersion, ConnectionId, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
@@ -15,6 +17,9 @@ use crate::plan::Steps;
 use crate::protocol::{Budget, Verdict};
 use crate::stats::Stats;
 
+/// The bits of a client's ID that number it within its node.
+const LOCAL_BITS: u32 = 40;
+
 /// What all topics of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Context {
@@ -25,6 +30,10 @@ pub(crate) struct Context {
     pub(crate) has_one_owner: bool,
     /// The newest that the node knows to be in force, or expects in a moment.
     pub(crate) version: ClusterVersion,
+    /// What the cluster has stored of `CONFIG SET`.
+    pub(crate) stored: ClusterSettings,
+    /// What scripts that ran here have done, and is not counted yet.
+    pub(crate) script_notes: Vec<u8>,
     pub(crate) now: Time,
     pub(crate) random: fastrand::Rng,
     pub(crate) connections: Connections,
@@ -86,6 +95,8 @@ impl Context {
             has_one_owner: view.has_one_owner(),
             view,
             version: ClusterVersion::NEWEST,
+            stored: ClusterSettings::default(),
+            script_notes: Vec::new(),
             now: Time(0),
             random: fastrand::Rng::with_seed(settings.seed),
             connections: Connections::default(),
@@ -105,6 +116,26 @@ impl Context {
     /// Time never goes back, whatever the driver says.
     pub(crate) fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
+    }
+
+    /// The bytes of state that the node may hold.
+    pub(crate) fn memory_max(&self) -> u64 {
+        maxmemory(&self.stored).map_or(self.settings.memory, |it| it.min(self.settings.memory))
+    }
+
+    /// The ID of a new client. Those of other nodes differ in their high bits, and all fit a double.
+    pub(crate) fn next_client_id(&mut self) -> u64 {
+        const NODES: u64 = 1 << 13;
+        let (core, smp) = (u64::from(self.settings.core), u64::from(self.settings.smp));
+        let local = self.connections.accepted * smp + core + 1;
+        self.connections.accepted += 1;
+        ((self.view.node.0.wrapping_sub(1) % NODES) << LOCAL_BITS) + local
+    }
+
+    /// The core that has the client with this ID, if this node does.
+    pub(crate) fn core_of_client(&self, id: u64) -> u16 {
+        let local = id.wrapping_sub(1) % (1 << LOCAL_BITS);
+        u16::try_from(local % u64::from(self.settings.smp)).expect("below smp")
     }
 
     /// What time it is.

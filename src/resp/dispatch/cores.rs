@@ -3,13 +3,13 @@
 use sunstar_acl::{EditAnswer, Reason};
 use sunstar_base::Time;
 
-use crate::blocking::unblock_clients;
-use crate::connection::{Connection, Filter};
-use crate::context::{Content, Message, Part, Question};
+use crate::commands::part_of_clients;
+use crate::connection::Connection;
+use crate::context::{Content, Message, Output, Part, Question};
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
 use crate::node_wide::Inquiry;
-use crate::stats::Report;
+use crate::stats::{BlockingCounts, Report};
 use crate::tracking::target_gone;
 
 impl Gateway {
@@ -17,6 +17,12 @@ impl Gateway {
     pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
         self.cx.advance(now);
         self.take_part(ticket, Part::Edited(answer));
+    }
+
+    /// The end of an [`Output::Export`](crate::Output::Export). An error says why nothing of the file was sent.
+    pub fn exported(&mut self, ticket: u64, result: Result<(), String>, now: Time) {
+        self.cx.advance(now);
+        self.take_part(ticket, Part::Exported(result));
     }
 
     /// Answers another core, or begins an inquiry. The connection that asks is in its place again: it is among those
@@ -44,6 +50,7 @@ impl Gateway {
             Content::Heard(lines) => self.monitors.show(&mut self.cx, &lines),
             Content::Tracks(tracks) => self.tracker.core_tracks(&mut self.cx, from, tracks),
             Content::Changed(changes) => self.tracker.hear_changes(changes),
+            Content::MasterName(name) => _ = self.sentinel.remember(&name),
             Content::Barrier(number) => self.cx.tell(from, Content::BarrierPassed(number)),
             Content::BarrierPassed(number) => self.barriers.caught_up(number),
             Content::Redirected { source, target, owed } => {
@@ -58,7 +65,10 @@ impl Gateway {
         let Some(inquiry) = self.inquiries.add_part(ticket, part, self.cx.settings.smp) else {
             return;
         };
-        let Inquiry { awaited, question, parts, compose } = inquiry;
+        let Inquiry { awaited, question, then, parts, compose } = inquiry;
+        if let (Some(next), [Part::Edited(Ok(_))]) = (then, &parts[..]) {
+            return self.inquiries.ask(awaited, next, compose);
+        }
         if let Question::Track(_, Some(options)) = question {
             self.tracker.conclude_redirection(&mut self.cx, awaited.connection, options, &parts);
         }
@@ -69,10 +79,8 @@ impl Gateway {
     fn answer(&mut self, question: &Question, figures: &dyn Fn() -> NodeFigures) -> Part {
         let cx = &mut self.cx;
         match question {
-            Question::Clients(filter) => return Part::Clients(self.lines_of(filter)),
-            Question::Kill(filter) => return Part::Count(self.kill(filter)),
-            Question::Unblock(id, ending) => {
-                return Part::Count(unblock_clients(cx, Some(*id), *ending));
+            Question::Clients(_) | Question::Kill(_) | Question::Unblock(..) => {
+                return part_of_clients(cx, &mut self.blocking, question);
             }
             Question::Report => return Part::Report(Box::new(self.report(&figures()))),
             Question::SlowCommands => return Part::SlowCommands(cx.stats.slow_log.commands()),
@@ -94,11 +102,12 @@ impl Gateway {
                     cx.change_parameter(change);
                 }
             }
-            Question::ForgetStatistics => cx.stats.statistics.forget(figures().expired_keys),
+            Question::ForgetStatistics => cx.stats.statistics.forget(&figures()),
             Question::ForgetSlowCommands => cx.stats.slow_log.forget(),
             Question::ForgetRefusals => self.access.guard.borrow_mut().log.clear(),
             Question::ForgetScripts => self.scripts.cache.clear(),
-            Question::EditUsers(_) => unreachable!("no core is asked"),
+            Question::Purge => cx.outbox.emit(Output::Purge),
+            Question::EditUsers(_) | Question::Export(_) => unreachable!("no core is asked"),
         }
         Part::Done
     }
@@ -109,7 +118,17 @@ impl Gateway {
             || clients().map(|client| client.multi.watched.len()).filter(|&keys| keys > 0);
         let mut statistics = self.cx.stats.statistics.clone();
         statistics.expired = figures.expired_keys.saturating_sub(statistics.expired);
+        statistics.evicted = figures.evicted_keys.saturating_sub(statistics.evicted);
+        let mut blocking = BlockingCounts::default();
+        for client in clients().filter(|client| !client.is_gone) {
+            let watchers = client.waiting.across.iter().flat_map(|it| &it.watchers);
+            let calls = watchers.filter(|it| !it.positions.is_empty()).map(|it| &it.command);
+            for call in calls.chain(client.waiting.blocked.iter().map(|it| &it.wait.command)) {
+                blocking.count(client.modes.database, call);
+            }
+        }
         Report {
+            blocking,
             statistics,
             figures: *figures,
             peak_bytes: self.cx.stats.peak_bytes,
@@ -127,23 +146,5 @@ impl Gateway {
             denied: [Reason::Command, Reason::Key, Reason::Channel]
                 .map(|reason| self.access.guard().log.total(reason)),
         }
-    }
-
-    /// A line for each client of this core that is meant.
-    fn lines_of(&self, filter: &Filter) -> Vec<(u64, String)> {
-        let clients = self.cx.connections.iter();
-        let meant = clients.filter(|client| filter.takes(client, self.cx.now));
-        meant.map(|client| (client.client.id, client.describe(self.cx.now))).collect()
-    }
-
-    /// Closes the clients of this core that are meant, each once it has the answers to what it sent.
-    fn kill(&mut self, filter: &Filter) -> usize {
-        let clients = self.cx.connections.iter();
-        let meant = clients.filter(|client| filter.takes(client, self.cx.now));
-        let doomed: Vec<_> = meant.map(|client| client.id).collect();
-        for &client in &doomed {
-            self.blocking.close_other(&mut self.cx, client);
-        }
-        doomed.len()
     }
 }

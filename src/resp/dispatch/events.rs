@@ -9,6 +9,7 @@ use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
+use crate::commands::{announce_switches, serve_clients};
 use crate::connection::{Client, Connection, Ending, Order};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
@@ -21,6 +22,7 @@ impl Gateway {
     /// The cluster has changed.
     pub fn see(&mut self, view: View) {
         self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.figures.state_bytes);
+        self.sentinel.see(&self.cx, &view);
         if std::mem::replace(&mut self.cx.view, view).map.epoch != self.cx.view.map.epoch {
             self.cx.has_one_owner = self.cx.view.has_one_owner();
             self.pubsub.release_shard_channels(&mut self.cx);
@@ -112,10 +114,7 @@ impl Gateway {
             return self.cx.turn_away(connection, &LoginError::Protected.to_string());
         }
         self.cx.stats.statistics.accepted += 1;
-        let (core, smp) = (u64::from(self.cx.settings.core), u64::from(self.cx.settings.smp));
-        let client = self.cx.connections.accepted * smp + core + 1;
-        self.cx.connections.accepted += 1;
-        let client = Client::new(client, (from, to), listener, self.cx.now);
+        let client = Client::new(self.cx.next_client_id(), (from, to), listener, self.cx.now);
         let login = self.access.guard().anonymous();
         self.cx.connections.insert(Connection::new(connection, client, login));
     }
@@ -172,6 +171,7 @@ impl Gateway {
         self.router.send_delayed(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
         self.barriers.tick(self.cx.now);
+        announce_switches(self);
         self.cx.maybe_resume();
         self.cx.begin_turn();
         self.cx.check_full_clients();
@@ -201,6 +201,7 @@ impl Gateway {
             self.blocking.deadline(),
             self.router.deadline(),
             self.barriers.deadline(),
+            self.sentinel.deadline(),
             self.scripts.describing.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample(),
         ]
@@ -302,6 +303,9 @@ impl Gateway {
             if let Some(command) = self.cx.calls.core.take_parked() {
                 self.cx.park(command);
                 continue;
+            }
+            if !self.cx.calls.core.script_notes().is_empty() || !self.cx.script_notes.is_empty() {
+                self.take_script_notes();
             }
             if self.cx.calls.core.has_completions() {
                 self.settle();
@@ -456,7 +460,11 @@ impl Gateway {
         self.cx.advance(now);
         match message {
             ToGateway::Serve(id, batch) => {
-                let answers = self.pubsub.serve_batch(&mut self.cx, &batch);
+                let (guard, blocking) = (self.access.guard(), &mut self.blocking);
+                let answers =
+                    self.pubsub.serve_batch(&mut self.cx, &batch, |cx, asker, command| {
+                        serve_clients((cx, blocking), guard.users(), asker, command)
+                    });
                 self.cx.outbox.emit(Output::PubSub(ToBroker::Served(id, answers)));
             }
             ToGateway::Done(ticket, answers) => {

@@ -6,6 +6,7 @@ use super::sizes::check_sizes;
 use crate::access::audit;
 use crate::commands::{Handler, Run, run_of};
 use crate::connection::{BURST_MAX, Connection, ReplyMode};
+use crate::context::Pause;
 use crate::gateway::Gateway;
 use crate::plan::Watchlist;
 use crate::protocol::{Args, STOPPING, TOLD_MAX, Verdict, keys, told, unknown, wrong_arity};
@@ -74,12 +75,10 @@ impl Gateway {
                 return self.answered(state, Some(called), args, verdict);
             }
         }
-        if self
-            .cx
-            .postponed
-            .pause
-            .is_some_and(|pause| pause.holds(writes(state, called), self.cx.now))
-        {
+        // Whether a script may write is known once its source is.
+        let is_held =
+            |pause: Pause| pause.holds(!called.runs_script() && writes(state, called), self.cx.now);
+        if self.cx.postponed.pause.is_some_and(is_held) {
             return self.cx.postpone(state);
         }
         let run = run_of(called.id);
@@ -138,7 +137,10 @@ impl Gateway {
             }
             (Verdict::Wait, _) => return verdict,
             (Verdict::Done, Some(called)) => {
-                self.cx.stats.answered(state, called, args, self.cx.wall_time());
+                // What was only queued is counted when it is executed.
+                if state.multi.queued.is_none() || ends_queue(called.id) {
+                    self.cx.stats.answered(state, called, args, self.cx.wall_time());
+                }
                 self.monitors.show_command(&mut self.cx, state, called, args);
             }
             (Verdict::Begun, Some(called)) => {

@@ -5,6 +5,7 @@ mod delivery;
 mod events;
 mod execute;
 mod input;
+mod script_notes;
 mod sizes;
 mod transaction;
 mod users;

@@ -25,7 +25,7 @@ fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
     match called.id {
         Id::Transaction(_) => called.id != Id::UNWATCH,
         Id::CLIENT_REPLY => !args.is(2, "on"),
-        id => matches!(id, Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SWAPDB),
+        id => matches!(id, Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SWAPDB | Id::SYNC),
     }
 }
 
@@ -56,7 +56,7 @@ impl Gateway {
         match called.id {
             _ if command.runs_script() => {
                 transaction.add_call(
-                    command,
+                    called,
                     (&self.cx.calls.buffer, rest),
                     declared_keys(command, args).map(Slot::of_key),
                 );
@@ -68,7 +68,7 @@ impl Gateway {
                     &mut self.cx.calls.buffer,
                 );
                 transaction.add_call(
-                    command,
+                    called,
                     (&self.cx.calls.buffer, rest),
                     keys::of(called, args).map(Slot::of_key),
                 );
@@ -77,7 +77,7 @@ impl Gateway {
                 if self.router.is_atomic(mode) =>
             {
                 let head = keyspace_head(transaction.database);
-                transaction.add_call(command, (&head, args), std::iter::empty());
+                transaction.add_call(called, (&head, args), std::iter::empty());
                 transaction.work.is_wide = true;
                 if called.reads() {
                     let request = args.to_request();

@@ -10,6 +10,7 @@ use sunstar_client::Credentials;
 
 use crate::access::check_again;
 use crate::blocking::unblock;
+use crate::commands::follow_settings;
 use crate::connection::{Auth, Connection, Ending};
 use crate::gateway::Gateway;
 
@@ -29,6 +30,7 @@ impl Gateway {
     pub fn follow_guard(&mut self, shared: &Rc<RefCell<Guard>>) {
         let guard = shared.borrow();
         self.access.follow(shared);
+        follow_settings(self, guard.users().version(), guard.users().settings());
         let (name, key) = guard.node_credentials();
         self.cx.calls.core.set_credentials(Some(Credentials::new(name, key)));
         for id in self.cx.connections.iter().map(|state| state.id).collect::<Vec<_>>() {

@@ -4,7 +4,7 @@
 //! cluster clients work on other connections than they ask for the slots on. So the mode belongs to a listener, and a
 //! connection keeps the mode of the listener that accepted it.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Id};
@@ -51,6 +51,7 @@ pub(crate) struct Listener {
     pub(crate) mode: Mode,
     /// Its position among the node's listeners. Cluster clients are sent to the other nodes' at the same position.
     pub(crate) index: usize,
+    pub(crate) ip: IpAddr,
     pub(crate) port: u16,
 }
 
@@ -74,6 +75,12 @@ impl Listeners {
         self.0.iter().any(|&(_, mode)| mode == Mode::Plain)
     }
 
+    /// How many plain listeners come before this one, if it is plain itself.
+    pub(crate) fn plain_position(&self, listener: Listener) -> usize {
+        let before = self.0[..listener.index].iter().filter(|it| it.1 == Mode::Plain);
+        if listener.mode == Mode::Plain { before.count() } else { 0 }
+    }
+
     /// The listener of a client that reached the node at `to`; the first one if none matches.
     pub(crate) fn accepting(&self, to: SocketAddr) -> Listener {
         let accepts = |(address, _): &(SocketAddr, Mode)| {
@@ -82,6 +89,6 @@ impl Listeners {
         };
         let index = self.0.iter().position(accepts).unwrap_or(0);
         let (address, mode) = self.0[index];
-        Listener { mode, index, port: address.port() }
+        Listener { mode, index, ip: address.ip(), port: address.port() }
     }
 }

@@ -14,3 +14,4 @@ pub use settings::Settings;
 pub use view::NodeFigures;
 pub use view::NodeView;
 pub use view::View;
+pub(crate) use view::host_and_port;

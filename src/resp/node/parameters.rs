@@ -142,6 +142,11 @@ impl Parameters {
         usize::try_from(self.amount(parameter)).unwrap_or(usize::MAX)
     }
 
+    /// Whether it was set while the node ran.
+    pub(crate) fn is_set(&self, parameter: Parameter) -> bool {
+        self.stamps[parameter as usize].0 > Time(0)
+    }
+
     /// Takes a change, unless a later one was there first.
     pub(crate) fn change(&mut self, change: Assignment) {
         let at = change.parameter as usize;

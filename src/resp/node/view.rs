@@ -14,6 +14,8 @@ pub struct NodeView {
     /// Where clients of Redis reach it, `host:port`, with commas between several; `None`: nowhere, or not
     /// known yet.
     pub resp_address: Option<String>,
+    /// The same of its listeners that serve every key.
+    pub plain_address: Option<String>,
     /// The failure detector reaches it, or it is this one.
     pub is_up: bool,
     /// Since when.
@@ -33,6 +35,8 @@ pub struct NodeFigures {
     pub expiring_in_ms: u64,
     /// Keys that expired in groups led here at the time, since the start.
     pub expired_keys: u64,
+    /// The same of those that were evicted.
+    pub evicted_keys: u64,
     /// Keys in all groups that have a replica here.
     pub held_keys: u64,
     /// Bytes of state.
@@ -59,6 +63,7 @@ impl NodeFigures {
             (&mut self.expiring_keys, other.expiring_keys),
             (&mut self.expiring_in_ms, other.expiring_in_ms),
             (&mut self.expired_keys, other.expired_keys),
+            (&mut self.evicted_keys, other.evicted_keys),
             (&mut self.held_keys, other.held_keys),
             (&mut self.state_bytes, other.state_bytes),
             (&mut self.full_cores, other.full_cores),
@@ -149,11 +154,21 @@ impl View {
     /// Host and port of a node, for clients of Redis that came by the address of this number; the first one
     /// if the node has fewer.
     pub(crate) fn address(&self, node: NodeId, listener: usize) -> Option<(&str, u16)> {
-        let addresses = self.nodes.get(&node)?.resp_address.as_deref()?.split(',');
-        let address = addresses.clone().nth(listener).or_else(|| addresses.clone().next())?;
-        let (host, port) = address.rsplit_once(':')?;
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        Some((host, port.parse().ok()?))
+        host_and_port(self.nodes.get(&node)?.resp_address.as_deref()?, listener)
+    }
+
+    /// The same among the listeners that serve every key.
+    pub(crate) fn plain_address(&self, node: NodeId, position: usize) -> Option<(&str, u16)> {
+        host_and_port(self.nodes.get(&node)?.plain_address.as_deref()?, position)
+    }
+
+    /// Who leads the group with the most slots.
+    pub(crate) fn main_leader(&self) -> Option<NodeId> {
+        let mut slots = BTreeMap::<GroupId, u16>::new();
+        for (first, last, group) in self.map.ranges() {
+            *slots.entry(group).or_default() += last - first + 1;
+        }
+        self.leader(slots.into_iter().rev().max_by_key(|&(_, slots)| slots)?.0)
     }
 
     /// Forty hexadecimal digits that name a node for ever: those of its cluster, and its own. People and tools tell
@@ -175,4 +190,13 @@ impl View {
         }
         self.address(self.leader(group)?, listener)
     }
+}
+
+/// Of several addresses with commas between them, the one at `position`, or else the first.
+pub(crate) fn host_and_port(addresses: &str, position: usize) -> Option<(&str, u16)> {
+    let addresses = addresses.split(',');
+    let address = addresses.clone().nth(position).or_else(|| addresses.clone().next())?;
+    let (host, port) = address.rsplit_once(':')?;
+    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    Some((host, port.parse().ok()?))
 }

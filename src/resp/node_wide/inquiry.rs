@@ -37,6 +37,8 @@ pub(crate) type Compose = Box<dyn FnOnce(&Context, Vec<Part>, &mut Writer<'_>)>;
 pub(crate) struct Inquiry {
     pub(crate) awaited: Awaited,
     pub(crate) question: Question,
+    /// Asked next, if an edit has succeeded.
+    pub(crate) then: Option<Question>,
     pub(crate) parts: Vec<Part>,
     pub(crate) compose: Compose,
 }
@@ -49,7 +51,7 @@ impl fmt::Debug for Inquiry {
 
 impl Inquiries {
     pub(crate) fn ask(&mut self, awaited: Awaited, question: Question, compose: Compose) {
-        self.asked.push_back(Inquiry { awaited, question, parts: Vec::new(), compose });
+        self.asked.push_back(Inquiry { awaited, question, then: None, parts: Vec::new(), compose });
     }
 
     /// Whether a question is to be asked or answered.
@@ -69,20 +71,23 @@ impl Inquiries {
         self.tickets += 1;
         let (ticket, question) = (self.tickets, inquiry.question.clone());
         self.in_flight.insert(ticket, inquiry);
-        if let Question::EditUsers(request) = question {
-            cx.outbox.emit(Output::EditUsers { ticket, request });
-            return None;
+        match question {
+            Question::EditUsers(request) => cx.outbox.emit(Output::EditUsers { ticket, request }),
+            Question::Export(connection) => cx.outbox.emit(Output::Export { ticket, connection }),
+            _ => {
+                for core in cx.other_cores() {
+                    cx.tell(core, Content::Question { ticket, question: question.clone() });
+                }
+                return Some((ticket, question));
+            }
         }
-        for core in cx.other_cores() {
-            cx.tell(core, Content::Question { ticket, question: question.clone() });
-        }
-        Some((ticket, question))
+        None
     }
 
     /// Takes one of `smp` answers, and returns the inquiry if that was the last.
     pub(crate) fn add_part(&mut self, ticket: u64, part: Part, smp: u16) -> Option<Inquiry> {
         let parts = &mut self.in_flight.get_mut(&ticket).expect("each core answers once").parts;
-        let awaited = if matches!(part, Part::Edited(_)) { 1 } else { smp };
+        let awaited = if matches!(part, Part::Edited(_) | Part::Exported(_)) { 1 } else { smp };
         parts.push(part);
         if parts.len() < usize::from(awaited) { None } else { self.in_flight.remove(&ticket) }
     }

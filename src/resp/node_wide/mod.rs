@@ -1,7 +1,9 @@
-//! What concerns all cores of the node: inquiries and `MONITOR`.
+//! What concerns all cores of the node: inquiries, `MONITOR` and Sentinel.
 
 mod inquiry;
 mod monitor;
+mod sentinel;
 
 pub(crate) use inquiry::{Inquiries, Inquiry};
 pub(crate) use monitor::Monitors;
+pub(crate) use sentinel::{MASTER_NAMES, SWITCH, Sentinel, master_of};

@@ -3,9 +3,10 @@
 //! Each core writes a line per command while anybody watches on any core, and hands the lines of a turn over
 //! together. Whoever does not take them is cut off, by the limits of `client-output-buffer-limit pubsub`.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 
 use sunstar_base::ConnectionId;
+use sunstar_base::call::arguments_of;
 use sunstar_commands::{Command, Flags};
 
 use crate::connection::{Connection, is_secret};
@@ -35,7 +36,7 @@ impl Monitors {
         }
     }
 
-    const fn is_active(&self) -> bool {
+    pub(crate) const fn is_active(&self) -> bool {
         !self.own.is_empty() || !self.cores.is_empty()
     }
 
@@ -58,7 +59,7 @@ impl Monitors {
     }
 
     /// Writes the line for a command that is executed. What administrators do is not shown, nor are
-    /// passwords.
+    /// passwords. The commands of a transaction are shown as they are queued.
     #[inline]
     pub(crate) fn show_command(
         &mut self,
@@ -67,34 +68,45 @@ impl Monitors {
         called: &'static Command,
         args: Args<'_>,
     ) {
-        if self.is_active() && !called.has(Flags::ADMIN) {
-            let (seconds, micros) = cx.wall();
-            let lines = &mut self.lines;
-            write!(
-                lines,
-                "+{seconds}.{micros:06} [{} {}]",
-                state.modes.database, state.client.address
-            )
-            .expect("fits");
-            let mut room = SHOWN_MAX;
-            for (at, argument) in args.from(0).enumerate() {
-                if room == 0 {
-                    write!(lines, " \"... ({} more arguments)\"", args.len() - at).expect("fits");
-                    break;
-                }
-                let argument =
-                    if is_secret(called.id, args, at) { b"(redacted)" } else { argument };
-                lines.push_str(" \"");
-                let (shown, more) = argument.split_at(argument.len().min(room));
-                quote(shown, lines);
-                if !more.is_empty() {
-                    write!(lines, "... ({} more bytes)", more.len()).expect("fits");
-                }
-                room = room.saturating_sub(shown.len() + 1);
-                lines.push('"');
-            }
-            lines.push_str("\r\n");
+        if self.is_active() && !called.has(Flags::ADMIN) && !state.multi.is_in_exec {
+            let redacted =
+                |at| if is_secret(called.id, args, at) { b"(redacted)" } else { args.at(at) };
+            let arguments: Vec<&[u8]> = (0..args.len()).map(redacted).collect();
+            self.write_line(cx, (state.modes.database, &state.client.address), &arguments);
         }
+    }
+
+    /// The same for a command that a script has run.
+    pub(crate) fn show_scripted(&mut self, cx: &Context, database: u8, call: &[u8]) {
+        if let Some(arguments) = arguments_of(call).filter(|_| self.is_active()) {
+            self.write_line(cx, (database, &"lua"), &arguments);
+        }
+    }
+
+    fn write_line(
+        &mut self,
+        cx: &Context,
+        (database, origin): (u8, &dyn Display),
+        arguments: &[&[u8]],
+    ) {
+        let ((seconds, micros), lines) = (cx.wall(), &mut self.lines);
+        write!(lines, "+{seconds}.{micros:06} [{database} {origin}]").expect("fits");
+        let mut room = SHOWN_MAX;
+        for (at, argument) in arguments.iter().enumerate() {
+            if room == 0 {
+                write!(lines, " \"... ({} more arguments)\"", arguments.len() - at).expect("fits");
+                break;
+            }
+            lines.push_str(" \"");
+            let (shown, more) = argument.split_at(argument.len().min(room));
+            quote(shown, lines);
+            if !more.is_empty() {
+                write!(lines, "... ({} more bytes)", more.len()).expect("fits");
+            }
+            room = room.saturating_sub(shown.len() + 1);
+            lines.push('"');
+        }
+        lines.push_str("\r\n");
     }
 
     /// Hands over the lines that were written; whether there were any.

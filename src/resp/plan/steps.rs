@@ -43,6 +43,8 @@ pub(crate) struct Steps<'a> {
     pub(crate) call_max: usize,
     /// Earlier steps of the command that have no outcome yet.
     pub(crate) in_flight: usize,
+    /// What the scripts of a rehearsal that has just ended have done.
+    pub(crate) script_notes: Vec<u8>,
     requests: Vec<Request>,
 }
 
@@ -91,6 +93,7 @@ impl<'a> Steps<'a> {
             version,
             call_max,
             in_flight: 0,
+            script_notes: Vec::new(),
             requests: Vec::new(),
         }
     }

@@ -20,7 +20,7 @@
 use std::collections::VecDeque;
 
 use sunstar_base::Slot;
-use sunstar_commands::Command;
+use sunstar_commands::{Command, Id};
 
 use super::sources::Source;
 use super::split::Work;
@@ -57,8 +57,8 @@ pub(crate) struct Transaction {
     pub(crate) plain_bytes: usize,
     /// Bytes of its long commands, whose buffers are charged by themselves.
     pub(crate) shared_bytes: usize,
-    /// The first command that groups execute. It stands for all of them in statistics.
-    pub(crate) first: Option<&'static Command>,
+    /// The commands that groups execute, for statistics.
+    pub(crate) called: Vec<Id>,
     /// One of them may change something.
     pub(crate) writes: bool,
     /// One of them is a message, which must follow the writes and depends on their success.
@@ -103,15 +103,15 @@ impl Transaction {
     /// Adds the call that is `head` and `args`.
     pub(crate) fn add_call(
         &mut self,
-        command: &'static Command,
+        called: &'static Command,
         (head, args): (&[u8], Args<'_>),
         slots: impl Iterator<Item = Slot>,
     ) {
-        self.first.get_or_insert(command);
+        self.called.push(called.id);
         let before = self.work.slots.len();
         self.work.slots.extend(slots);
         self.work.key_counts.push(self.work.slots.len() - before);
-        self.work.note_command(command);
+        self.work.note_command(called.container());
         self.work.calls.push_length(head.len() + args.size());
         self.work.calls.end().extend_from_slice(head);
         args.append_to(&mut self.work.calls);
@@ -122,7 +122,7 @@ impl Transaction {
     /// `DBSIZE` then holds no slot, and needs no disk.
     pub(crate) fn release_surveys(&mut self) {
         if !self.surveys.is_empty() && self.surveys.len() == self.work.key_counts.len() {
-            self.work = Work::default();
+            (self.work, self.called) = Default::default();
             self.plain.extend(self.surveys.drain(..));
             self.plain.make_contiguous().sort_by_key(|(place, _)| *place);
         }

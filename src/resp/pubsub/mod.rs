@@ -11,7 +11,7 @@ mod state;
 mod subscriptions;
 mod waiter;
 
-pub(crate) use notifications::{NOTIFY, letters_of, text_of};
+pub(crate) use notifications::{each_letter, letters_of, text_of};
 pub(crate) use state::PubSub;
 pub(crate) use subscriptions::{SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};
 pub(crate) use waiter::Shape;

@@ -9,8 +9,6 @@ use crate::context::Context;
 use crate::node::View;
 use crate::node_wide::Inquiries;
 
-pub(crate) const NOTIFY: &str = "notify-keyspace-events";
-
 /// What `A` stands for.
 const ALL: &str = "g$lshzxetd";
 
@@ -29,8 +27,12 @@ pub(crate) fn letters_of(text: &str) -> Result<u128, &'static str> {
 }
 
 pub(crate) fn text_of(setting: Notifications) -> String {
-    let letters = ALL.bytes().chain(OTHERS.bytes()).filter(|&letter| setting.has(letter));
-    letters.map(char::from).collect::<String>().replace(ALL, "A")
+    each_letter(setting.letters).replace(ALL, "A")
+}
+
+/// The same without the abbreviation.
+pub(crate) fn each_letter(letters: u128) -> String {
+    ALL.chars().chain(OTHERS.chars()).filter(|&it| letters >> u32::from(it) & 1 == 1).collect()
 }
 
 /// Whether a message is the event of a key that cluster clients look for at another node.
@@ -46,7 +48,7 @@ pub(super) fn is_foreign_event(view: &View, channel: &[u8], message: &[u8]) -> b
 }
 
 impl PubSub {
-    /// Changes the setting on all nodes. The inquiry that was asked last, that of `CONFIG SET`, waits for it.
+    /// Changes the setting on all nodes, before cluster version 5. The inquiry that was asked last, that of `CONFIG SET`, waits for it.
     pub(crate) fn set_notifications(
         &mut self,
         cx: &mut Context,

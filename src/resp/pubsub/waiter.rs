@@ -6,8 +6,11 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Awaited;
 use crate::node_wide::Inquiry;
 
-const TOO_MANY: &str = "ERR a node has more than 2 MiB of matching names, or matching takes too long: use a \
+const TOO_MANY: &str = "ERR a node has more than 8 MiB of matching names, or matching takes too long: use a \
                         narrower or simpler pattern, or INFO";
+
+const TOO_MANY_CLIENTS: &str =
+    "ERR the lines of a node's clients exceed 8 MiB: add a filter, such as TYPE, USER or NAME";
 
 /// What waits for the broker.
 #[derive(Debug)]
@@ -24,10 +27,14 @@ pub(crate) enum Shape {
     Names,
     NumberOfNames,
     SubscribersOf(Vec<Vec<u8>>),
+    /// Each name is a client's ID in eight big-endian bytes, and then its line.
+    Clients,
+    /// `+OK` if a client was found.
+    Killed,
 }
 
 impl Shape {
-    pub(super) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
+    pub(crate) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
         match self {
             Self::SubscribersOf(channels) => {
                 writer.array(2 * channels.len());
@@ -37,6 +44,13 @@ impl Shape {
                 }
             }
             Self::Receivers | Self::ReceiversOfLong => writer.integer(answers[0].count.into()),
+            Self::Killed if answers[0].count == 0 => writer.error("ERR No such client"),
+            Self::Killed => writer.ok(),
+            Self::Clients if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
+            Self::Clients => {
+                let lines = answers[0].names.iter().filter_map(|it| it.get(size_of::<u64>()..));
+                writer.verbatim_as(*b"txt", &lines.collect::<Vec<_>>().concat());
+            }
             _ if answers[0].is_partial => writer.error(TOO_MANY),
             Self::NumberOfNames => writer.amount(answers[0].names.len()),
             Self::Names => {

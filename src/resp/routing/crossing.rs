@@ -111,7 +111,8 @@ impl Crossing {
         }
         let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
         let told = self.machine.take(slot, outcome.map_err(failure_of), &mut leader)?;
-        let own = self.rehearsal.take().and_then(|(rehearsal, _)| rehearsal.into_reply());
+        let rehearsal = self.rehearsal.take().filter(|_| told.is_ok());
+        let own = rehearsal.and_then(|(it, _)| it.into_reply(&mut steps.script_notes));
         Some(
             told.map_err(words_of).and_then(|told| own.map_or(Ok(told), |own| own.map(Into::into))),
         )

@@ -1,7 +1,8 @@
 //! Commands on keys: to the group that owns them, in the burst that they may join.
 
 use sunstar_base::Slot;
-
+use sunstar_base::call::call_of;
+use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Flags, Id};
 
@@ -43,6 +44,9 @@ impl Router {
         if command.has(Flags::BLOCKING) && may_wait(command, args) {
             return block(cx, state, command, slot, &call_for(state, command, args));
         }
+        if state.modes.no_touch && way == Way::Read && cx.version.has_settings() {
+            return read_untouched(cx, state, command, slot, args);
+        }
         if state.burst.is_merged() && (way == Way::Write || may_log(cx, state, command)) {
             return self.spread_command(cx, state, command, args);
         }
@@ -68,6 +72,23 @@ pub(super) fn call_for(state: &Connection, command: &Command, args: Args<'_>) ->
     let mut head = Vec::new();
     write_head(Scope::of(state.modes.database), command, &mut head);
     rope_of(head, args.within(1))
+}
+
+/// Puts a read in flight that does not count as a use of its keys.
+#[cold]
+fn read_untouched(
+    cx: &mut Context,
+    state: &mut Connection,
+    command: &'static Command,
+    slot: Slot,
+    args: Args<'_>,
+) -> Verdict {
+    let mut head = Vec::new();
+    write_head(state.mode().scope_of(command, state.modes.database), command, &mut head);
+    // A staged call runs in an entry, which knows no such prefix.
+    let is_staged = cx.is_staged(call_of([UNTOUCHED]).len() + head.len() + args.within(1).size());
+    cx.calls.buffer = [call_of((!is_staged).then_some(UNTOUCHED)), head].concat();
+    cx.begin_with(state, command, (Way::Read, slot), args.within(1))
 }
 
 /// Puts a command in flight whose keys share the slot of `key`.

@@ -101,7 +101,9 @@ impl Router {
         steps.is_followed = burst.is_some_and(|burst| burst.len() > in_flight.in_burst);
         steps.in_flight = in_flight.awaited;
         in_flight.job.take(step, outcome, &mut steps);
+        let notes = std::mem::take(&mut steps.script_notes);
         let (is_kept_alone, requests) = (steps.is_kept_alone, steps.into_requests());
+        cx.script_notes.extend(notes);
         if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_kept_alone) {
             state.keep_alone();
         }

@@ -9,6 +9,7 @@ use sunstar_client::{Applied, Effect};
 use sunstar_commands::{Command, Id};
 
 use crate::connection::Shape;
+use crate::node::NodeFigures;
 
 /// Codes of errors that are told apart, at most.
 const CODES_MAX: usize = 128;
@@ -53,6 +54,8 @@ pub(crate) struct Statistics {
     pub(crate) misses: u64,
     /// Keys that had expired when the rest was last forgotten; in a report, those since then.
     pub(crate) expired: u64,
+    /// The same of those that were evicted.
+    pub(crate) evicted: u64,
     /// Times that clients' sockets had something to read, and that something was written to them.
     pub(crate) receipts: u64,
     pub(crate) sendings: u64,
@@ -131,6 +134,7 @@ impl Statistics {
             hits: 0,
             misses: 0,
             expired: 0,
+            evicted: 0,
             receipts: 0,
             sendings: 0,
         }
@@ -152,6 +156,14 @@ impl Statistics {
         if keeps_spread {
             figures.spread.get_or_insert_default().record(took, 1);
         }
+    }
+
+    /// Transactions or scripts have executed a command so often. The time counts as theirs.
+    pub(crate) fn done_within(&mut self, called: &Command, calls: u32, failed: u32) {
+        self.commands += u64::from(calls);
+        let figures = self.of(called);
+        figures.calls += u64::from(calls);
+        figures.failed += u64::from(failed);
     }
 
     pub(crate) fn rejected(&mut self, called: &Command) {
@@ -187,9 +199,11 @@ impl Statistics {
         }
     }
 
-    /// Counts from zero; `expired`: keys that have expired so far.
-    pub(crate) fn forget(&mut self, expired: u64) {
-        *self = Self { sampled: (Sample::default(), self.sampled.1), expired, ..Self::new() };
+    /// Counts from zero, also the keys that have gone by these figures.
+    pub(crate) fn forget(&mut self, figures: &NodeFigures) {
+        let (expired, evicted) = (figures.expired_keys, figures.evicted_keys);
+        *self =
+            Self { sampled: (Sample::default(), self.sampled.1), expired, evicted, ..Self::new() };
     }
 
     /// Takes note of the keys that a command looked up.
@@ -240,6 +254,7 @@ impl Statistics {
             (&mut self.hits, other.hits),
             (&mut self.misses, other.misses),
             (&mut self.expired, other.expired),
+            (&mut self.evicted, other.evicted),
             (&mut self.receipts, other.receipts),
             (&mut self.sendings, other.sendings),
             (&mut self.accepted, other.accepted),

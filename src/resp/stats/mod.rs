@@ -11,5 +11,5 @@ pub use counters::{CrossTotals, Totals};
 pub(crate) use counters::{Figures, Sample};
 pub(crate) use latency::{Event, Latencies};
 pub(crate) use recorder::Stats;
-pub(crate) use report::{PubSubCounts, Report, TrackingCounts};
+pub(crate) use report::{BlockingCounts, PubSubCounts, Report, TrackingCounts};
 pub(crate) use slow_log::SlowCommand;

@@ -1,9 +1,15 @@
 //! What one core contributes to `INFO`.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use sunstar_base::call::arguments_of;
+use sunstar_base::scope::unscoped;
+use sunstar_commands::{Command, Id};
 
 use super::counters::Statistics;
 use crate::node::NodeFigures;
+use crate::protocol::INNER;
 
 /// How many there are, for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +49,7 @@ pub(crate) struct Report {
     pub(crate) watched: (usize, usize),
     /// Of clients that keep copies.
     pub(crate) copies: TrackingCounts,
+    pub(crate) blocking: BlockingCounts,
     pub(crate) pubsub: PubSubCounts,
     /// Commands, keys and channels that users were denied.
     pub(crate) denied: [u64; 3],
@@ -62,5 +69,42 @@ impl PubSubCounts {
     pub(crate) fn add(&mut self, other: Self) {
         self.clients += other.clients;
         self.names.iter_mut().zip(other.names).for_each(|(own, other)| own.extend(other));
+    }
+}
+
+/// What clients wait for.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BlockingCounts {
+    /// Hashes of the keys with their databases, so that one which several wait for counts once.
+    pub(crate) keys: BTreeSet<u64>,
+    /// Those whose removal ends a wait: the streams of `XREADGROUP`.
+    pub(crate) streams: BTreeSet<u64>,
+}
+
+impl BlockingCounts {
+    /// A client of this database waits with this call.
+    pub(crate) fn count(&mut self, database: u8, call: &[u8]) {
+        let args = arguments_of(call).unwrap_or_default();
+        let command_of = |args: &[&[u8]]| Command::of_call(args.first()?);
+        let args = match unscoped(&args) {
+            args if command_of(args).is_some_and(|it| it.id == Id::CALL_ONCE) => {
+                args.get(INNER..).unwrap_or_default()
+            }
+            args => args,
+        };
+        let Some(command) = command_of(args).filter(|it| it.accepts(args.len())) else { return };
+        // The destination of a move is not waited for.
+        let count = if matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH) { 1 } else { usize::MAX };
+        for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)
+        {
+            let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((database, args[at]));
+            self.keys.insert(hash);
+            self.streams.extend((command.id == Id::XREADGROUP).then_some(hash));
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.keys.extend(other.keys);
+        self.streams.extend(other.streams);
     }
 }

@@ -221,7 +221,7 @@ fn memory_and_keys_are_those_of_this_moment() {
 fn what_is_not_there_is_an_unknown_command() {
     let mut door = Door::new(Faults::default());
     let client = door.connect(1);
-    for name in ["SHUTDOWN", "REPLICAOF", "DEBUG", "MIGRATE", "BGSAVE"] {
+    for name in ["SHUTDOWN", "REPLICAOF", "DEBUG", "MIGRATE", "PSYNC"] {
         let expected =
             format!("-ERR unknown command '{name}', with args beginning with: 'a' 'b' \r\n");
         assert_eq!(door.say(client, &format!("{name} a b\r\n")), expected);

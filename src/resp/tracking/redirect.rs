@@ -49,7 +49,7 @@ impl Tracker {
         target: u64,
         owed: Vec<Stale>,
     ) {
-        let core = u16::try_from((target - 1) % u64::from(cx.settings.smp)).expect("below smp");
+        let core = cx.core_of_client(target);
         if core == cx.settings.core {
             self.redirected(cx, (core, source), target, &owed);
         } else {

@@ -1,20 +1,37 @@
-//! `sunstar export`: one cut, as an RDB file.
+//! `sunstar export` and `SYNC`: one cut, as an RDB file.
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_rdb::Writer;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
+use super::links::Links;
+use super::outage::Retries;
 use super::progress::{date, note};
-use super::reading::Unpacked;
+use super::reading::{Choice, Totals, Unpacked};
+use super::store::Store;
 use super::summary::{Summary, report};
 use super::{arguments, taking};
+use crate::base::NodeId;
+use crate::client::Credentials;
 use crate::server::failure::Failure;
 use crate::server::remote::master::governing;
+
+/// How long a node tries without progress, for a client that waits.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Which servers are to load a file.
+#[derive(Clone, Copy)]
+struct Dialect {
+    has_functions: bool,
+    is_for_redis_8_8: bool,
+    is_for_valkey: bool,
+}
 
 pub(crate) fn export_command() -> Command {
     let file = Arg::new("file")
@@ -67,9 +84,45 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {name}: {error}"));
     let directory = path.with_file_name(".");
     let file = NamedTempFile::new_in(&directory).map_err(unwritable)?;
-    let (mut writer, has_functions) = (None, !matches.get_flag("without-functions"));
-    let (is_for_redis_8_8, mut is_warned) = (matches.get_flag("for-redis-8.8"), false);
+    let dialect = Dialect {
+        has_functions: !matches.get_flag("without-functions"),
+        is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
+        is_for_valkey: matches.get_flag("for-valkey"),
+    };
     let mut backup = unpack(matches)?;
+    let (totals, cut) = (convert(&mut backup, file.as_file(), dialect, unwritable)?, backup.cut);
+    publish(file, path, &directory).map_err(unwritable)?;
+    let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
+    Ok(Summary { text, json: totals.json(&cut) })
+}
+
+/// The file for a node's answer to `SYNC`. It has no name.
+pub(crate) fn export_for_sync(
+    nodes: Vec<(NodeId, String)>,
+    credentials: Credentials,
+) -> Result<File, String> {
+    let make = || {
+        let (directory, location) = temporary_location()?;
+        let links = Links::to(nodes.into_iter().collect(), Some(credentials));
+        taking::take_by(links, &location, (0, SYNC_TIMEOUT), false)?;
+        let store = Store::open(&location, &Retries::within(SYNC_TIMEOUT))?;
+        let mut backup = Unpacked::read(&store, Choice::Newest)?;
+        drop(directory);
+        let file = tempfile::tempfile().map_err(no_room)?;
+        let dialect =
+            Dialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
+        convert(&mut backup, &file, dialect, no_room).map(|_| file)
+    };
+    make().map_err(|failure| failure.text)
+}
+
+fn convert(
+    backup: &mut Unpacked,
+    file: &File,
+    Dialect { has_functions, is_for_redis_8_8, is_for_valkey }: Dialect,
+    unwritable: impl Fn(io::Error) -> Failure,
+) -> Result<Totals, Failure> {
+    let (mut writer, mut is_warned) = (None, false);
     let cut = backup.cut.clone();
     let totals = backup.for_each_slot("exporting", |content| {
         let ahead = cut.dates.of(content.slot());
@@ -77,14 +130,14 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         // The first slot has the libraries, which decide the version in the header.
         let writer = writer.get_or_insert_with(|| {
             let libraries = content.libraries().into_iter().filter(|_| has_functions);
-            Writer::with_libraries(file.as_file(), libraries)
+            Writer::with_libraries(file, libraries)
                 .for_redis_8_8(is_for_redis_8_8)
-                .for_valkey(matches.get_flag("for-valkey"))
+                .for_valkey(is_for_valkey)
         });
         for database in content.databases() {
             writer.select(database);
             for (key, value, expiry) in content.strings(database) {
-                writer.string(key, &value, date(expiry)).map_err(unwritable)?;
+                writer.string(key, &value, date(expiry)).map_err(&unwritable)?;
             }
             for (key, mut value, expiry) in content.collections(database) {
                 value.postpone(ahead);
@@ -95,15 +148,13 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
                         key.escape_ascii()
                     ));
                 }
-                writer.collection(key, &value, date(expiry)).map_err(unwritable)?;
+                writer.collection(key, &value, date(expiry)).map_err(&unwritable)?;
             }
         }
         Ok(())
     })?;
-    writer.unwrap_or_else(|| Writer::new(file.as_file())).finish_file().map_err(unwritable)?;
-    publish(file, path, &directory).map_err(unwritable)?;
-    let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
-    Ok(Summary { text, json: totals.json(&cut) })
+    writer.unwrap_or_else(|| Writer::new(file)).finish_file().map_err(&unwritable)?;
+    Ok(totals)
 }
 
 /// The named backup, or a temporary one of the cluster.
@@ -114,12 +165,22 @@ fn unpack(matches: &ArgMatches) -> Result<Unpacked, Failure> {
     if let Some(location) = matches.get_one::<String>("backup") {
         return read(location.as_str());
     }
-    let directory = tempfile::TempDir::with_prefix("sunstar-export-")
-        .map_err(|error| Failure::failed(format!("{error}; set TMPDIR to a writable directory")))?;
-    // The store creates this one, for its owner only.
-    let location = directory.path().join("backup").to_string_lossy().into_owned();
+    let (_directory, location) = temporary_location()?;
     taking::take(matches, &location, false)?;
     read(&location)
+}
+
+/// A directory that goes when it is dropped, and a place for a backup in it.
+fn temporary_location() -> Result<(TempDir, String), Failure> {
+    let directory = TempDir::with_prefix("sunstar-export-").map_err(no_room)?;
+    // The store creates this one, for its owner only.
+    let location = directory.path().join("backup").to_string_lossy().into_owned();
+    Ok((directory, location))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn no_room(error: io::Error) -> Failure {
+    Failure::failed(format!("{error}; set TMPDIR to a writable directory with room"))
 }
 
 fn publish(file: NamedTempFile, path: &Path, directory: &Path) -> io::Result<()> {

@@ -50,11 +50,19 @@ pub(super) struct Links {
     open: BTreeMap<(NodeId, CoreId), Link>,
     /// The position of the node that is asked for the map.
     informant: usize,
+    credentials: Option<Credentials>,
 }
 
 impl Links {
     pub(super) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
-        Ok(Self { addresses: client_addresses(matches)?, ..Self::default() })
+        Ok(Self::to(client_addresses(matches)?, connection::access().credentials.clone()))
+    }
+
+    pub(super) fn to(
+        addresses: BTreeMap<NodeId, String>,
+        credentials: Option<Credentials>,
+    ) -> Self {
+        Self { addresses, credentials, ..Self::default() }
     }
 
     /// Asks another node for the next map: this one may be cut off from the others.
@@ -130,7 +138,7 @@ impl Links {
             return Ok(self.open.get_mut(&key).expect("looked at above"));
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
-        let (link, hello) = Link::open(address, self.cluster, group)?;
+        let (link, hello) = Link::open(address, self.credentials.as_ref(), self.cluster, group)?;
         self.cores.insert(node, hello.smp.max(1));
         Ok(self.open.entry((node, hello.core)).or_insert(link))
     }
@@ -160,11 +168,12 @@ impl Link {
     /// Connects to the core that has `group`.
     fn open(
         address: &str,
+        credentials: Option<&Credentials>,
         cluster: ClusterId,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
         let stream = connection::connect(address, TIMEOUT)?;
-        let credentials = connection::access().credentials.as_ref().map(Credentials::parts);
+        let credentials = credentials.map(Credentials::parts);
         let mut link = Self { stream, unsent: Vec::new(), awaited: 0 };
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials, &mut link.unsent);

@@ -27,7 +27,7 @@ use clap::ArgMatches;
 use serde_json::json;
 
 pub(super) use self::arguments::{backup_arguments, inspect_command, restore_arguments};
-pub(super) use self::exporting::{export, export_command};
+pub(super) use self::exporting::{export, export_command, export_for_sync};
 use self::progress::{date, size};
 use self::reading::Unpacked;
 use self::summary::{Summary, describe, report};

@@ -34,13 +34,23 @@ pub(super) fn take(
     location: &str,
     follows: bool,
 ) -> Result<Summary, Failure> {
-    let links = Links::new(matches)?;
     let timeout = if follows { Duration::MAX } else { arguments::timeout(matches) };
+    let rate = *matches.get_one("max-rate").expect("it has a default");
+    take_by(Links::new(matches)?, location, (rate, timeout), follows)
+}
+
+/// `rate`: bytes per second, or 0. `timeout`: how long it tries without progress.
+pub(super) fn take_by(
+    links: Links,
+    location: &str,
+    (rate, timeout): (u64, Duration),
+    follows: bool,
+) -> Result<Summary, Failure> {
     let retries = Retries::within(timeout);
     let mut run = Run {
         store: Store::create(location, &retries)?,
         links,
-        rate: *matches.get_one("max-rate").expect("it has a default"),
+        rate,
         written: 0,
         progressed: now(),
         ticker: Ticker::new(),

@@ -131,8 +131,15 @@ impl Config {
         &self,
         Home { cluster, groups, shard_map }: Home,
     ) -> Result<NodeConfig, Failure> {
-        let Settings { node, resp, resp_addr, resp_plain_addr, resp_advertised, .. } =
-            &self.settings;
+        let Settings {
+            node,
+            resp,
+            resp_addr,
+            resp_plain_addr,
+            resp_advertised,
+            resp_plain_advertised,
+            ..
+        } = &self.settings;
         let data_dir = std::path::absolute(&node.data_dir).map_err(|error| {
             Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
         })?;
@@ -149,7 +156,10 @@ impl Config {
         };
         let doors =
             resp_addr.iter().enumerate().map(|(at, &addr)| door(addr, resp_advertised.get(at)));
-        let plain_doors = resp_plain_addr.iter().map(|&addr| door(addr, None));
+        let plain_doors = resp_plain_addr
+            .iter()
+            .enumerate()
+            .map(|(at, &addr)| door(addr, resp_plain_advertised.get(at)));
         let listens = !resp_addr.is_empty() || !resp_plain_addr.is_empty();
         let resp = listens.then(|| RespConfig {
             doors: doors.collect(),

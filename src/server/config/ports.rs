@@ -14,10 +14,15 @@ pub(super) fn check(
     membership: &Membership,
     layers: &Layers,
 ) -> Result<(), ConfigError> {
-    let (advertised, count) = (settings.resp_advertised.len(), settings.resp_addr.len());
-    if advertised != 0 && advertised != count {
-        let cause = format!("{advertised} for {count} addresses of resp.addr: write one each");
-        return Err(layers.error("resp.advertised_addr", &cause));
+    for (prefix, advertised, count) in [
+        ("", settings.resp_advertised.len(), settings.resp_addr.len()),
+        ("plain_", settings.resp_plain_advertised.len(), settings.resp_plain_addr.len()),
+    ] {
+        if advertised != 0 && advertised != count {
+            let cause =
+                format!("{advertised} for {count} addresses of resp.{prefix}addr: write one each");
+            return Err(layers.error(&format!("resp.advertised_{prefix}addr"), &cause));
+        }
     }
     // A gateway knows its listeners by the addresses that are configured.
     if settings.resp_plain_addr.iter().any(|address| address.port() == 0) {

@@ -28,6 +28,7 @@ pub(crate) struct Settings {
     pub(crate) resp_addr: Vec<SocketAddr>,
     pub(crate) resp_plain_addr: Vec<SocketAddr>,
     pub(super) resp_advertised: Vec<String>,
+    pub(super) resp_plain_advertised: Vec<String>,
     pub(super) initial_nodes: Vec<NodeInfo>,
     pub(super) join: Option<String>,
     pub(super) join_as: Option<(String, String)>,
@@ -168,6 +169,16 @@ pub static SETTINGS: &[Setting] = &[
         reloads: false,
         help: "Listen addresses for Redis clients that expect a single server, such as \
                127.0.0.1:6379. The node serves every key there, and never answers MOVED",
+    },
+    Setting {
+        name: "resp.advertised_plain_addr",
+        flag: "advertise-resp-plain-addr",
+        placeholder: "HOST:PORT,…",
+        value: &Field(OrZero(ADDRESSES), |it| &mut it.resp_plain_advertised),
+        default: "",
+        reloads: false,
+        help: "Addresses that clients of Sentinel are given for this node, one per \
+               --resp-plain-addr. Default: as for --advertise-resp-addr",
     },
     Setting {
         name: "resp.addr",

@@ -8,7 +8,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use super::reloading::Running;
 use super::{first_contact, joining, logging};
-use crate::io::{self, NodeConfig, Reloader};
+use crate::io::{self, Exporter, NodeConfig, Reloader};
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
@@ -40,7 +40,11 @@ pub(crate) fn command() -> Command {
 pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
 
 /// Runs the node until it is told to stop.
-pub(crate) fn run(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+pub(crate) fn run(
+    file: Option<PathBuf>,
+    matches: &ArgMatches,
+    exporter: Exporter,
+) -> Result<ExitCode, Failure> {
     let machine = Machine::look();
     let layers = sources::gather(file.as_deref(), matches)?;
     let config = Config::read(&layers, &machine)?;
@@ -68,8 +72,11 @@ pub(crate) fn run(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCod
         Membership::First(_) => config.node_config()?,
         Membership::Joining(joining) => joining::join(config, joining)?,
     };
-    io::run_skipping(NodeConfig { security, reloader, ..node }, &config.settings.skip_commands)
-        .map_err(Failure::failed)?;
+    io::run_skipping(
+        NodeConfig { security, reloader, exporter: Some(exporter), ..node },
+        &config.settings.skip_commands,
+    )
+    .map_err(Failure::failed)?;
     Ok(ExitCode::SUCCESS)
 }
 

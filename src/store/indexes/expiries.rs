@@ -144,6 +144,14 @@ impl Expiries {
         self.slots.get(&slot).into_iter().flat_map(|it| it.rows.keys()).copied()
     }
 
+    /// A row of a slot. `draw` is a random number, and picks the time between its first and last expiry to look from.
+    pub(crate) fn any(&self, slot: Slot, draw: u64) -> Option<(u64, u64)> {
+        let rows = &self.slots.get(&slot)?.rows;
+        let (first, last) = (rows.first_key_value()?.0, rows.last_key_value()?.0);
+        let from = (first.0 + draw % (last.0 - first.0 + 1), draw.rotate_left(32));
+        Some(*rows.range(from..).next().map_or(first, |(row, _)| row))
+    }
+
     /// The first expiry of a slot and the hash of its key.
     pub(crate) fn first(&self, slot: Slot) -> Option<(u64, u64)> {
         self.slots.get(&slot)?.rows.first_key_value().map(|(&first, _)| first)

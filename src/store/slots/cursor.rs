@@ -406,6 +406,9 @@ impl KeyCursor<'_> {
         if self.tables.journal.is_open() {
             self.tables.journal.add_removal((self.slot, position), last, before, removed);
         }
+        if let Some(uses) = &mut self.tables.uses {
+            uses.get_mut().remove(self.slot, position, last);
+        }
         self.note_change(false);
         if !self.name.is_record {
             let place = self.slot.position() % PAGE_SLOTS;
@@ -503,6 +506,9 @@ impl KeyCursor<'_> {
         sums.marks += marks;
         if self.tables.journal.is_open() {
             self.tables.journal.add((self.slot, position), before, Step::Inserted);
+        }
+        if let Some(uses) = &mut self.tables.uses {
+            uses.get_mut().insert(self.slot, position, self.tables.moment.now_ms);
         }
         self.note_change(true);
         self.tables.keys += 1;

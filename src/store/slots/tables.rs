@@ -6,7 +6,7 @@
 //! the one that is written (`table`); nothing else pays.
 //! A group that owns few slots, or whose slots are empty, holds no pages for them.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use sunstar_base::Slot;
@@ -17,6 +17,7 @@ use super::journal::{Cleared, Journal, Step};
 use super::moment::Moment;
 use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
+use super::uses::Uses;
 use crate::effects::{Changes, Recorder};
 use crate::indexes::{
     ClaimIndex, Databases, Expiries, LockIndex, LockKind, Offsets, PreparedIndex,
@@ -89,6 +90,10 @@ pub struct SlotTables {
     pub(super) recorder: Recorder,
     /// Keys removed for being due since that was last asked. No part of the state.
     pub(super) expired: u64,
+    /// The same of those that were evicted.
+    pub(super) evicted: u64,
+    /// How keys are used, while the cluster evicts. No part of the state.
+    pub(super) uses: Option<Box<RefCell<Uses>>>,
 }
 
 /// Something that has a group's present tables, such as its state machine.
@@ -122,6 +127,8 @@ impl SlotTables {
             changes: None,
             recorder: Recorder::default(),
             expired: 0,
+            evicted: 0,
+            uses: None,
         }
     }
 
@@ -482,6 +489,9 @@ impl SlotTables {
         self.prepared.clear(slot);
         self.locks.clear(slot);
         self.claims.clear(slot);
+        if let Some(uses) = &mut self.uses {
+            uses.get_mut().clear(slot);
+        }
         if self.owns(slot)
             && let Some(changes) = &mut self.changes
         {

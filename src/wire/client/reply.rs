@@ -49,6 +49,7 @@ pub struct ReplyBuilder {
     answers: Vec<Row>,
     /// The values read, one after another: at most `REPLY_VALUES_MAX` bytes.
     data: Vec<u8>,
+    notes: Vec<u8>,
 }
 
 impl ReplyBuilder {
@@ -98,6 +99,11 @@ impl ReplyBuilder {
         }
         self.answers.push(answer.to_schema(value.len()).0);
         self.data.extend_from_slice(value);
+    }
+
+    /// To add to [`ReplyView::notes`]. They are left out of a frame whose values leave no room.
+    pub const fn notes_mut(&mut self) -> &mut Vec<u8> {
+        &mut self.notes
     }
 
     /// Bytes of its answers and their values.
@@ -153,6 +159,7 @@ impl ReplyBuilder {
             head: *head,
             answers: hand_over(&mut self.answers),
             data: hand_over(&mut self.data),
+            notes: hand_over(&mut self.notes),
         }
     }
 
@@ -160,11 +167,14 @@ impl ReplyBuilder {
     pub fn clear(&mut self) {
         self.answers.clear();
         self.data.clear();
+        self.notes.clear();
     }
 
     fn encode_with(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
         let unless_empty = |is_empty, field| if is_empty { Field::Absent } else { field };
         let detail = detail.map_or(Field::Absent, |text| Field::bytes(cut(text).as_bytes()));
+        let has_notes =
+            !self.notes.is_empty() && self.data.len() + self.notes.len() <= REPLY_VALUES_MAX;
         let fields = [
             Field::U64(head.request),
             Field::U64(head.session.0),
@@ -175,6 +185,7 @@ impl ReplyBuilder {
             unless_empty(self.answers.is_empty(), Field::structs(&self.answers)),
             unless_empty(self.data.is_empty(), Field::bytes(&self.data)),
             detail,
+            unless_empty(!has_notes, Field::bytes(&self.notes)),
         ];
         let body_start = out.len() + HEADER;
         append_flat(FrameKind::Reply, &fields, out);
@@ -207,12 +218,14 @@ pub struct OwnedReply {
     head: ReplyHead,
     answers: Vec<Row>,
     data: Vec<u8>,
+    notes: Vec<u8>,
 }
 
 impl OwnedReply {
     /// What [`parse_reply`] would make of its frame, without the `detail` for people.
     pub fn view(&self) -> ReplyView<'_> {
-        ReplyView { head: self.head, detail: "", answers: &self.answers, data: &self.data }
+        let Self { head, answers, data, notes } = self;
+        ReplyView { head: *head, detail: "", notes, answers, data }
     }
 
     /// See [`ReplyView::values`].
@@ -233,6 +246,8 @@ pub struct ReplyView<'a> {
     pub head: ReplyHead,
     /// Why a frame was refused, for people; else empty.
     pub detail: &'a str,
+    /// What the frame's scripts have done (`schema/scripts.md`).
+    pub notes: &'a [u8],
     /// At most `FRAME_COMMANDS_MAX`.
     answers: &'a [Row],
     /// As many bytes as the answers' lengths add up to.
@@ -318,6 +333,7 @@ pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
             epoch: reply.u64(schema::Reply::VT_EPOCH)?,
         },
         detail,
+        notes: reply.vector::<1>(schema::Reply::VT_NOTES)?.unwrap_or_default().as_flattened(),
         answers,
         data,
     })

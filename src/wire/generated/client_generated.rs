@@ -1686,6 +1686,7 @@ impl<'a> Reply<'a> {
   pub const VT_ANSWERS: ::flatbuffers::VOffsetT = 16;
   pub const VT_DATA: ::flatbuffers::VOffsetT = 18;
   pub const VT_DETAIL: ::flatbuffers::VOffsetT = 20;
+  pub const VT_NOTES: ::flatbuffers::VOffsetT = 22;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1701,6 +1702,7 @@ impl<'a> Reply<'a> {
     builder.add_leader(args.leader);
     builder.add_session(args.session);
     builder.add_request(args.request);
+    if let Some(x) = args.notes { builder.add_notes(x); }
     if let Some(x) = args.detail { builder.add_detail(x); }
     if let Some(x) = args.data { builder.add_data(x); }
     if let Some(x) = args.answers { builder.add_answers(x); }
@@ -1773,6 +1775,13 @@ impl<'a> Reply<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Reply::VT_DETAIL, None)}
   }
+  #[inline]
+  pub fn notes(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Reply::VT_NOTES, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Reply<'_> {
@@ -1790,6 +1799,7 @@ impl ::flatbuffers::Verifiable for Reply<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Answer>>>("answers", Self::VT_ANSWERS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("detail", Self::VT_DETAIL, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("notes", Self::VT_NOTES, false)?
      .finish();
     Ok(())
   }
@@ -1804,6 +1814,7 @@ pub struct ReplyArgs<'a> {
     pub answers: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Answer>>>,
     pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub detail: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub notes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for ReplyArgs<'a> {
   #[inline]
@@ -1818,6 +1829,7 @@ impl<'a> Default for ReplyArgs<'a> {
       answers: None,
       data: None,
       detail: None,
+      notes: None,
     }
   }
 }
@@ -1864,6 +1876,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReplyBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Reply::VT_DETAIL, detail);
   }
   #[inline]
+  pub fn add_notes(&mut self, notes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Reply::VT_NOTES, notes);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReplyBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ReplyBuilder {
@@ -1890,6 +1906,7 @@ impl ::core::fmt::Debug for Reply<'_> {
       ds.field("answers", &self.answers());
       ds.field("data", &self.data());
       ds.field("detail", &self.detail());
+      ds.field("notes", &self.notes());
       ds.finish()
   }
 }

@@ -788,6 +788,7 @@ impl<'a> PeerHelloReply<'a> {
   pub const VT_MAP: ::flatbuffers::VOffsetT = 16;
   pub const VT_EPOCH: ::flatbuffers::VOffsetT = 18;
   pub const VT_RESP_ADDRESS: ::flatbuffers::VOffsetT = 20;
+  pub const VT_PLAIN_ADDRESS: ::flatbuffers::VOffsetT = 22;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -803,6 +804,7 @@ impl<'a> PeerHelloReply<'a> {
     builder.add_incarnation(args.incarnation);
     builder.add_node(args.node);
     builder.add_cluster(args.cluster);
+    if let Some(x) = args.plain_address { builder.add_plain_address(x); }
     if let Some(x) = args.resp_address { builder.add_resp_address(x); }
     if let Some(x) = args.map { builder.add_map(x); }
     if let Some(x) = args.refusal { builder.add_refusal(x); }
@@ -875,6 +877,13 @@ impl<'a> PeerHelloReply<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(PeerHelloReply::VT_RESP_ADDRESS, None)}
   }
+  #[inline]
+  pub fn plain_address(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(PeerHelloReply::VT_PLAIN_ADDRESS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
@@ -892,6 +901,7 @@ impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("map", Self::VT_MAP, false)?
      .visit_field::<u64>("epoch", Self::VT_EPOCH, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("resp_address", Self::VT_RESP_ADDRESS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("plain_address", Self::VT_PLAIN_ADDRESS, false)?
      .finish();
     Ok(())
   }
@@ -906,6 +916,7 @@ pub struct PeerHelloReplyArgs<'a> {
     pub map: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub epoch: u64,
     pub resp_address: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub plain_address: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for PeerHelloReplyArgs<'a> {
   #[inline]
@@ -920,6 +931,7 @@ impl<'a> Default for PeerHelloReplyArgs<'a> {
       map: None,
       epoch: 0,
       resp_address: None,
+      plain_address: None,
     }
   }
 }
@@ -966,6 +978,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerHelloReplyBuilder<'a, 'b,
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerHelloReply::VT_RESP_ADDRESS, resp_address);
   }
   #[inline]
+  pub fn add_plain_address(&mut self, plain_address: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerHelloReply::VT_PLAIN_ADDRESS, plain_address);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerHelloReplyBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerHelloReplyBuilder {
@@ -992,6 +1008,7 @@ impl ::core::fmt::Debug for PeerHelloReply<'_> {
       ds.field("map", &self.map());
       ds.field("epoch", &self.epoch());
       ds.field("resp_address", &self.resp_address());
+      ds.field("plain_address", &self.plain_address());
       ds.finish()
   }
 }

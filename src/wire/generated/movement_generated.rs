@@ -108,7 +108,7 @@ pub const ENUM_MIN_KIND: u8 = 0;
 pub const ENUM_MAX_KIND: u8 = 49;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_KIND: [Kind; 39] = [
+pub const ENUM_VALUES_KIND: [Kind; 40] = [
   Kind::None,
   Kind::BeginEpoch,
   Kind::Piece,
@@ -130,6 +130,7 @@ pub const ENUM_VALUES_KIND: [Kind; 39] = [
   Kind::Halt,
   Kind::Settle,
   Kind::Reconcile,
+  Kind::Evict,
   Kind::TransitionWanted,
   Kind::Transition,
   Kind::Pull,
@@ -176,6 +177,7 @@ impl Kind {
   pub const Halt: Self = Self(27);
   pub const Settle: Self = Self(28);
   pub const Reconcile: Self = Self(29);
+  pub const Evict: Self = Self(30);
   pub const TransitionWanted: Self = Self(32);
   pub const Transition: Self = Self(33);
   pub const Pull: Self = Self(34);
@@ -219,6 +221,7 @@ impl Kind {
     Self::Halt,
     Self::Settle,
     Self::Reconcile,
+    Self::Evict,
     Self::TransitionWanted,
     Self::Transition,
     Self::Pull,
@@ -262,6 +265,7 @@ impl Kind {
       Self::Halt => Some("Halt"),
       Self::Settle => Some("Settle"),
       Self::Reconcile => Some("Reconcile"),
+      Self::Evict => Some("Evict"),
       Self::TransitionWanted => Some("TransitionWanted"),
       Self::Transition => Some("Transition"),
       Self::Pull => Some("Pull"),

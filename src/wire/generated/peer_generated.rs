@@ -305,10 +305,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for StateTopic {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_ROOM_TOPIC: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_ROOM_TOPIC: u8 = 6;
+pub const ENUM_MAX_ROOM_TOPIC: u8 = 7;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 7] = [
+pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 8] = [
   RoomTopic::Ask,
   RoomTopic::AskForLane,
   RoomTopic::Enough,
@@ -316,6 +316,7 @@ pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 7] = [
   RoomTopic::Exhausted,
   RoomTopic::Reclaim,
   RoomTopic::Stalled,
+  RoomTopic::Shrink,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -330,9 +331,10 @@ impl RoomTopic {
   pub const Exhausted: Self = Self(4);
   pub const Reclaim: Self = Self(5);
   pub const Stalled: Self = Self(6);
+  pub const Shrink: Self = Self(7);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 6;
+  pub const ENUM_MAX: u8 = 7;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ask,
     Self::AskForLane,
@@ -341,6 +343,7 @@ impl RoomTopic {
     Self::Exhausted,
     Self::Reclaim,
     Self::Stalled,
+    Self::Shrink,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -352,6 +355,7 @@ impl RoomTopic {
       Self::Exhausted => Some("Exhausted"),
       Self::Reclaim => Some("Reclaim"),
       Self::Stalled => Some("Stalled"),
+      Self::Shrink => Some("Shrink"),
       _ => None,
     }
   }

@@ -37,6 +37,7 @@ fn hellos_arrive_as_they_were_sent() {
             refusal,
             map,
             resp_address: Some("host:6379".to_owned()),
+            plain_address: Some("host:6380".to_owned()),
         };
         let buffer = encoded(|out| reply.encode(out));
         assert_eq!(PeerHelloReply::parse(&sole_frame(&buffer)), Ok(reply.clone()));
@@ -118,6 +119,7 @@ fn the_bytes_are_those_written_down() {
         refusal,
         map,
         resp_address: None,
+        plain_address: None,
     };
     let replaced = vec![Replaced { node: NodeId(3), incarnation, generation: 1 }];
     let ping = Ping { number: 9, replaced, ..Ping::default() };

@@ -123,6 +123,11 @@ pub enum Order<'a> {
         /// µs.
         ahead: i64,
     },
+    /// Keys go, unless they have changed since they were chosen.
+    Evict {
+        /// See `schema/values.md`.
+        victims: &'a [u8],
+    },
     /// Another lane takes part in what the group's state is made of. The only order of its entry.
     AddLane {
         /// Which.
@@ -264,6 +269,7 @@ impl Order<'_> {
             Order::SetDate { ahead } => {
                 Fields { kind: Kind::SetDate, next: ahead.cast_unsigned(), ..none }
             }
+            Order::Evict { victims } => Fields { kind: Kind::Evict, data: victims, ..none },
             Order::AddLane { lane } => Fields { kind: Kind::AddLane, group: lane, ..none },
             Order::Raise { epoch, version } => {
                 Fields { kind: Kind::Raise, epoch, version: version.0, ..none }
@@ -316,6 +322,7 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         Kind::SetUsers => Order::SetUsers { version: step.next(), table: data },
         Kind::FoundMaster => Order::FoundMaster { map: data },
         Kind::SetDate => Order::SetDate { ahead: step.next().cast_signed() },
+        Kind::Evict => Order::Evict { victims: data },
         Kind::AddLane => Order::AddLane { lane: GroupId(step.group()) },
         Kind::Raise => Order::Raise { epoch, version: ClusterVersion(step.version()) },
         _ => return Ok(None),

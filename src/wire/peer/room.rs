@@ -18,6 +18,11 @@ pub enum RoomMessage {
         /// The largest state that it can take.
         bytes: u64,
     },
+    /// The member's node holds too much, and asks the leader to evict keys.
+    Shrink {
+        /// The size that the state is to have.
+        bytes: u64,
+    },
 }
 
 /// A request for room. It takes the place of the sender's earlier ones.
@@ -86,6 +91,7 @@ impl RoomMessage {
             }
             Self::Reclaim => schema::RoomArgs { topic: Topic::Reclaim, ..none },
             Self::Stalled { bytes } => schema::RoomArgs { topic: Topic::Stalled, bytes, ..none },
+            Self::Shrink { bytes } => schema::RoomArgs { topic: Topic::Shrink, bytes, ..none },
         }
     }
 
@@ -105,6 +111,7 @@ impl RoomMessage {
             Topic::Exhausted => offer(Verdict::Exhausted),
             Topic::Reclaim => Self::Reclaim,
             Topic::Stalled => Self::Stalled { bytes },
+            Topic::Shrink => Self::Shrink { bytes },
             _ => return None,
         })
     }

@@ -35,6 +35,7 @@ impl Door {
         gateway.enable_barriers();
         gateway.commit_cross_group();
         self.cluster.gateways.insert(node, Vec::new());
+        self.keepers.remove(&node);
         if node == FIRST {
             self.gateway = gateway;
         } else {

@@ -23,6 +23,11 @@ pub(crate) const STEPS: &[Step] = &[
         ["1", "3", "12"].into_iter().try_for_each(|groups| likeness(context, &["--groups", groups]))
     }),
     Step::new("types", "Streams beside Redis; queues, job workers and a lock under faults", types),
+    Step::new(
+        "eviction",
+        "The hit rate of a cache beside Valkey's, also under a new leader",
+        eviction,
+    ),
     Step::new("migration", "Import from Redis, and export", migration),
     Step::new("disks", "Full and failing disks; needs root", disks),
     Step::new("power", "Power loss at 60 points; needs root", power),
@@ -111,7 +116,14 @@ fn frameworks(context: &Context) -> Result<()> {
         )
         .run()?;
     }
-    Ok(())
+    let failover = "tools/clients/frameworks/failover.py";
+    Ok(cmd!(context.shell, "python3 {failover} {server} --libraries {libraries}").run()?)
+}
+
+fn eviction(context: &Context) -> Result<()> {
+    let [.., valkey] = &programs::NEWER_SERVERS;
+    let (server, valkey) = (server_for_scripts(context)?, valkey.get(context)?);
+    Ok(cmd!(context.shell, "python3 tools/limits/eviction.py {server} {valkey}").run()?)
 }
 
 pub(crate) fn likeness(context: &Context, arguments: &[&str]) -> Result<()> {

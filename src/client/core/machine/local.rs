@@ -46,6 +46,12 @@ impl Core {
         link.output.clear();
     }
 
+    /// What groups have said of scripts (`schema/scripts.md`), to be emptied. It is kept from the first call on.
+    #[inline]
+    pub fn script_notes(&mut self) -> &mut Vec<u8> {
+        self.script_notes.get_or_insert_default()
+    }
+
     /// In place of `handle_bytes`.
     pub fn handle_local_reply(&mut self, connection: ConnectionId, reply: LocalReply, now: Time) {
         self.shared.advance(now);

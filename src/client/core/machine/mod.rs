@@ -54,6 +54,8 @@ pub struct Core {
     /// Slots for which groups named another group than the map does.
     detours: Detours,
     queued: Queued,
+    /// What groups have said of scripts, if the caller wants it.
+    script_notes: Option<Vec<u8>>,
     /// Commands whose slots have no known group: they wait for a map.
     unmapped: Vec<Stray>,
     /// With `Options::in_order`, their slots: other commands on these wait too, so as not to overtake them.
@@ -88,6 +90,7 @@ impl Core {
             shares_stream: shared.options.in_order,
             stream: 0,
             queued: Queued::default(),
+            script_notes: None,
             shared,
             credentials: None,
             refusals: None,
@@ -514,6 +517,9 @@ impl Core {
         if self.closing {
             self.farewells.remove(&reply.head.request);
             return Ok(());
+        }
+        if let Some(notes) = self.script_notes.as_mut().filter(|_| !reply.notes.is_empty()) {
+            notes.extend_from_slice(reply.notes);
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {

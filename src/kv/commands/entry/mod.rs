@@ -7,6 +7,7 @@ mod stage;
 mod staged_rights;
 
 use sunstar_base::call::arguments_of;
+use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
 use sunstar_txn::locks::LOCKS;
@@ -106,7 +107,10 @@ fn answer_read(
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    let args = named::enter(&mut space, &args).and_then(|args| pipelines::enter(&mut space, args));
+    let rest = args.strip_prefix(&[UNTOUCHED]);
+    space.touches = rest.is_none_or(<[_]>::is_empty);
+    let args = rest.filter(|_| !space.touches).unwrap_or(&args);
+    let args = named::enter(&mut space, args).and_then(|args| pipelines::enter(&mut space, args));
     let (step, args) = match args.and_then(|args| step_of(&space, args)) {
         _ if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) => {
             return conclude(&space, Err(space.meet(Conflict::with_hold(slot))), reply);

@@ -3,6 +3,7 @@
 use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 use sunstar_store::collection::{Collection, Kind};
+use sunstar_store::slots::Use;
 use sunstar_store::string::{LongString, Text};
 use sunstar_store::table::Entry;
 
@@ -73,6 +74,9 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
             space.store_until(key, collection, expiry);
         }
     }
+    if let Some(known) = options.used {
+        space.set_use(key, known);
+    }
     reply.ok();
     Ok(())
 }
@@ -125,26 +129,27 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
 struct Options {
     replaces: bool,
     until: Until,
+    used: Option<Use>,
 }
 
 impl Options {
-    /// `IDLETIME` and `FREQ` are checked and have no effect, since nothing is evicted.
     fn read(words: &[&[u8]]) -> Result<Self, Failure> {
-        let mut options = Self { replaces: false, until: Until::InMillis };
-        let (mut has_idle_time, mut has_frequency, mut words) = (false, false, words.iter());
+        let mut options = Self { replaces: false, until: Until::InMillis, used: None };
+        let mut words = words.iter();
         while let Some(word) = words.next() {
             let mut number = || number::integer(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
             match &word.to_ascii_uppercase()[..] {
                 b"REPLACE" => options.replaces = true,
                 b"ABSTTL" => options.until = Until::AtMillis,
-                b"IDLETIME" if !has_frequency => match number()? {
-                    0.. => has_idle_time = true,
-                    _ => return Err(fixed("ERR Invalid IDLETIME value, must be >= 0")),
-                },
-                b"FREQ" if !has_idle_time => match number()? {
-                    0..=255 => has_frequency = true,
-                    _ => return Err(fixed("ERR Invalid FREQ value, must be >= 0 and <= 255")),
-                },
+                b"IDLETIME" if !matches!(options.used, Some(Use::Frequency(_))) => {
+                    let invalid = |_| fixed("ERR Invalid IDLETIME value, must be >= 0");
+                    let seconds = u64::try_from(number()?).map_err(invalid)?;
+                    options.used = Some(Use::Idle(seconds.saturating_mul(1_000)));
+                }
+                b"FREQ" if !matches!(options.used, Some(Use::Idle(_))) => {
+                    let invalid = |_| fixed("ERR Invalid FREQ value, must be >= 0 and <= 255");
+                    options.used = Some(Use::Frequency(number()?.try_into().map_err(invalid)?));
+                }
                 _ => return Err(SYNTAX),
             }
         }

@@ -7,6 +7,7 @@ pub(super) mod sort;
 use sunstar_base::ClusterVersion;
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
+use sunstar_store::slots::Use;
 use sunstar_store::string::Text;
 use sunstar_store::table::{Entry, cost_of, nominal_cost_of};
 
@@ -157,9 +158,7 @@ pub(super) fn clock(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) ->
     reply.check()
 }
 
-/// `OBJECT`. Values are not shared: each has one reference. When a key was used last is not kept, since nothing is
-/// evicted: all that can be said is that it was not idle for less than no time at all. How often is not kept either,
-/// and Redis says so in the same words unless it is told to.
+/// `OBJECT`. Values are not shared: each has one reference. Where nothing is known of a key's use, it counts as just used.
 pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let sub = args[1].to_ascii_uppercase();
     if !matches!(&sub[..], b"ENCODING" | b"REFCOUNT" | b"IDLETIME" | b"FREQ") {
@@ -172,11 +171,21 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         reply.null();
         return Ok(());
     };
-    match &sub[..] {
-        b"ENCODING" => reply.bulk(encoding(entry)),
-        b"REFCOUNT" => reply.integer(1),
-        b"IDLETIME" if space.is_amended() => reply.integer(0),
-        b"IDLETIME" => return Err(fixed("ERR the time of a key's last use is not tracked")),
+    match (&sub[..], space.use_of(key)) {
+        (b"ENCODING", _) => reply.bulk(encoding(entry)),
+        (b"REFCOUNT", _) => reply.integer(1),
+        (b"FREQ", Some(Use::Frequency(count))) => reply.integer(count.into()),
+        (b"IDLETIME", Some(Use::Idle(millis))) => reply.integer((millis / 1_000).cast_signed()),
+        (b"IDLETIME", Some(Use::Frequency(_))) => {
+            return Err(fixed(
+                "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
+                 switching between policies at runtime LRU and LFU data will take some time to adjust.",
+            ));
+        }
+        (b"IDLETIME", None) if space.is_amended() => reply.integer(0),
+        (b"IDLETIME", None) => {
+            return Err(fixed("ERR the time of a key's last use is not tracked"));
+        }
         _ => {
             return Err(fixed(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \

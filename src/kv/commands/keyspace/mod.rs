@@ -140,6 +140,10 @@ fn write_keys(
 }
 
 fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    // Caching clients also remember which keys were absent, and Redis has them start afresh.
+    if let Some(changes) = space.tables_mut().changes_mut() {
+        changes.add_any();
+    }
     if !space.rules().commits_without_limits() || makes(Mistake::CommitMeetsLimit) {
         return flush_as_before_version_5(space, args, reply);
     }

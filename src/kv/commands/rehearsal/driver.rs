@@ -81,9 +81,12 @@ impl Rehearsal {
         self.link.0.borrow().memory
     }
 
-    /// The reply of its last run, once that is done or committed. An error has had no effect.
-    pub fn into_reply(self) -> Option<Result<Vec<u8>, String>> {
-        self.link.0.borrow_mut().reply.take()
+    /// The reply of its last run, once that is done or committed. An error has had no effect. What its scripts have done is
+    /// added to `notes`.
+    pub fn into_reply(self, notes: &mut Vec<u8>) -> Option<Result<Vec<u8>, String>> {
+        let mut mailbox = self.link.0.borrow_mut();
+        notes.append(&mut mailbox.notes);
+        mailbox.reply.take()
     }
 }
 
@@ -180,7 +183,11 @@ impl Script<'_> {
             outcome.and_then(|()| work::check(0)).and_then(|()| whole::check_reply(&space, &reply));
         space.tell_reads(&mut reply);
         let stage = space.rehearsal.take().and_then(|it| it.downcast().ok());
-        (*stage.expect("it was put there"), outcome.map(|()| reply.into_bytes()))
+        let stage: Stage = *stage.expect("it was put there");
+        let mut notes = Vec::new();
+        space.state_mut().script_notes.get_mut().drain(Some(&mut notes));
+        stage.run.groups.link.0.borrow_mut().notes = notes;
+        (stage, outcome.map(|()| reply.into_bytes()))
     }
 
     /// The first round brings the keys that are known, and gives the run its date.

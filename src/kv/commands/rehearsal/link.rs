@@ -50,6 +50,8 @@ pub(super) struct Mailbox {
     pub(super) memory_max: usize,
     /// From the end of a run on. An error has had no effect.
     pub(super) reply: Option<Result<Vec<u8>, String>>,
+    /// What the scripts of that run have done.
+    pub(super) notes: Vec<u8>,
     /// Nobody waits for it any more.
     pub(super) is_cancelled: bool,
 }

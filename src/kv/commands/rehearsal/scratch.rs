@@ -12,7 +12,7 @@ use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{Moment, SlotTables};
-use sunstar_store::table::Name;
+use sunstar_store::table::{Located, Name};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
 
@@ -146,7 +146,16 @@ impl Asking<'_> {
         let number = |mut bytes: &[u8]| take_word(&mut bytes).ok_or(MALFORMED);
         let (slot, tables) = (space.slot, space.tables());
         let told = match *query {
-            [FETCH, key, bytes_max] => describe(space, key, number(bytes_max)?),
+            [FETCH, key, bytes_max] => {
+                // The commands on it run on a copy, and which database they use is not known here.
+                if tables.notes_use() {
+                    for (database, _) in tables.in_databases(Slot::of_key(key), key) {
+                        let name = Name { database, ..Name::of_key(key) };
+                        tables.touch(Located { slot: Slot::of_key(key), hash: name.hash() }, name);
+                    }
+                }
+                describe(space, key, number(bytes_max)?)
+            }
             [CHECK, key] => {
                 wait_for_log(space, key);
                 describe(space, key, 0)

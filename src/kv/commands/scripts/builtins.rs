@@ -5,10 +5,11 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 
-use crate::calls::failure::{fixed, wrong_arity};
+use crate::calls::arguments::is;
+use crate::calls::failure::{NOT_AN_INTEGER, fixed, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
+use crate::calls::{Args, Outcome, number};
 use crate::commands::cross::everywhere;
 use crate::commands::keyspace::scanned;
 
@@ -19,8 +20,10 @@ pub(super) const ELEMENT_COST: u64 = 30;
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = match args.id() {
         Id::ECHO | Id::PING => echo,
+        Id::INFO => info,
         Id::SELECT => select,
         Id::TIME => time,
+        Id::WAIT | Id::WAITAOF => wait,
         _ => everywhere::run,
     };
     handler(space, args, reply)
@@ -43,6 +46,31 @@ fn echo(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         [_, text] => reply.bulk(text),
         _ => return Err(wrong_arity(args[0])),
     }
+    Ok(())
+}
+
+/// What is the same on every replica. Scripts look here for the version of Redis, and whether they run on a master.
+fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    const SECTIONS: [(&str, &str); 3] = [
+        ("server", "# Server\r\nredis_version:7.4.0\r\nserver_name:sunstar\r\n"),
+        ("persistence", "# Persistence\r\nloading:0\r\naof_enabled:1\r\n"),
+        ("replication", "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"),
+    ];
+    let is_named = |name| args[1..].iter().any(|word| is(word, name));
+    let all = args.len() == 1 || ["all", "everything", "default"].into_iter().any(is_named);
+    let told = SECTIONS.into_iter().filter(|(name, _)| all || is_named(name));
+    reply.bulk(told.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n").as_bytes());
+    Ok(())
+}
+
+/// As in Redis a script does not wait, and counts no replica.
+fn wait(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    args[1..].iter().try_for_each(|word| number::natural(word).map(drop).ok_or(NOT_AN_INTEGER))?;
+    if args.id() == Id::WAITAOF {
+        reply.array(2);
+        reply.integer(1);
+    }
+    reply.integer(0);
     Ok(())
 }
 

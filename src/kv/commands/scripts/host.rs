@@ -5,9 +5,10 @@
 
 use std::mem;
 
-use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, VALUE_MAX};
+use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_KEY_MAX, VALUE_MAX};
 use sunstar_commands::grants::Grants;
-use sunstar_commands::rights::{Denial, Need};
+use sunstar_commands::rights::{Denial, KeyAccess, Need, denial_of_pattern};
+use sunstar_commands::script_notes::{Note, shown};
 use sunstar_commands::{Command, Flags, Id, InScripts};
 use sunstar_lua::Credit;
 
@@ -40,6 +41,9 @@ pub(super) struct Host<'h, 'k> {
     /// Their size: each key is compared with all of them.
     pub(super) grants_bytes: usize,
     pub(super) may_write: bool,
+    /// The ID of its client, and whether `MONITOR` wants its commands, as its call says.
+    pub(super) client: &'h [u8],
+    pub(super) is_monitored: bool,
     /// The limit that a command has met, which has ended the script.
     pub(super) limit: Option<Failure>,
     /// From cluster version 4 on.
@@ -94,7 +98,7 @@ impl sunstar_lua::Host for Host<'_, '_> {
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
         match self.resolve(args) {
-            Ok(args) => Ok(self.check_rights(args).is_ok()),
+            Ok(args) => Ok(self.check_rights(args, false).is_ok()),
             Err(Uncallable::NotAllowed) => Ok(false),
             Err(_) => Err("ERR Invalid command passed to redis.acl_check_cmd()".to_owned()),
         }
@@ -110,7 +114,7 @@ impl Host<'_, '_> {
                 Uncallable::Arity => "ERR Wrong number of args calling Redis command from script",
             })
         })?;
-        self.check_rights(args)?;
+        self.check_rights(args, true)?;
         if !self.may_write && args.command.has(Flags::WRITE) {
             return Err(fixed("ERR Write commands are not allowed from read-only scripts."));
         }
@@ -132,18 +136,26 @@ impl Host<'_, '_> {
             args.keys().for_each(|key| keys.add(key));
         }
         // The scope is not restored: `SELECT` lasts until the script ends.
-        let slot = self.space.slot;
+        let (slot, database) = (self.space.slot, self.space.scope.database);
         let outcome = self.space.dispatch(args, reply);
         self.space.slot = slot;
+        let mut notes = self.space.state().script_notes.borrow_mut();
+        notes.count(args.command, outcome.is_err());
+        if self.is_monitored {
+            let call = &shown(args.all, notes.room());
+            notes.push(Note::Ran { database, call });
+        }
         outcome
     }
 
     fn resolve<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, Uncallable> {
+        let rules = self.space.rules();
         let named = Command::named(all[0]).filter(|command| self.space.knows(command));
         let named = named.map(|command| command.narrowed(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))
-                if command.id == Id::SWAPDB && !self.space.tables().moment().rules.has_holds() =>
+                if command.id == Id::SWAPDB && !rules.has_holds()
+                    || matches!(command.id, Id::INFO | Id::WAIT) && !rules.follows_redis_7_4() =>
             {
                 return Err(Uncallable::NotAllowed);
             }
@@ -155,16 +167,44 @@ impl Host<'_, '_> {
         if command.accepts(all.len()) { Ok(Args { command, all }) } else { Err(Uncallable::Arity) }
     }
 
-    fn check_rights(&self, args: Args<'_>) -> Outcome {
+    /// `is_called`: the script does not just ask, so a denial is for `ACL LOG`.
+    fn check_rights(&self, args: Args<'_>, is_called: bool) -> Outcome {
         let Some(grants) = &self.grants else { return Ok(()) };
         let is_nested = matches!(args.id(), Id::CALL_MEMORY | Id::CALL_OBJECT);
         let names = if is_nested || args.command.is_subcommand() { 2 } else { 1 };
         let name = args[..names].join(&b'|').to_ascii_lowercase();
-        let needs: Vec<_> = args.command.needs(args.all).collect();
+        let is_amended = self.space.rules().follows_redis_7_4();
+        let amend = |need| match need {
+            Need::Key(key, _) if args.id() == Id::PFCOUNT && !is_amended => {
+                Need::Key(key, KeyAccess::ALL)
+            }
+            need => need,
+        };
+        let needs: Vec<_> = args.command.needs(args.all).map(amend).collect();
         sunstar_meter::charge_bytes(0, self.grants_bytes * (1 + needs.len()));
         let verdict = grants.check(&name, &needs);
         sunstar_meter::surcharge(grants.take_steps() / 2);
         verdict.map_err(|denial| {
+            let (reason, object) = match denial {
+                Denial::Unmet(_, Need::AllKeys(pattern)) if is_amended => {
+                    return worded(denial_of_pattern(args.all, pattern));
+                }
+                Denial::Command => ("command", &name[..]),
+                Denial::Unmet(_, need) | Denial::Undecided(need) => match need {
+                    Need::Key(key, _) | Need::AllKeys(key) => ("key", key),
+                    Need::Channel(name) | Need::Channels(name) => ("channel", name),
+                },
+            };
+            if is_called {
+                let (client, user, reason) = (self.client, grants.user, reason.as_bytes());
+                let object = &object[..object.len().min(LONG_KEY_MAX)];
+                self.space.state().script_notes.borrow_mut().push(Note::Denied {
+                    client,
+                    user,
+                    reason,
+                    object,
+                });
+            }
             let [user, name] = [grants.user, &name].map(String::from_utf8_lossy);
             let reason = match denial {
                 Denial::Command => {

@@ -9,6 +9,7 @@ pub(super) mod named;
 pub(super) mod registry;
 
 use sunstar_commands::grants::Grants;
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT, MONITORED};
 use sunstar_lua::{Exceeded, Invocation};
 use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
@@ -20,6 +21,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 use crate::planted::{Mistake, makes};
+use crate::state::script_notes::Stop;
 
 /// Instructions of a script before cluster version 4.
 const FIRST_WORK_MAX: usize = 50_000_000;
@@ -77,7 +79,12 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
     space.is_scripted = true;
     let account = collects_garbage.then(|| Account::new(space));
-    let mut host = Host { space, grants, grants_bytes, may_write, limit: None, account };
+    let has_words = space.rules().observes_scripts();
+    let words = || flags.split(|&byte| byte == b' ' && has_words);
+    let client = words().find_map(|word| word.strip_prefix(CLIENT)).unwrap_or_default();
+    let is_monitored = words().any(|word| word == MONITORED);
+    let mut host =
+        Host { space, grants, grants_bytes, may_write, client, is_monitored, limit: None, account };
     let result = sunstar_lua::run(&invocation, &mut host);
     let lacks_room = match &result {
         Err(Exceeded::Memory(_)) => host.account.as_ref().is_some_and(Account::lacks_room),
@@ -87,13 +94,18 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     let command_limit = host.limit.filter(|_| !meter::is_exhausted());
     let command_limit = command_limit.or_else(|| lacks_room.then(|| space.room.exhausted().into()));
     space.is_scripted = false;
-    if flags == b"allow-oom" {
+    if words().any(|word| word == ALLOW_OOM) {
         space.brings_data = brought_data;
     }
     let has_overrun = match &result {
         Ok(reply) => !is_whole && reply.starts_with(FEIGNED_OVERRUN),
         Err(exceeded) => command_limit.is_none() && !matches!(exceeded, Exceeded::Reply(_)),
     };
+    let runs_again = matches!(command_limit, Some(Failure::Held | Failure::NoRoom(_)));
+    let mut notes = space.state().script_notes.borrow_mut();
+    notes.end_script(!runs_again);
+    notes.last_stop = if has_overrun { Stop::JustNow } else { notes.last_stop };
+    drop(notes);
     // A pipeline of a script that loops would otherwise stop its group for minutes.
     if has_overrun && space.is_in_entry() {
         space.state_mut().overruns.push(identity());
@@ -105,6 +117,18 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
             return Err(failure.reworded(|text| format!("{text}. The script has changed nothing")));
         }
         Err(exceeded) => reply.error(&exceeded.into_text()),
+    }
+    reply.check()
+}
+
+/// `STOPPED`: how many milliseconds ago this replica has last stopped a long script at its limit, or null. As a read it
+/// waits for the script that is running.
+pub(super) fn stopped(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    match space.state().script_notes.borrow().last_stop {
+        Stop::At(millis) if !space.is_in_entry() => {
+            reply.integer(space.tables().read_time_ms().saturating_sub(millis).cast_signed());
+        }
+        _ => reply.null(),
     }
     reply.check()
 }

@@ -55,8 +55,9 @@ fn a_script_has_only_its_users_rights() {
     Grants::push_selector(&mut grants, &names("del"), &names("a b"), &["~d*".into()]);
     let permitted =
         ["incr a", "get r", "set w 1", "del d", "copy r w", "time"].map(|it| (it, true));
-    let denied = ["del a", "get d", "set r 1", "set w 1 get", "copy w a", "sort al by *"]
-        .map(|it| (it, false));
+    let denied = ["del a", "get d", "set r 1", "set w 1 get", "copy w a"].map(|it| (it, false));
+    let sorted = run(&mut host, &grants, "redis.call('sort','al','by','*')");
+    assert!(sorted.starts_with("-ERR BY option of SORT denied"), "{sorted}");
     for (command, is_permitted) in permitted.into_iter().chain(denied) {
         let reply =
             run(&mut host, &grants, &format!("redis.call('{}')", command.replace(' ', "','")));

@@ -24,6 +24,8 @@ pub(crate) struct Counters {
     pub deduplicated: u64,
     /// Keys that expired in groups led here at the time.
     pub expired: u64,
+    /// The same of those that were evicted.
+    pub evicted: u64,
 }
 
 /// Builds answers, which share their reply's buffers, so that an answer costs no allocation.

@@ -77,6 +77,14 @@ impl Asking {
         self.need.take_if(|&mut (least, until)| least <= size || is_old(until)).is_some()
     }
 
+    /// Keys were evicted, so the size that a refused command has reached says nothing of what it needs now.
+    pub(crate) fn forget_refusal(&mut self) {
+        if self.refusal.take().is_some() {
+            self.need = None;
+            self.write_frame();
+        }
+    }
+
     /// Goes by the offers, and ends the request if nobody is awaited. `refusal`: what stands then if a member is exhausted.
     pub(crate) fn conclude(&mut self, refusal: Refusal) {
         if self.is_open && self.offers.awaited(self.ask.number).next().is_none() {
@@ -102,11 +110,15 @@ impl Asking {
 
     pub(crate) fn write_frame(&mut self) {
         self.note_calm();
+        self.frame = AlignedBuf::copy_of(&self.frame_of(self.allowance, self.refusal.is_some()));
+    }
+
+    /// Empty while entries have no allowances.
+    pub(crate) fn frame_of(&self, bytes_max: u64, is_final: bool) -> Vec<u8> {
         let mut frame = Vec::new();
         if self.members_of.is_some() {
-            let is_final = self.refusal.is_some();
-            encode_allowance(self.allowance, is_final, self.offers.sponsors(), &mut frame);
+            encode_allowance(bytes_max, is_final, self.offers.sponsors(), &mut frame);
         }
-        self.frame = AlignedBuf::copy_of(&frame);
+        frame
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod claims;
 pub(crate) mod cost;
 pub(crate) mod gate;
 mod offers;
+pub(crate) mod pressure;
 pub(crate) mod share;
 
 use std::collections::BTreeSet;
@@ -16,12 +17,14 @@ use sunstar_base::{GroupId, Time};
 use self::asking::Asking;
 use self::claims::Claims;
 use self::gate::Gate;
+use self::pressure::{Evicting, Pressure};
 use self::share::Share;
 use crate::config::ReactorConfig;
 
 /// What a core knows of its node's memory, and who waits for some.
 pub(crate) struct Memory {
     pub share: Share,
+    pub pressure: Pressure,
     /// Groups with a claim that is not answered conclusively, in the order in which they came.
     pub waiting: Vec<GroupId>,
     /// Groups whose next entry waits for room.
@@ -42,6 +45,7 @@ impl Memory {
     pub(crate) fn new(config: &ReactorConfig) -> Self {
         Self {
             share: Share::new(config),
+            pressure: Pressure::default(),
             waiting: Vec::new(),
             stalled: VecSet::new(),
             alarms: BTreeSet::new(),
@@ -55,7 +59,7 @@ impl Memory {
     /// When a turn is wanted.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let alarm = self.alarms.first().map(|&(at, _)| at);
-        alarm.into_iter().chain(self.share.deadline()).min()
+        alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.deadline()).min()
     }
 
     /// The core's tables have another replica.
@@ -77,6 +81,7 @@ pub(crate) struct Room {
     /// What it has asked of the members, if it proposes commands or takes slots in.
     pub asking: Option<Box<Asking>>,
     pub gate: Gate,
+    pub evicting: Evicting,
     /// The largest size of the state since it last got a snapshot for having shrunk.
     pub peak: u64,
     /// The log that it started from goes by rules with allowances, though the state may not have come so far.
@@ -107,6 +112,8 @@ impl Room {
 pub(crate) struct Holdings {
     /// Keys, values and sessions.
     pub state: u64,
+    /// The part of that which the cluster's policy may evict, about.
+    pub evictable: u64,
     /// What is reserved for them beyond that.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
@@ -124,6 +131,7 @@ impl Holdings {
     pub(crate) fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
+        replace(&mut self.evictable, before.evictable, after.evictable);
         replace(&mut self.reserved, before.reserved, after.reserved);
         replace(&mut self.entries, before.entries, after.entries);
         replace(&mut self.commands, before.commands, after.commands);

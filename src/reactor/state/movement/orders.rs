@@ -163,10 +163,15 @@ impl Hosted<'_> {
                     Err(Unfit::Unknown)
                 }
             }
-            // Lanes are for the merge to know, which takes them out of the log.
-            Order::Govern { .. } | Order::FoundMaster { .. } | Order::AddLane { .. } => {
-                Err(Unfit::Unknown)
+            Order::Evict { victims } if self.machine.version().has_settings() => {
+                self.machine.evict(victims);
+                Ok(())
             }
+            // Lanes are for the merge to know, which takes them out of the log.
+            Order::Govern { .. }
+            | Order::FoundMaster { .. }
+            | Order::Evict { .. }
+            | Order::AddLane { .. } => Err(Unfit::Unknown),
         }
     }
 

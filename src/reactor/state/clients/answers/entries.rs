@@ -240,6 +240,7 @@ impl Answers {
             Progress::Suspended(task) => return Progress::Suspended(task),
         };
         self.counters.deduplicated += repeated;
+        machine.drain_script_notes(origin.map(|_| self.builder.notes_mut()));
         if let Some(recipient) = recipient(machine) {
             for (answer, operation) in answers.iter().zip(batch.operations()) {
                 // Most answers do not depend on their command.

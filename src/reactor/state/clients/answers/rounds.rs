@@ -120,6 +120,7 @@ impl Answers {
         match progress {
             Progress::Done((builder, read)) => {
                 self.builder = builder;
+                machine.drain_script_notes(Some(self.builder.notes_mut()));
                 Progress::Done(read)
             }
             Progress::Suspended(task) => Progress::Suspended(ReadRest(task)),

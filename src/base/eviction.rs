@@ -1,0 +1,89 @@
+//! Which keys give way when memory is full: Redis' `maxmemory` and the settings around it.
+
+use std::str::FromStr;
+
+use crate::settings::ClusterSettings;
+
+/// What a read begins with whose keys do not count as used (`CLIENT NO-TOUCH`).
+pub const UNTOUCHED: &[u8] = b"UNTOUCHED";
+
+/// Which keys go first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// Those that were not used for the longest time.
+    LeastRecent,
+    /// Those that are used least often.
+    LeastFrequent,
+    /// Any.
+    Random,
+    /// Those that expire first.
+    Soonest,
+}
+
+/// A value of `maxmemory-policy` that evicts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// Which keys go first.
+    pub order: Order,
+    /// Only keys with an expiry go.
+    pub is_volatile: bool,
+}
+
+/// The values of `maxmemory-policy`, in Redis' order.
+pub const POLICIES: [(&str, Option<Policy>); 8] = {
+    const fn policy(order: Order, is_volatile: bool) -> Option<Policy> {
+        Some(Policy { order, is_volatile })
+    }
+    [
+        ("volatile-lru", policy(Order::LeastRecent, true)),
+        ("volatile-lfu", policy(Order::LeastFrequent, true)),
+        ("volatile-random", policy(Order::Random, true)),
+        ("volatile-ttl", policy(Order::Soonest, true)),
+        ("allkeys-lru", policy(Order::LeastRecent, false)),
+        ("allkeys-lfu", policy(Order::LeastFrequent, false)),
+        ("allkeys-random", policy(Order::Random, false)),
+        ("noeviction", None),
+    ]
+};
+
+/// How keys are chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Eviction {
+    /// `maxmemory-policy`.
+    pub policy: Policy,
+    /// `maxmemory-samples`: keys that are looked at for each one that goes.
+    pub samples: u32,
+    /// `lfu-log-factor`: the higher, the more uses it takes to raise a key's frequency.
+    pub log_factor: u32,
+    /// `lfu-decay-time`: a key's frequency falls by one in so many minutes without use; 0: never.
+    pub decay_minutes: u32,
+}
+
+impl Eviction {
+    /// The default of [`Self::samples`].
+    pub const SAMPLES: u32 = 5;
+    /// The default of [`Self::log_factor`].
+    pub const LOG_FACTOR: u32 = 10;
+    /// The default of [`Self::decay_minutes`].
+    pub const DECAY_MINUTES: u32 = 1;
+
+    /// `None` with `noeviction`.
+    pub fn of(settings: &ClusterSettings) -> Option<Self> {
+        let name = settings.get("maxmemory-policy")?;
+        Some(Self {
+            policy: POLICIES.iter().find(|(known, _)| *known == name)?.1?,
+            samples: number(settings, "maxmemory-samples").unwrap_or(Self::SAMPLES).max(1),
+            log_factor: number(settings, "lfu-log-factor").unwrap_or(Self::LOG_FACTOR),
+            decay_minutes: number(settings, "lfu-decay-time").unwrap_or(Self::DECAY_MINUTES),
+        })
+    }
+}
+
+/// The bytes of state that each node is to hold at most, if the cluster limits them.
+pub fn maxmemory(settings: &ClusterSettings) -> Option<u64> {
+    number(settings, "maxmemory").filter(|&bytes| bytes > 0)
+}
+
+fn number<N: FromStr>(settings: &ClusterSettings, name: &str) -> Option<N> {
+    settings.get(name)?.parse().ok()
+}

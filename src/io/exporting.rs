@@ -1,0 +1,58 @@
+//! Makes an RDB file for a Redis client that has sent `SYNC`. That reads the whole cluster and blocks, so a thread does it.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+
+use flume::{Receiver, Sender, TryRecvError};
+use sunstar_base::NodeId;
+use sunstar_client::Credentials;
+
+use crate::system::threads;
+
+/// Bytes of a chunk, and chunks that wait for their core.
+const CHUNK_BYTES: u64 = 512 << 10;
+const CHUNKS_MAX: usize = 8;
+
+/// Writes one moment of the cluster whose nodes have these client addresses to a temporary file, or says why it cannot.
+pub type Exporter = fn(Vec<(NodeId, String)>, Credentials) -> Result<File, String>;
+
+/// One file on its way. Dropping it ends the thread, once the file is made.
+pub(crate) struct Export(Receiver<Chunk>);
+
+/// What the client is to get next.
+pub(crate) enum Chunk {
+    /// Of the reply: the file's length in RESP, and then its bytes.
+    Bytes(Vec<u8>),
+    End(Result<(), String>),
+}
+
+impl Export {
+    pub(crate) fn start(
+        make: impl FnOnce() -> Result<File, String> + Send + 'static,
+    ) -> io::Result<Self> {
+        let (sender, chunks) = flume::bounded(CHUNKS_MAX);
+        let run = move || {
+            let result = make().and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
+            _ = sender.send(Chunk::End(result));
+        };
+        threads::spawn("export", run).map(|_| Self(chunks))
+    }
+
+    pub(crate) fn poll(&self) -> Option<Chunk> {
+        match self.0.try_recv() {
+            Err(TryRecvError::Empty) => None,
+            chunk => {
+                Some(chunk.expect("the thread ends with a chunk, and its panic ends the process"))
+            }
+        }
+    }
+}
+
+fn send(mut file: File, sender: &Sender<Chunk>) -> io::Result<()> {
+    let mut bytes = format!("${}\r\n", file.metadata()?.len()).into_bytes();
+    file.rewind()?;
+    while (&file).take(CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
+        sender.send(Chunk::Bytes(std::mem::take(&mut bytes))).or(Err(io::ErrorKind::BrokenPipe))?;
+    }
+    Ok(())
+}

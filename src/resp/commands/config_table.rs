@@ -1,0 +1,367 @@
+//! The settings of `CONFIG`: whose they are, and how their values are read and written.
+
+use sunstar_base::eviction::{Eviction, POLICIES};
+use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
+
+use self::Form::{Bytes, Choice, Names, Number, Numbers, Policy, Switch};
+use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, Node, OfListener};
+use crate::gateway::Gateway;
+use crate::node::{ARGUMENT_MAX, Class, Listener, Parameter, QUERY_MAX, SIZE_MIN};
+use crate::node_wide::MASTER_NAMES;
+use crate::pubsub::{each_letter, letters_of, text_of};
+
+/// Bytes of a value that the cluster stores, at most.
+const VALUE_MAX: usize = 4 << 10;
+
+const INT_MAX: i64 = i32::MAX as i64;
+
+/// Whose a setting is.
+pub(super) enum Kind {
+    /// It cannot be otherwise, so it can only be set to what it is.
+    Fixed(fn(&Gateway) -> String),
+    /// The same, on the listener that the client came by.
+    OfListener(fn(Listener) -> String),
+    /// Each node has its own, until `CONFIG REWRITE` makes one the cluster's.
+    Node(Parameter, Form),
+    /// Likewise: the limits of each class of clients.
+    Limits,
+    /// The cluster stores it. With its default.
+    Cluster(Form, &'static str),
+    /// Likewise; by default it is the node's `--memory`.
+    MaxMemory,
+    /// Likewise, from cluster version 5 on: the classes of keyspace events.
+    Events,
+}
+
+/// What a value may be.
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    /// A number from the first to the second.
+    Number(i64, i64),
+    /// The same of bytes, perhaps with a unit.
+    Bytes(i64, i64),
+    /// `yes` or `no`.
+    Switch,
+    Choice(&'static [&'static str]),
+    Policy,
+    /// Pairs of numbers.
+    Numbers,
+    /// One or more words.
+    Names,
+}
+
+/// What `CONFIG SET` is to change.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) parameters: Vec<(Parameter, i64)>,
+    pub(super) stored: ClusterSettings,
+}
+
+const COUNT: Form = Number(0, i64::MAX);
+
+/// The settings that mean something here, by name.
+const EFFECTIVE: &[(&str, Kind)] = &[
+    // Every write is in the log of most replicas, durably, before it is answered.
+    ("appendfsync", Fixed(|_| "always".to_owned())),
+    ("appendonly", Fixed(|_| "yes".to_owned())),
+    ("bind", OfListener(|listener| listener.ip.to_string())),
+    ("client-output-buffer-limit", Limits),
+    ("client-query-buffer-limit", Node(Parameter::QueryMax, Bytes(SIZE_MIN, QUERY_MAX))),
+    ("cluster-enabled", OfListener(|listener| yes_no(!listener.mode.forwards()))),
+    ("cluster-require-full-coverage", Fixed(|_| yes_no(false))),
+    ("databases", Fixed(|_| sunstar_base::limits::DATABASES.to_string())),
+    ("dir", Fixed(|gateway| gateway.cx.settings.directory.clone())),
+    ("io-threads", Fixed(|gateway| gateway.cx.settings.smp.to_string())),
+    ("latency-monitor-threshold", Node(Parameter::LatencyMillis, COUNT)),
+    ("latency-tracking", Node(Parameter::LatencyTracking, Switch)),
+    ("lfu-decay-time", Cluster(Number(0, INT_MAX), "1")),
+    ("lfu-log-factor", Cluster(Number(0, INT_MAX), "10")),
+    ("maxclients", Node(Parameter::ClientsMax, Number(1, 4_294_967_295))),
+    ("maxmemory", MaxMemory),
+    ("maxmemory-clients", Fixed(|_| "0".to_owned())),
+    ("maxmemory-policy", Cluster(Policy, "noeviction")),
+    ("maxmemory-samples", Cluster(Number(1, 64), "5")),
+    ("min-replicas-to-write", Fixed(|_| "0".to_owned())),
+    (KEYSPACE_EVENTS, Events),
+    ("port", OfListener(|listener| listener.port.to_string())),
+    ("protected-mode", Fixed(|gateway| yes_no(gateway.access.guard().policy().protected_mode))),
+    ("proto-max-bulk-len", Node(Parameter::ArgumentMax, Bytes(SIZE_MIN, ARGUMENT_MAX))),
+    ("replicaof", Fixed(|_| String::new())),
+    ("requirepass", Fixed(|_| String::new())),
+    (MASTER_NAMES, Cluster(Names, "mymaster")),
+    ("slaveof", Fixed(|_| String::new())),
+    ("slowlog-log-slower-than", Node(Parameter::SlowMicros, Number(-1, i64::MAX))),
+    ("slowlog-max-len", Node(Parameter::SlowCommandsMax, COUNT)),
+    ("tcp-keepalive", Fixed(|gateway| gateway.cx.settings.keepalive_seconds.to_string())),
+    ("timeout", Node(Parameter::IdleSeconds, Number(0, INT_MAX))),
+];
+
+const _: () =
+    assert!(Eviction::SAMPLES == 5 && Eviction::LOG_FACTOR == 10 && Eviction::DECAY_MINUTES == 1);
+
+/// These tune parts of Redis that have no counterpart here. Tools read them and deployments set them, so they are stored.
+const WITHOUT_EFFECT: &[(&str, Kind)] = &[
+    ("activedefrag", Cluster(Switch, "no")),
+    ("activerehashing", Cluster(Switch, "yes")),
+    ("auto-aof-rewrite-min-size", Cluster(Bytes(0, i64::MAX), "67108864")),
+    ("auto-aof-rewrite-percentage", Cluster(Number(0, INT_MAX), "100")),
+    ("busy-reply-threshold", Cluster(COUNT, "5000")),
+    ("dynamic-hz", Cluster(Switch, "yes")),
+    ("hash-max-listpack-entries", Cluster(COUNT, "512")),
+    ("hash-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
+    ("hll-sparse-max-bytes", Cluster(Bytes(0, i64::MAX), "3000")),
+    ("hz", Cluster(Number(0, INT_MAX), "100")),
+    ("lazyfree-lazy-eviction", Cluster(Switch, "no")),
+    ("lazyfree-lazy-expire", Cluster(Switch, "no")),
+    ("lazyfree-lazy-server-del", Cluster(Switch, "no")),
+    ("lazyfree-lazy-user-del", Cluster(Switch, "no")),
+    ("lazyfree-lazy-user-flush", Cluster(Switch, "no")),
+    ("list-compress-depth", Cluster(Number(0, INT_MAX), "0")),
+    ("list-max-listpack-size", Cluster(Number(-INT_MAX - 1, INT_MAX), "-2")),
+    ("maxmemory-eviction-tenacity", Cluster(Number(0, 100), "10")),
+    ("rdbcompression", Cluster(Switch, "no")),
+    ("repl-backlog-size", Cluster(Bytes(1, i64::MAX), "1048576")),
+    ("replica-read-only", Cluster(Switch, "yes")),
+    ("sanitize-dump-payload", Cluster(Choice(&["no", "yes", "clients"]), "yes")),
+    ("save", Cluster(Numbers, "")),
+    ("set-max-intset-entries", Cluster(COUNT, "512")),
+    ("set-max-listpack-entries", Cluster(COUNT, "128")),
+    ("set-max-listpack-value", Cluster(COUNT, "64")),
+    ("stop-writes-on-bgsave-error", Cluster(Switch, "yes")),
+    ("stream-node-max-bytes", Cluster(Bytes(0, i64::MAX), "4096")),
+    ("stream-node-max-entries", Cluster(COUNT, "100")),
+    ("zset-max-listpack-entries", Cluster(COUNT, "128")),
+    ("zset-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
+];
+
+/// Older names, and what they stand for.
+const ALIASES: &[(&str, &str)] = &[
+    ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
+    ("hash-max-ziplist-value", "hash-max-listpack-value"),
+    ("list-max-ziplist-size", "list-max-listpack-size"),
+    ("lua-time-limit", "busy-reply-threshold"),
+    ("min-slaves-to-write", "min-replicas-to-write"),
+    ("slave-read-only", "replica-read-only"),
+    ("zset-max-ziplist-entries", "zset-max-listpack-entries"),
+    ("zset-max-ziplist-value", "zset-max-listpack-value"),
+];
+
+pub(super) type Setting = &'static (&'static str, Kind);
+
+pub(super) fn settings() -> impl Iterator<Item = Setting> {
+    EFFECTIVE.iter().chain(WITHOUT_EFFECT)
+}
+
+/// Every name that a client may use, with its setting.
+pub(super) fn names() -> impl Iterator<Item = (&'static str, Setting)> {
+    let aliases =
+        ALIASES.iter().filter_map(|&(old, new)| Some((old, settings().find(|it| it.0 == new)?)));
+    settings().map(|setting| (setting.0, setting)).chain(aliases)
+}
+
+fn yes_no(truth: bool) -> String {
+    if truth { "yes" } else { "no" }.to_owned()
+}
+
+/// A setting's value, as `CONFIG GET` says it.
+pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Setting) -> String {
+    let (parameters, stored) = (&gateway.cx.stats.parameters, gateway.cx.stored.get(name));
+    match kind {
+        Fixed(read) => read(gateway),
+        OfListener(read) => read(listener),
+        Node(parameter, Switch) => yes_no(parameters.get(*parameter) != 0),
+        Node(parameter, _) => parameters.get(*parameter).to_string(),
+        Limits => {
+            let classes = Class::ALL.map(|class| {
+                let [hard, soft, seconds] = class.limits().map(|limit| parameters.get(limit));
+                format!("{} {hard} {soft} {seconds}", class.name())
+            });
+            classes.join(" ")
+        }
+        Cluster(_, default) => stored.unwrap_or(default).to_owned(),
+        MaxMemory => stored.map_or_else(|| gateway.cx.settings.memory.to_string(), str::to_owned),
+        Events => text_of(gateway.pubsub.notifications),
+    }
+}
+
+impl Kind {
+    /// Whether this node has been given a value that is its own.
+    pub(super) fn is_set_here(&self, gateway: &Gateway) -> bool {
+        let is_set = |parameter| gateway.cx.stats.parameters.is_set(parameter);
+        match self {
+            Node(parameter, _) => is_set(*parameter),
+            Limits => Class::ALL.into_iter().flat_map(Class::limits).any(is_set),
+            _ => false,
+        }
+    }
+
+    /// What `text` makes of a node's own parameters.
+    pub(super) fn parameters(&self, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
+        match self {
+            Node(parameter, form) => {
+                let value = form.read(text)?;
+                Ok(vec![(*parameter, value.parse().unwrap_or((value == "yes").into()))])
+            }
+            Limits => read_limits(text).map_err(str::to_owned),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
+
+impl Changes {
+    /// Adds what is to change for a setting's value to be `text`, as it is written in a configuration file.
+    pub(super) fn add(
+        &mut self,
+        gateway: &Gateway,
+        listener: Listener,
+        setting @ (name, kind): Setting,
+        text: &str,
+    ) -> Result<(), String> {
+        let present = value_of(gateway, listener, setting);
+        let value = match kind {
+            Fixed(_) | OfListener(_) if present.eq_ignore_ascii_case(text) => present.clone(),
+            Fixed(_) | OfListener(_) => return Err("can't set immutable config".to_owned()),
+            Node(..) | Limits => return kind.parameters(text).map(|it| self.parameters.extend(it)),
+            Cluster(form, _) => form.read(text)?,
+            MaxMemory => Bytes(0, i64::MAX).read(text)?,
+            Events => {
+                return letters_of(text)
+                    .map(|it| self.add_events(gateway, it))
+                    .map_err(str::to_owned);
+            }
+        };
+        if value != present {
+            self.stored.set(name, &value);
+        }
+        Ok(())
+    }
+
+    /// The same of the classes of keyspace events.
+    pub(super) fn add_events(&mut self, gateway: &Gateway, letters: u128) {
+        let (present, spread) = (gateway.pubsub.notifications, gateway.cx.listeners.has_plain());
+        let is_stored =
+            gateway.cx.stored.get(KEYSPACE_EVENTS).is_some() && present.spread == spread;
+        if letters != present.letters || letters != 0 && !is_stored {
+            self.stored.set(KEYSPACE_EVENTS, &each_letter(letters));
+            self.stored.set(SPREAD_EVENTS, &yes_no(spread));
+        }
+    }
+}
+
+impl Form {
+    /// The value as it is stored and shown, or Redis' words for what is wrong with it.
+    fn read(self, text: &str) -> Result<String, String> {
+        let within = |value: i64, min, max| {
+            let error = format!("argument must be between {min} and {max} inclusive");
+            (min..=max).contains(&value).then(|| value.to_string()).ok_or(error)
+        };
+        let one_of = |choices: &[&str]| {
+            let error = format!("argument(s) must be one of the following: {}", choices.join(", "));
+            choices
+                .iter()
+                .find(|it| it.eq_ignore_ascii_case(text))
+                .map(ToString::to_string)
+                .ok_or(error)
+        };
+        let words: Vec<&str> = text.split_whitespace().collect();
+        match self {
+            _ if text.len() > VALUE_MAX => {
+                Err(format!("argument must have at most {VALUE_MAX} bytes"))
+            }
+            Number(min, max) => within(
+                text.parse().or(Err("argument couldn't be parsed into an integer"))?,
+                min,
+                max,
+            ),
+            Bytes(min, max) => {
+                within(bytes(text).ok_or("argument must be a memory value")?, min, max)
+            }
+            Switch => one_of(&["yes", "no"]).or(Err("argument must be 'yes' or 'no'".to_owned())),
+            Choice(choices) => one_of(choices),
+            Policy => one_of(&POLICIES.map(|(name, _)| name)),
+            Numbers
+                if words.len().is_multiple_of(2)
+                    && words.iter().all(|it| it.parse::<u64>().is_ok()) =>
+            {
+                Ok(words.join(" "))
+            }
+            Numbers => Err("Invalid save parameters".to_owned()),
+            Names if words.is_empty() => {
+                Err("argument must be one or more names, with spaces between".to_owned())
+            }
+            Names => Ok(words.join(" ")),
+        }
+    }
+}
+
+/// Reads `class hard soft seconds`, as often as there are classes to be changed.
+fn read_limits(text: &str) -> Result<Vec<(Parameter, i64)>, &'static str> {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    if words.is_empty() || !words.len().is_multiple_of(4) {
+        return Err("Wrong number of arguments in buffer limit configuration.");
+    }
+    let mut changes = Vec::new();
+    for limits in words.chunks(4) {
+        let class = match limits[0].to_ascii_lowercase().as_str() {
+            "normal" => Class::Normal,
+            "slave" | "replica" => Class::Replica,
+            "pubsub" => Class::Listener,
+            _ => return Err("Invalid client class specified in buffer limit configuration."),
+        };
+        let seconds = limits[3].parse().ok().filter(|&seconds: &i64| seconds >= 0);
+        let values = [bytes(limits[1]), bytes(limits[2]), seconds];
+        for (parameter, value) in class.limits().into_iter().zip(values) {
+            let error =
+                "Error in hard, soft or soft_seconds setting in buffer limit configuration.";
+            changes.push((parameter, value.ok_or(error)?));
+        }
+    }
+    Ok(changes)
+}
+
+/// An amount of memory: a number and perhaps a unit, `kb` being 1024 bytes and `k` 1000.
+fn bytes(text: &str) -> Option<i64> {
+    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let factor = match unit.to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" => 1_000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    number.parse::<i64>().ok()?.checked_mul(factor)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_in_order_and_their_defaults_are_valid() {
+        for table in [EFFECTIVE, WITHOUT_EFFECT] {
+            assert!(table.is_sorted_by(|one, other| one.0 < other.0));
+        }
+        assert_eq!(names().count(), settings().count() + ALIASES.len());
+        for (name, kind) in settings() {
+            if let Cluster(form, default) = kind {
+                assert_eq!(form.read(default).as_deref(), Ok(*default), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn limits_are_read_with_their_units() {
+        assert_eq!(
+            ["7", "2k", "2kb", "1GB", "1x", "", "-1"].map(bytes),
+            [Some(7), Some(2_000), Some(2_048), Some(1 << 30), None, None, None]
+        );
+        let changes = read_limits("normal 1mb 512kb 9").expect("three limits");
+        let expected = [1 << 20, 512 << 10, 9];
+        assert_eq!(changes, Class::Normal.limits().into_iter().zip(expected).collect::<Vec<_>>());
+        assert!(read_limits("normal 1mb 1mb").is_err() && read_limits("nobody 1 1 1").is_err());
+    }
+}

@@ -1,0 +1,54 @@
+//! Passes what groups say of this core's scripts on to the statistics, `MONITOR` and `ACL LOG`.
+
+use sunstar_acl::{Event, Reason};
+use sunstar_base::decimal::read as integer;
+use sunstar_commands::Command;
+use sunstar_commands::script_notes::Note;
+
+use crate::gateway::Gateway;
+
+/// Bytes of storage that are kept for the next notes.
+const KEPT_MAX: usize = 4 << 10;
+
+impl Gateway {
+    /// Before the scripts are answered, so that their clients' next commands see it.
+    pub(super) fn take_script_notes(&mut self) {
+        let mut notes = std::mem::take(&mut self.cx.script_notes);
+        notes.append(self.cx.calls.core.script_notes());
+        for note in Note::read_all(&notes) {
+            match note {
+                Note::Called { name, calls, failed } => {
+                    if let Some(called) = Command::listed_as(name) {
+                        self.cx.stats.statistics.done_within(called, calls, failed);
+                    }
+                }
+                Note::Denied { client, user, reason, object } => {
+                    let is_named = |it: &Reason| it.name().as_bytes() == reason;
+                    let reason = [Reason::Key, Reason::Channel]
+                        .into_iter()
+                        .find(is_named)
+                        .unwrap_or(Reason::Command);
+                    let event = Event {
+                        reason,
+                        context: "lua",
+                        object: object.to_vec(),
+                        user: user.to_vec(),
+                    };
+                    self.log_denial(integer(client).unwrap_or(0).cast_unsigned(), event);
+                }
+                Note::Ran { database, call } => {
+                    self.monitors.show_scripted(&self.cx, database, call)
+                }
+            }
+        }
+        notes.clear();
+        notes.shrink_to(KEPT_MAX);
+        self.cx.script_notes = notes;
+    }
+
+    fn log_denial(&self, client: u64, event: Event) {
+        let state = self.cx.connections.iter().find(|state| state.client.id == client);
+        let line = state.map_or_else(|| format!("id={client}"), |it| it.describe(self.cx.now));
+        self.access.guard.borrow_mut().log.add(event, line.trim_end().to_owned(), self.cx.now);
+    }
+}

@@ -1,0 +1,103 @@
+//! What the cluster stores for Redis clients, and what their tools fetch, on nodes of several cores.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::wait::TIMEOUT;
+use sunstar_testbed::{Shape, wait_until};
+
+use crate::resp::start;
+use crate::support::testbed;
+
+fn field(redis: &mut Connection, name: &str) -> u64 {
+    let info = redis.ask("INFO");
+    let value = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.and_then(|it| it.parse().ok()).expect(&info)
+}
+
+#[test]
+fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
+    const LIMIT: u64 = 4 << 20;
+    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let command = format!("CONFIG SET maxmemory {LIMIT} maxmemory-policy allkeys-lru");
+    assert_eq!(Connection::connect(doors[1]).ask(&command), "+OK");
+    for round in 0..2 {
+        let mut redis = Connection::connect(doors[0]);
+        for batch in 0..30 {
+            let set = |number| format!("SETRANGE key:{round}:{batch}:{number} 3999 x");
+            let replies = redis.ask_all(&(0..100).map(set).collect::<Vec<_>>()).unwrap();
+            assert!(replies.iter().all(|it| it == ":4000"), "{replies:?}");
+        }
+        let mut all: Vec<_> = doors.iter().map(|&door| Connection::connect(door)).collect();
+        wait_until("every node is just below the limit", || {
+            all.iter_mut().all(|it| (LIMIT * 3 / 4..=LIMIT).contains(&field(it, "used_memory")))
+        });
+        assert!(all.iter_mut().map(|it| field(it, "evicted_keys")).sum::<u64>() > 1_900);
+        cluster.assert_replicas_agree();
+        cluster.kill_all();
+        cluster.start_all();
+        cluster.await_leaders();
+    }
+}
+
+#[test]
+fn a_first_password_holds_although_settings_were_stored_before() {
+    let (mut cluster, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    assert_eq!(Connection::connect(doors[0]).ask("CONFIG SET maxmemory-samples 7"), "+OK");
+    cluster.kill_all();
+    let file = cluster.directory().join("password");
+    fs::write(&file, "secret").unwrap();
+    cluster.set("password-file", file.display());
+    cluster.node(0).start();
+    wait_until("the password is asked for, and the setting is kept", || {
+        let commands = ["GET a", "AUTH secret", "CONFIG GET maxmemory-samples"];
+        let replies = Connection::try_connect(doors[0]).and_then(|mut it| it.ask_all(&commands));
+        replies.is_ok_and(|it| it[0].starts_with("-NOAUTH") && it[2] == "maxmemory-samples 7")
+    });
+}
+
+#[test]
+fn a_sentinel_names_a_node_that_serves_whichever_dies() {
+    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    for dead in 0..3 {
+        cluster.node(dead).kill();
+        let mut sentinel = Connection::connect(doors[(dead + 1) % 3]);
+        wait_until("the named node takes a write", || {
+            let named = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").replace(' ', ":");
+            let master = named.parse().ok().and_then(|it| Connection::try_connect(it).ok());
+            master.is_some_and(|mut it| it.ask("SET a 1") == "+OK")
+        });
+        cluster.node(dead).start();
+        cluster.node(dead).await_ready();
+    }
+}
+
+#[test]
+fn sync_sends_the_keys_of_all_groups_as_a_file_to_those_who_may_read_them() {
+    let (cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let mut redis = Connection::connect(doors[0]);
+    let replies = redis.ask_all(&["MSET a 1 b 2", "RPUSH c x y"]).unwrap();
+    assert_eq!(replies, ["+OK", ":2"]);
+
+    let mut socket = BufReader::new(TcpStream::connect(doors[1]).unwrap());
+    socket.get_mut().set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").unwrap();
+    let mut lines = (&mut socket).lines().map(Result::unwrap).filter(|line| !line.is_empty());
+    assert_eq!(lines.next().unwrap(), "+OK");
+    let mut file = vec![0; lines.next().unwrap().strip_prefix('$').unwrap().parse().unwrap()];
+    socket.read_exact(&mut file).unwrap();
+
+    let path = cluster.directory().join("dump.rdb");
+    fs::write(&path, file).unwrap();
+    assert_eq!(redis.ask("FLUSHALL"), "+OK");
+    let mut import = testbed().command();
+    import.arg("import").arg(path).args(["--target", &cluster.targets()[0]]);
+    assert!(import.output().unwrap().status.success());
+    assert_eq!(redis.ask_all(&["MGET a b", "LRANGE c 0 -1"]).unwrap(), ["1 2", "x y"]);
+
+    assert_eq!(redis.ask("ACL SETUSER some on nopass ~a* +@all"), "+OK");
+    let replies = redis.ask_all(&["AUTH some any", "REPLCONF rdb-only 1", "SYNC"]).unwrap();
+    assert!(replies[2].starts_with("-NOPERM"), "{replies:?}");
+}

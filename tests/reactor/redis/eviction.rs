@@ -1,0 +1,219 @@
+//! `maxmemory` and its policies, on three nodes.
+
+use std::ops::Range;
+
+use sunstar::base::{ConnectionId, NodeId};
+
+use super::rivals::{cluster, doors, owner, warmed};
+use crate::front_door::Door;
+
+/// Some 450 keys with values of [`VALUE`] bytes.
+const MAXMEMORY: u64 = 512 << 10;
+const VALUE: usize = 1_000;
+
+fn limited(door: &mut Door, policy: &str) -> ConnectionId {
+    let client = door.connect_to(1);
+    let command = format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy {policy}");
+    assert_eq!(door.call(client, &command), "+OK");
+    client
+}
+
+/// Sends a command for each number, in pipelines; how many were refused.
+fn each(
+    door: &mut Door,
+    client: ConnectionId,
+    numbers: Range<usize>,
+    command: impl Fn(usize) -> String,
+) -> usize {
+    let commands: Vec<_> = numbers.map(command).collect();
+    let refused = |replies: String| replies.matches("-OOM").count();
+    commands.chunks(25).map(|chunk| refused(door.call(client, &chunk.join("\r\n")))).sum()
+}
+
+fn fill(door: &mut Door, client: ConnectionId, name: &str, numbers: Range<usize>, options: &str) {
+    let value = "v".repeat(VALUE);
+    let refused = each(door, client, numbers, |it| format!("SET {name}{it} {value} {options}"));
+    assert_eq!(refused, 0, "of {name}");
+}
+
+/// How many of these keys exist. It does not count as their use.
+fn left(door: &mut Door, client: ConnectionId, name: &str, numbers: Range<usize>) -> usize {
+    let commands: Vec<_> = numbers.map(|it| format!("EXISTS {name}{it}")).collect();
+    door.call(client, &commands.join("\r\n")).matches(":1").count()
+}
+
+fn number(door: &mut Door, client: ConnectionId, command: &str) -> u64 {
+    let reply = door.call(client, command);
+    reply.strip_prefix(':').and_then(|it| it.parse().ok()).expect(&reply)
+}
+
+/// Every node comes to rest just below a limit, with the same keys.
+fn assert_full(door: &mut Door, limit: u64) {
+    door.pass(300);
+    door.cluster.run_until(1_000, |it| it.is_settled());
+    door.cluster.assert_replicas_agree();
+    for node in door.cluster.ids() {
+        let held = door.cluster.brief_status(node).state_bytes;
+        assert!((limit * 4 / 5..=limit).contains(&held), "{node} holds {held} of {limit}");
+    }
+}
+
+#[test]
+fn every_policy_takes_thrice_the_limit_and_tells_of_each_key_that_goes() {
+    let kinds = ["allkeys", "volatile"].into_iter();
+    let policies = kinds.flat_map(|it| ["lru", "lfu", "random"].map(|by| format!("{it}-{by}")));
+    for (policy, groups) in policies.chain(["volatile-ttl".into()]).zip([1, 3].into_iter().cycle())
+    {
+        let mut door = warmed(Door::on_every_node(cluster(3, groups), 0));
+        let (client, listener) = (limited(&mut door, &policy), door.connect_to(2));
+        assert_eq!(door.call(client, "CONFIG SET notify-keyspace-events Ee"), "+OK");
+        door.call(listener, "SUBSCRIBE __keyevent@0__:evicted");
+        fill(&mut door, client, "lasting", 0..50, "");
+        fill(&mut door, client, "key", 0..1_400, "EX 1000");
+        assert_full(&mut door, MAXMEMORY);
+
+        let gone = 1_450 - number(&mut door, client, "DBSIZE");
+        let counted = |&node| door.cluster.brief_status(node).evicted_keys;
+        assert_eq!(door.cluster.ids().iter().map(counted).sum::<u64>(), gone, "{policy}");
+        assert_eq!(door.heard(listener).matches("message").count() as u64, gone, "{policy}");
+        let lasting = left(&mut door, client, "lasting", 0..50);
+        assert_eq!(lasting == 50, policy.starts_with("volatile"), "{policy} left {lasting}");
+    }
+}
+
+#[test]
+fn keys_that_are_read_stay_also_under_a_new_leader() {
+    for policy in ["allkeys-lru", "allkeys-lfu"] {
+        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        let client = limited(&mut door, policy);
+        fill(&mut door, client, "hot", 0..50, "");
+        for round in 0..30 {
+            if round == 15 {
+                door.crash(NodeId(2));
+                door.pass(3_000);
+                door.update_view();
+            }
+            each(&mut door, client, 0..50, |it| format!("GET hot{it}"));
+            fill(&mut door, client, "cold", 50 * round..50 * (round + 1), "");
+        }
+        let hot = left(&mut door, client, "hot", 0..50);
+        assert!(hot >= 48, "{policy} left {hot}");
+        door.cluster.start(NodeId(2));
+        door.pass(2_000);
+        assert_full(&mut door, MAXMEMORY);
+    }
+}
+
+#[test]
+fn keys_that_expire_soonest_go_first() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
+    let client = limited(&mut door, "volatile-ttl");
+    fill(&mut door, client, "late", 0..100, "EX 9000");
+    fill(&mut door, client, "soon", 0..1_000, "EX 1000");
+    assert!(left(&mut door, client, "late", 0..100) >= 97);
+}
+
+#[test]
+fn with_nothing_to_evict_writes_are_refused_until_there_is_room() {
+    for (mut door, policy) in doors(3).zip(["noeviction", "volatile-lru"]) {
+        let client = limited(&mut door, policy);
+        let set = |it| format!("SET key{it} {}", "v".repeat(VALUE));
+        let refused = each(&mut door, client, 0..800, set) as u64;
+        assert!((200..500).contains(&refused), "{policy} refused {refused}");
+        assert_eq!(number(&mut door, client, "DBSIZE"), 800 - refused);
+        assert!(door.call(client, &set(801)).starts_with("-OOM"));
+        assert_eq!(door.call(client, "STRLEN key0\r\nDEL key0"), format!(":{VALUE} :1"));
+
+        assert_eq!(door.call(client, "CONFIG SET maxmemory 0"), "+OK");
+        assert_eq!(each(&mut door, client, 0..800, set), 0);
+    }
+}
+
+#[test]
+fn a_lower_limit_evicts_without_a_write() {
+    for mut door in doors(3) {
+        let client = door.connect_to(1);
+        fill(&mut door, client, "key", 0..1_500, "");
+        limited(&mut door, "allkeys-lru");
+        assert_full(&mut door, MAXMEMORY);
+    }
+}
+
+#[test]
+fn without_maxmemory_the_nodes_memory_is_the_limit_and_a_large_value_makes_room() {
+    const MEMORY: u64 = 4 << 20;
+    for groups in [1, 3] {
+        let mut cluster = cluster(3, groups);
+        cluster.memory_max = MEMORY;
+        cluster.restart_all();
+        let mut door = warmed(Door::on_every_node(cluster, 0));
+        let client = door.connect_to(1);
+        assert_eq!(door.call(client, "CONFIG SET maxmemory-policy allkeys-random"), "+OK");
+        assert_eq!(each(&mut door, client, 0..600, |it| format!("SETRANGE key{it} 20000 x")), 0);
+        assert_full(&mut door, MEMORY);
+        assert_eq!(door.call(client, "SETRANGE large 999999 x"), ":1000000");
+        assert!(door.call(client, "SETRANGE huge 9999999 x").starts_with("-OOM"));
+        assert!(number(&mut door, client, "DBSIZE") > 80, "nothing goes for what cannot fit");
+    }
+}
+
+#[test]
+fn a_watched_key_that_is_evicted_has_changed() {
+    for mut door in doors(3) {
+        let (client, watcher) = (limited(&mut door, "allkeys-lru"), door.connect_to(2));
+        assert_eq!(door.call(watcher, "SET a 1\r\nWATCH a"), "+OK +OK");
+        assert_eq!(door.call(client, "CONFIG SET maxmemory 1"), "+OK");
+        door.pass(100);
+        assert_eq!(door.call(client, "CONFIG SET maxmemory 0\r\nEXISTS a"), "+OK :0");
+        assert_eq!(door.call(watcher, "MULTI\r\nSET b 1\r\nEXEC"), "+OK +QUEUED *-1");
+    }
+}
+
+#[test]
+fn transactions_across_groups_are_whole_while_keys_are_evicted() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+    assert_ne!(owner(&door, "a"), owner(&door, "b"));
+    let (client, other) = (limited(&mut door, "allkeys-random"), door.connect_to(2));
+    for round in 0..60 {
+        door.ask(other, "MULTI\r\nINCR a\r\nINCR b\r\nGET a\r\nGET b\r\nEXEC");
+        fill(&mut door, client, "key", 25 * round..25 * (round + 1), "");
+        let replies = door.await_replies(other, 6);
+        let [.., a, b, _, a_read, _, b_read] = replies.split(' ').collect::<Vec<_>>()[..] else {
+            panic!("{replies}");
+        };
+        assert_eq!((&a[1..], &b[1..]), (a_read, b_read), "{replies}");
+    }
+    assert_full(&mut door, MAXMEMORY);
+}
+
+#[test]
+fn object_tells_of_the_use_that_the_policy_goes_by() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
+    let client = limited(&mut door, "allkeys-lru");
+    door.call(client, "SET a 1\r\nSET b 1\r\nSET c 1");
+    door.pass(2_100);
+    door.call(
+        client,
+        "GET a\r\nTYPE b\r\nTTL b\r\nCLIENT NO-TOUCH ON\r\nGET c\r\nCLIENT NO-TOUCH OFF",
+    );
+    let idle = door.call(client, "OBJECT IDLETIME a\r\nOBJECT IDLETIME b\r\nOBJECT IDLETIME c");
+    assert_eq!(idle, ":0 :2 :2");
+    assert!(door.call(client, "OBJECT FREQ a").starts_with("-ERR An LFU maxmemory policy is not"));
+
+    assert_eq!(
+        door.call(client, "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0"),
+        "+OK"
+    );
+    door.call(client, "GET a\r\nGET a\r\nINCR a");
+    assert_eq!(
+        door.call(client, "OBJECT FREQ a\r\nOBJECT FREQ b\r\nOBJECT FREQ none"),
+        ":8 :5 $-1"
+    );
+    assert!(
+        door.call(client, "OBJECT IDLETIME a").starts_with("-ERR An LFU maxmemory policy is s")
+    );
+    // Replicas know different things, so none of it may reach the state.
+    door.call(client, "EVAL return(redis.call('SET','b',redis.call('OBJECT','FREQ','a'))) 0");
+    door.cluster.run_until(1_000, |it| it.is_settled());
+    door.cluster.assert_replicas_agree();
+}

@@ -1,0 +1,153 @@
+//! What clients that fail over, and tools that watch a server, are told.
+
+use sunstar::base::{ConnectionId, NodeId};
+
+use super::rivals::{cluster, doors, warmed};
+use crate::front_door::Door;
+
+fn info(door: &mut Door, client: ConnectionId, field: &str) -> String {
+    let all = door.call(client, "INFO everything");
+    let value = all.split(' ').find_map(|it| it.strip_prefix(field)?.strip_prefix(':'));
+    value.unwrap_or_default().to_owned()
+}
+
+#[test]
+fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
+    let group = door.cluster.map().groups[0].id;
+    // The first node's gateway cannot end.
+    door.cluster.hand_over(NodeId(1));
+    door.pass(500);
+    door.update_view();
+    let named = |door: &mut Door, node| {
+        let client = door.connect_to(node);
+        door.call(client, "SENTINEL GET-MASTER-ADDR-BY-NAME jobs")
+    };
+    let old = door.cluster.leader(group).unwrap();
+    assert_eq!([1, 2, 3].map(|it| named(&mut door, it)), [(); 3].map(|()| address(old)));
+
+    let listener = door.connect_to(1);
+    door.call(listener, "SUBSCRIBE +switch-master");
+    door.crash(old);
+    door.pass(2_000);
+    door.update_view();
+    door.pass(1_000);
+    let new = door.cluster.leader(group).unwrap();
+    assert_eq!(named(&mut door, 1), address(new));
+    let told = door.heard(listener);
+    assert!(told.ends_with(&format!("jobs h{old} 6379 h{new} 6379")), "{told}");
+    assert_eq!(told.matches("message").count(), 1, "{told}");
+}
+
+fn address(node: NodeId) -> String {
+    format!("*2 $3 h{node} $4 6379")
+}
+
+#[test]
+fn a_plain_client_sees_and_reaches_the_clients_of_all_nodes() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
+    let [asker, worker, other] = [1, 2, 3].map(|node| door.connect_to(node));
+    let ids = [asker, worker, other].map(|it| door.call(it, "CLIENT ID")[1..].to_owned());
+    door.call(worker, "CLIENT SETNAME worker");
+    door.ask(worker, "BLPOP jobs 0");
+    door.pass(50);
+    let list = door.call(asker, "CLIENT LIST");
+    assert!(ids.iter().all(|id| list.matches(&format!("id={id} addr")).count() == 1), "{list}");
+    assert!(list.contains("name=worker"), "{list}");
+
+    assert_eq!(door.call(asker, &format!("CLIENT UNBLOCK {}", ids[1])), ":1");
+    assert_eq!(door.hear(worker), "*-1");
+    assert_eq!(door.call(asker, &format!("CLIENT KILL ID {}", ids[2])), ":1");
+    door.pass(10);
+    assert_eq!(door.closed, [other]);
+    door.call(asker, "CLIENT KILL TYPE normal");
+    door.pass(10);
+    assert!(!door.closed.contains(&worker), "clients of a kind are those of one node");
+}
+
+#[test]
+fn the_commands_of_scripts_are_counted_shown_and_logged_once() {
+    for mut door in doors(3) {
+        let [client, monitor, limited] = [2, 2, 2].map(|node| door.connect_to(node));
+        door.call(monitor, "MONITOR");
+        let script = "\"redis.call('incr','a') redis.pcall('llen','a') redis.call('incr','b')\"";
+        assert_eq!(door.call(client, &format!("EVAL {script} 2 a b")), "$-1");
+        assert!(info(&mut door, client, "cmdstat_incr").starts_with("calls=2,"));
+        assert!(info(&mut door, client, "cmdstat_llen").ends_with("failed_calls=1"));
+        let shown = door.hear(monitor);
+        let inner: Vec<_> = shown.split("[0 lua] ").skip(1).map(|it| &it[..10]).collect();
+        assert_eq!(inner, [r#""incr" "a""#, r#""llen" "a""#, r#""incr" "b""#], "{shown}");
+
+        door.call(client, "ACL SETUSER limited on nopass ~* +@all -llen");
+        door.call(limited, "AUTH limited any");
+        door.call(limited, &format!("EVAL {script} 2 a b"));
+        let log = door.call(client, "ACL LOG");
+        assert!(log.contains("count :1 $6 reason $7 command $7 context $3 lua"), "{log}");
+        assert!(log.contains("object $4 llen $8 username $7 limited"), "{log}");
+    }
+}
+
+#[test]
+fn scripts_may_ask_about_the_server() {
+    for mut door in doors(3) {
+        let client = door.connect_to(2);
+        let script =
+            "\"redis.call('set','a',redis.call('info','server')) return redis.call('wait',0,0)\"";
+        assert!(door.call(client, &format!("EVAL {script} 1 a")).starts_with(':'));
+        assert!(door.call(client, "GET a").contains("redis_version:7.4"));
+        door.cluster.run_until(1_000, |it| it.is_settled());
+        door.cluster.assert_replicas_agree();
+    }
+}
+
+#[test]
+fn saving_has_nothing_left_to_do() {
+    let mut door = Door::atomic(3);
+    let client = door.connect(1);
+    door.script(
+        client,
+        "SAVE => +OK
+         BGSAVE SCHEDULE => +Background saving started
+         BGSAVE NOW => -ERR syntax error
+         WAITAOF 1 1 0 => *2 :1 :1
+         WAITAOF 2 0 0 => -ERR value is out of range, value must between 0 and 1
+         SCRIPT KILL => -NOTBUSY No scripts in execution right now.",
+    );
+    assert!(door.say(client, "SYNC").contains("use redis-cli --rdb"));
+}
+
+#[test]
+fn counters_are_those_of_redis() {
+    for mut door in doors(3) {
+        let [client, one, other] = [1, 1, 1].map(|node| door.connect_to(node));
+        door.call(client, "MULTI\r\nSET a 1\r\nSET b 1\r\nEXEC");
+        assert!(info(&mut door, client, "cmdstat_set").starts_with("calls=2,"));
+
+        door.ask(one, "BLPOP {c}x {c}y 0");
+        door.ask(other, "BLPOP {c}y 0");
+        door.pass(50);
+        assert_eq!(info(&mut door, client, "total_blocking_keys"), "2");
+
+        door.call(client, "HELLO 3\r\nCLIENT TRACKING ON\r\nGET a\r\nGET b");
+        let writer = door.connect_to(1);
+        assert_eq!(info(&mut door, writer, "tracking_total_keys"), "2");
+        door.call(writer, "FLUSHALL");
+        door.pass(200);
+        assert_eq!(info(&mut door, writer, "tracking_total_keys"), "0");
+    }
+}
+
+#[test]
+fn what_only_reads_needs_no_right_to_write_and_passes_a_pause() {
+    for mut door in doors(3) {
+        let (admin, reader) = (door.connect_to(1), door.connect_to(1));
+        door.call(admin, "PFADD a x\r\nACL SETUSER reader on nopass %R~* +@all");
+        assert_eq!(door.call(reader, "AUTH reader any\r\nPFCOUNT a b"), "+OK :1");
+
+        door.call(admin, "CLIENT PAUSE 60000 WRITE");
+        assert_eq!(door.call(reader, "EVAL \"#!lua flags=no-writes\\nreturn 7\" 0"), ":7");
+        assert_eq!(door.say_briefly(reader, "EVAL \"return 8\" 0"), "");
+        door.call(admin, "CLIENT UNPAUSE");
+        assert_eq!(door.await_replies(reader, 1), ":8");
+    }
+}
