@@ -6,12 +6,13 @@ use sunstar_kv::{PieceError, PieceSummary};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{Fields, TimedSlots, push_blob};
 
-const MAGIC: &[u8; 8] = b"SUNSTARB";
+pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
 const FORMAT: u32 = 1;
 
 /// Kinds of records.
 const PIECE: u8 = 1;
 const CUT: u8 = 2;
+const ROSTER: u8 = 3;
 
 /// A part ends once it has this many bytes.
 pub(crate) const PART_BYTES: usize = 4 << 20;
@@ -60,6 +61,8 @@ pub struct Cut {
 pub struct Part<'a> {
     /// Changes to slots, in order.
     pub pieces: Vec<(Slot, &'a [u8])>,
+    /// The cluster's users and settings, if they are new or have changed.
+    pub roster: Option<&'a [u8]>,
     /// The cut that follows them.
     pub cut: Option<Cut>,
 }
@@ -74,7 +77,7 @@ pub enum Damage {
     #[error("it does not begin like a part of a Sunstar backup")]
     Magic,
     /// A later version wrote it.
-    #[error("it has format {0}; this version reads format {FORMAT}")]
+    #[error("it has format {0}; this version reads formats 1 and 2")]
     Format(u32),
     /// It was renamed, or copied from elsewhere.
     #[error("it does not follow the part before it: it was renamed or is from another backup")]
@@ -139,6 +142,7 @@ impl Chain {
         while !fields.0.is_empty() {
             match (fields.u8()?, fields.blob()?) {
                 (PIECE, piece) => part.pieces.push((self.add_piece(piece)?.slot, piece)),
+                (ROSTER, roster) => part.roster = Some(roster),
                 (CUT, cut) if fields.0.is_empty() => {
                     self.add_cut(part.cut.insert(Cut::parse(cut)?))?;
                 }
@@ -263,6 +267,11 @@ impl Writer {
         self.part.push(PIECE);
         push_blob(&mut self.part, bytes);
         Ok(piece)
+    }
+
+    pub(crate) fn push_roster(&mut self, roster: &[u8]) {
+        self.part.push(ROSTER);
+        push_blob(&mut self.part, roster);
     }
 
     /// The part must be sealed next.

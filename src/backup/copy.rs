@@ -63,6 +63,11 @@ impl Backup {
         Ok(cut)
     }
 
+    /// The cuts from now on have these users and settings. The host must [`pack`](crate::pack) all further parts.
+    pub fn set_roster(&mut self, roster: &[u8]) {
+        self.writer.push_roster(roster);
+    }
+
     /// Lets the replicas free their images now. A later cut must copy every changed slot whole.
     pub fn finish(self, host: &mut dyn Host) {
         self.cutter.keep(host, 0);

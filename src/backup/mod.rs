@@ -18,9 +18,11 @@ mod chain;
 mod copy;
 mod cut;
 mod host;
+mod packing;
 #[cfg(test)]
 mod tests;
 
 pub use chain::{Chain, Cut, Damage, Identity, PART_BYTES_MAX, Part, part_name, part_number};
 pub use copy::Backup;
 pub use host::{BackupError, Host, Progress, Question, Replica, Response};
+pub use packing::{pack, unpack};

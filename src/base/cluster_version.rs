@@ -149,6 +149,11 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
+    /// Whether the shard master keeps a policy and a list of backups, and takes steps by them.
+    pub const fn has_policy(self) -> bool {
+        self.0 >= Self::FIFTH.0
+    }
+
     /// Whether gateways answer questions about their clients for each other.
     pub const fn lists_all_clients(self) -> bool {
         self.0 >= Self::FIFTH.0

@@ -31,17 +31,17 @@ pub struct Policy {
 
 /// The values of `maxmemory-policy`, in Redis' order.
 pub const POLICIES: [(&str, Option<Policy>); 8] = {
-    const fn policy(order: Order, is_volatile: bool) -> Option<Policy> {
-        Some(Policy { order, is_volatile })
+    const fn policy(order: Order, is_volatile: bool) -> Policy {
+        Policy { order, is_volatile }
     }
     [
-        ("volatile-lru", policy(Order::LeastRecent, true)),
-        ("volatile-lfu", policy(Order::LeastFrequent, true)),
-        ("volatile-random", policy(Order::Random, true)),
-        ("volatile-ttl", policy(Order::Soonest, true)),
-        ("allkeys-lru", policy(Order::LeastRecent, false)),
-        ("allkeys-lfu", policy(Order::LeastFrequent, false)),
-        ("allkeys-random", policy(Order::Random, false)),
+        ("volatile-lru", Some(policy(Order::LeastRecent, true))),
+        ("volatile-lfu", Some(policy(Order::LeastFrequent, true))),
+        ("volatile-random", Some(policy(Order::Random, true))),
+        ("volatile-ttl", Some(policy(Order::Soonest, true))),
+        ("allkeys-lru", Some(policy(Order::LeastRecent, false))),
+        ("allkeys-lfu", Some(policy(Order::LeastFrequent, false))),
+        ("allkeys-random", Some(policy(Order::Random, false))),
         ("noeviction", None),
     ]
 };

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
-use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_placement::{Choices, NodeInfo, ShardMap};
 
+use super::archiver::Archiver;
 use super::exporting::Exporter;
 use super::reloading::Reloader;
 use super::security::Security;
@@ -42,6 +43,12 @@ pub struct NodeConfig {
     pub groups: u32,
     /// Whether this node lets the cluster gather and spread its slots by itself.
     pub auto_placement: bool,
+    /// Whether a cluster that it founds evens out bytes and load.
+    pub balances: bool,
+    /// What fails together with it; empty: unknown.
+    pub zone: String,
+    /// Its flags for the cluster's policy.
+    pub policy: Choices,
     /// The highest version that the cluster is to go by.
     pub version_max: ClusterVersion,
     /// How long a follower waits for its leader.
@@ -68,6 +75,8 @@ pub struct NodeConfig {
     pub reloader: Reloader,
     /// What makes the file for `SYNC`.
     pub exporter: Option<Exporter>,
+    /// What takes scheduled backups.
+    pub archiver: Option<Archiver>,
 }
 
 /// How cores use the kernel.
@@ -172,6 +181,9 @@ impl Default for NodeConfig {
             shard_map: ShardMap::initial(vec![node], 2).expect("one node, two groups"),
             groups: 2,
             auto_placement: false,
+            balances: false,
+            zone: String::new(),
+            policy: Choices::default(),
             version_max: ClusterVersion::NEWEST,
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
@@ -185,6 +197,7 @@ impl Default for NodeConfig {
             security: Security::default(),
             reloader: Reloader::default(),
             exporter: None,
+            archiver: None,
         }
     }
 }

@@ -4,17 +4,16 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 
 use flume::{Receiver, Sender, TryRecvError};
-use sunstar_base::NodeId;
-use sunstar_client::Credentials;
 
+use crate::archiver::Source;
 use crate::system::threads;
 
 /// Bytes of a chunk, and chunks that wait for their core.
 const CHUNK_BYTES: u64 = 512 << 10;
 const CHUNKS_MAX: usize = 8;
 
-/// Writes one moment of the cluster whose nodes have these client addresses to a temporary file, or says why it cannot.
-pub type Exporter = fn(Vec<(NodeId, String)>, Credentials) -> Result<File, String>;
+/// Writes one moment of a cluster to a temporary file, or says why it cannot.
+pub type Exporter = fn(Source) -> Result<File, String>;
 
 /// One file on its way. Dropping it ends the thread, once the file is made.
 pub(crate) struct Export(Receiver<Chunk>);

@@ -14,6 +14,7 @@
 //! Only this module sees sockets, files, threads and clocks on the server's side.
 
 mod admin;
+mod archiver;
 pub mod bench;
 mod config;
 mod data_dir;
@@ -29,6 +30,7 @@ pub use admin::{
     GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Route, UserOperation,
     parsers,
 };
+pub use archiver::{Archiver, Roster, Source};
 pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,

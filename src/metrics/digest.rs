@@ -13,6 +13,7 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 use crate::report::CoreReport;
 use crate::rules::{self, Severity};
 use crate::sample::{Sample, Span, Volume};
+use crate::usage::{GroupSlots, Usage};
 
 /// A node's state, problems and recent history. Times are Unix milliseconds by its own clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -22,6 +23,8 @@ pub struct Digest {
     pub(crate) load: Load,
     /// The groups that it leads.
     pub(crate) groups: Vec<Leadership>,
+    /// Their bytes and commands.
+    pub(crate) usage: Usage,
     /// The slots that these are still to receive or to give up.
     pub(crate) in_transit: Vec<SlotRange>,
     /// What the shard master last told it of spreading.
@@ -101,6 +104,8 @@ pub(crate) struct Leadership {
     pub commit_index: Index,
     pub keys: u64,
     pub sessions: u64,
+    pub bytes: u64,
+    pub commands_per_s: u64,
     /// Each member, and the entries that it lacks unless it is down.
     pub lags: Vec<(NodeId, Option<u64>)>,
     pub learners: Vec<NodeId>,
@@ -159,7 +164,7 @@ impl Digest {
     }
 
     /// The state at the end of `span`, without problems or history.
-    pub(crate) fn of(span: &Span<'_>, redis_listeners: &[RedisListener]) -> Self {
+    pub(crate) fn of(span: &Span<'_>, redis_listeners: &[RedisListener], usage: Usage) -> Self {
         let report = &span.to.report;
         let core = |core: &CoreReport| CoreLoad {
             busy_percent: span.busy_percent(core),
@@ -179,7 +184,8 @@ impl Digest {
                 redis_listeners: Some(redis_listeners.to_vec()),
             },
             forecast: report.keys.forecast,
-            groups: report.led().map(Leadership::of).collect(),
+            groups: report.led().map(|led| Leadership::of(led, &usage)).collect(),
+            usage,
             in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
             ..Self::default()
         }
@@ -214,9 +220,10 @@ impl CrossLoad {
 }
 
 impl Leadership {
-    fn of((members, replica): (&GroupMembers, &GroupStatus)) -> Self {
+    fn of((members, replica): (&GroupMembers, &GroupStatus), usage: &Usage) -> Self {
         let GroupMembers { group, leader, term, commit_index, .. } = *members;
         let GroupStatus { keys, sessions, .. } = *replica;
+        let (bytes, commands_per_s) = usage.of_group(group).map_or((0, 0), GroupSlots::totals);
         let lags = members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect();
         Self {
             group,
@@ -225,6 +232,8 @@ impl Leadership {
             commit_index,
             keys,
             sessions,
+            bytes,
+            commands_per_s,
             lags,
             learners: members.learners.clone(),
         }

@@ -9,6 +9,7 @@ use sunstar_reactor::{GroupStatus, MemberProgress};
 use self::Source::{Core, Health, Labelled, Led, Member, Node, Peer, Replica, Sum};
 use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
+use crate::supervision::backup_age_s;
 
 /// One metric with all its series.
 pub(crate) struct Family {
@@ -83,6 +84,17 @@ const NODE: &[Family] = &[
         "sunstar_disk_available_bytes",
         "Free space on the data directory's file system",
         Node(|it| it.host.volume.map(|volume| volume.available).into()),
+    ),
+    gauge(
+        "sunstar_backup_age_seconds",
+        "Age of the newest cut of any backup that the cluster knows of",
+        Node(|it| {
+            it.report
+                .outlook
+                .as_ref()
+                .and_then(|outlook| backup_age_s(&outlook.backups, it.host.wall))
+                .into()
+        }),
     ),
     counter("process_cpu_seconds", "User and system CPU time", Node(|it| it.host.cpu.into())),
     gauge(

@@ -23,8 +23,10 @@ mod report;
 mod requests;
 pub mod rules;
 mod sample;
+mod supervision;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 pub use digest::{Digest, Problem, RedisListener};
 pub use exposition::Scrape;
@@ -37,6 +39,8 @@ pub use report::{
 pub use requests::{NativeCounts, Requests};
 pub use sample::{Host, Sample, Volume};
 pub use sunstar_base::histogram::Histogram;
+pub use supervision::{SupervisionReport, exposure_text};
+pub use usage::{GroupSlots, Key, Usage};
 
 /// The status page: one HTML document that loads nothing but an [`Overview`].
 pub const PAGE: &str = concat!(

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use sunstar_base::collections::ColdSort;
-use sunstar_base::{Micros, NodeId, Time, WallTime};
-use sunstar_placement::NodeLoad;
+use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
+use sunstar_placement::{NodeLoad, NodeState};
 
 use crate::digest::{Digest, Event, Problem, Rates, RedisListener, rates_of};
 use crate::keys::load_of;
 use crate::rules::{self, Facts, Finding, Rule, Severity};
 use crate::sample::{Sample, Span};
+use crate::supervision::state_of;
+use crate::usage::Averages;
 
 /// How often a node is sampled.
 pub const SAMPLE_INTERVAL: Micros = Micros::from_secs(2);
@@ -36,6 +38,7 @@ pub struct Monitor {
     open: BTreeMap<&'static str, BTreeMap<String, Open>>,
     /// The part of the digest that comes from the last sample.
     state: Digest,
+    averages: Averages,
     history: VecDeque<(u64, Rates)>,
     events: VecDeque<Event>,
 }
@@ -51,8 +54,18 @@ struct Open {
 impl Monitor {
     /// A monitor that has seen nothing.
     pub fn new(node: NodeId) -> Self {
-        let (last, marks, open, state, history, events) = Default::default();
-        Self { node, redis_listeners: Vec::new(), last, marks, open, state, history, events }
+        let (last, marks, open, state, averages, history, events) = Default::default();
+        Self {
+            node,
+            redis_listeners: Vec::new(),
+            last,
+            marks,
+            open,
+            state,
+            averages,
+            history,
+            events,
+        }
     }
 
     /// The same for a node that serves Redis clients.
@@ -64,7 +77,7 @@ impl Monitor {
     /// Takes the next sample, or none if a core did not answer. Call this every [`SAMPLE_INTERVAL`].
     pub fn observe(&mut self, now: Time, wall: WallTime, sample: Option<Sample>) -> Digest {
         if let Some(sample) = sample {
-            self.take_sample(now, wall, &Arc::new(sample));
+            self.take_sample(now, wall, sample);
         } else {
             self.update(now, &rules::CORE_UNRESPONSIVE, vec![rules::unresponsive(self.node)]);
         }
@@ -84,7 +97,18 @@ impl Monitor {
         Some(load_of(&Span { from, to: sample, length: now.since(*at) }))
     }
 
-    fn take_sample(&mut self, now: Time, wall: WallTime, sample: &Arc<Sample>) {
+    /// What the shard master is to know of the last sample, once the cluster's version has a use for it.
+    pub fn state(&self) -> Option<NodeState> {
+        let report = &self.last.as_ref()?.1.report;
+        // A node without replicas has no version of its own.
+        let version = report.cluster_version().map_or(ClusterVersion::NEWEST, ClusterVersion);
+        (version.has_policy() && !report.removed).then(|| state_of(report, &self.state))
+    }
+
+    fn take_sample(&mut self, now: Time, wall: WallTime, mut sample: Sample) {
+        let cores =
+            sample.report.cores.iter_mut().map(|core| std::mem::take(&mut core.meters.usage));
+        let (cores, sample): (Vec<_>, _) = (cores.collect(), &Arc::new(sample));
         self.marks.retain(|(at, _)| now.since(*at) <= WINDOW);
         if self.marks.back().is_none_or(|(at, _)| now.since(*at) >= WINDOW_STEP) {
             self.marks.push_back((now, sample.clone()));
@@ -100,7 +124,8 @@ impl Monitor {
         }
         self.note_changes(now, &step);
         push_bounded(&mut self.history, (now.0 / 1_000, rates_of(&step)), POINTS_MAX);
-        self.state = Digest::of(&step, &self.redis_listeners);
+        self.state =
+            Digest::of(&step, &self.redis_listeners, self.averages.update(&cores, step.length));
         let facts = Facts { node: self.node, report: &sample.report, wall, step, minute };
         for rule in rules::all() {
             self.update(now, rule, rule.apply(&facts));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
-use sunstar_placement::{GroupInfo, NodeInfo, ShardMap, SlotRange};
+use sunstar_placement::{GroupInfo, NodeInfo, Outlook, ShardMap, SlotRange};
 
 use crate::causes;
 use crate::digest::{ADDITIVE_RATES, Digest, Event, Leadership, Load, Problem, Rates};
@@ -15,6 +15,8 @@ use crate::keys::KeysReport;
 use crate::monitor::{NAMED_MAX, POINTS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
+use crate::supervision::SupervisionReport;
+use crate::usage::Usage;
 
 const EVENTS_MAX: usize = 100;
 const STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
@@ -32,6 +34,8 @@ pub struct Survey {
     pub map: Arc<ShardMap>,
     /// Its own digest.
     pub own: Arc<Digest>,
+    /// The shard master's last answer to it.
+    pub outlook: Option<Arc<Outlook>>,
     /// The other nodes, with their last encoded digests.
     pub peers: Vec<(PeerReport, Option<Arc<[u8]>>)>,
     /// No further digest is on its way.
@@ -55,6 +59,8 @@ pub struct Overview {
     nodes: Vec<NodeRow>,
     groups: Vec<GroupRow>,
     keys: KeysReport,
+    /// None before cluster version 5.
+    supervision: Option<SupervisionReport>,
     slots: Vec<SlotRange>,
     in_transit: Vec<SlotRange>,
     /// Oldest first, at equal distances; without rates where no node has a sample.
@@ -70,6 +76,9 @@ struct NodeRow {
     /// Unknown to a node that was removed.
     up: Option<bool>,
     draining: bool,
+    zone: Option<String>,
+    away: bool,
+    replaced: bool,
     load: Option<Load>,
     rates: Option<Rates>,
 }
@@ -112,11 +121,30 @@ impl Survey {
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
             keys: KeysReport::new(&self.map, self.own.forecast),
+            supervision: self
+                .outlook
+                .as_ref()
+                .map(|it| SupervisionReport::of(it, &self.map, self.wall)),
             slots: self.map.ranges(),
             in_transit: in_transit(&parts),
             history: history(&parts, at_ms),
             events: events(&parts),
         }
+    }
+
+    /// Decodes and merges only the bytes and commands. They name keys, so they are no part of an overview.
+    pub fn usage(&self) -> Usage {
+        let parts = self.parts();
+        let rows = self.group_rows(&parts);
+        let led = |node| {
+            rows.iter()
+                .filter(|row| row.led.as_ref().is_some_and(|it| it.leader == node))
+                .map(|row| row.group)
+                .collect()
+        };
+        Usage::merged(
+            parts.iter().filter_map(|(&node, part)| Some((&part.current()?.usage, led(node)))),
+        )
     }
 
     fn parts(&self) -> Parts {
@@ -166,12 +194,16 @@ impl Survey {
     }
 
     fn node_row(&self, info: &NodeInfo, part: Option<&Part>) -> NodeRow {
-        let digest = part.and_then(Part::current);
+        let (digest, policy) =
+            (part.and_then(Part::current), self.outlook.as_ref().map(|it| &it.policy));
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
             up: part.map(|part| part.up),
             draining: self.map.draining.contains(&info.id),
+            zone: policy.and_then(|it| it.zones.get(&info.id).cloned()),
+            away: policy.is_some_and(|it| it.away.contains(&info.id)),
+            replaced: policy.is_some_and(|it| it.lost.contains(&info.id)),
             load: digest.map(|it| it.load.clone()),
             rates: digest.and_then(|it| it.history.last()).map(|&(_, rates)| rates),
         }

@@ -6,8 +6,8 @@ use serde::Serialize;
 use sunstar_base::histogram::Histogram;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
-use sunstar_placement::ShardMap;
-use sunstar_reactor::{CoreStatus, GroupMembers, GroupStatus, Locality};
+use sunstar_placement::{Outlook, ShardMap};
+use sunstar_reactor::{CoreStatus, CoreUsage, GroupMembers, GroupStatus, Locality};
 use sunstar_wire::map::SlotRun;
 
 use crate::keys::KeysReport;
@@ -52,6 +52,9 @@ pub struct NodeReport {
     pub map: Arc<ShardMap>,
     /// Where that map has the keys, and why.
     pub keys: KeysReport,
+    /// The shard master's last answer to its state.
+    #[serde(skip)]
+    pub outlook: Option<Arc<Outlook>>,
     /// The cluster is new, and its next map will gather the slots.
     #[serde(skip)]
     pub awaits_gathering: bool,
@@ -124,6 +127,8 @@ pub struct CoreMeters {
     pub led: Vec<GroupMembers>,
     /// The slots that these are still to receive or to give up.
     pub in_transit: Vec<SlotRun>,
+    /// Their bytes and commands; only in the reports that the sampler asks for.
+    pub usage: CoreUsage,
 }
 
 /// Another node, as this one sees it.
@@ -143,6 +148,9 @@ pub struct PeerReport {
     /// How long its last answer to a ping took.
     #[serde(skip)]
     pub round_trip: Option<Micros>,
+    /// For how many seconds it has been up, or down.
+    #[serde(skip)]
+    pub for_s: u64,
     /// How often it went down.
     #[serde(skip)]
     pub losses: u64,

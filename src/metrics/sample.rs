@@ -20,6 +20,8 @@ pub struct Sample {
 pub struct Host {
     /// When it started.
     pub started: WallTime,
+    /// The time by its clock.
+    pub wall: WallTime,
     /// User and system time of all threads.
     pub cpu: Micros,
     /// How many CPUs it may keep busy, if its control groups limit that.

@@ -2,8 +2,9 @@
 //!
 //! - **Slots over groups**: counts differ by one at most. Which groups get the one more is free, so those
 //!   that have most already do: no choice moves fewer slots.
-//! - **Replicas over nodes**: even, too, no group twice on a node. While the fullest node has two more than
-//!   the emptiest, some group is on the one and not on the other: one replica of it moves.
+//! - **Replicas over zones**: a replica moves while another zone has fewer of its group.
+//! - **Replicas over nodes**: as even as that allows, no group twice on a node. Without zones, while the fullest node
+//!   has two more than the emptiest, some group is on the one and not on the other: one replica of it moves.
 //! - **Leaders over nodes**: only who leads changes, among members, as even as those allow. The surplus of a
 //!   node may have to pass through others, which lead as many afterwards as before.
 //! - **Leaders over cores**: a group's core is its number modulo the node's cores, of which a map knows nothing. So
@@ -18,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::GroupInfo;
+use super::{GroupInfo, Policy};
 
 /// Leaders are spread over the cores of nodes with up to so many; with more it is nearly even, too.
 const CORES_CONSIDERED: u32 = 8;
@@ -65,81 +66,178 @@ fn targets<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
     by_count.into_iter().enumerate().map(target).collect()
 }
 
-/// Has `nodes`, ascending, hold `replicas` of each of `groups`, or one on each if there are fewer nodes.
-/// What is elsewhere goes, what is missing is added where there is least, and then so many move that the
-/// nodes' counts differ by one at most. Who is to lead may be no member any more: `spread_leaders` follows.
-pub(super) fn spread_replicas(groups: &mut [GroupInfo], nodes: &[NodeId], replicas: usize) {
-    let mut counts: BTreeMap<NodeId, usize> = nodes.iter().map(|&node| (node, 0)).collect();
-    for member in groups.iter().flat_map(|group| &group.members) {
-        if let Some(count) = counts.get_mut(member) {
-            *count += 1;
-        }
-    }
+/// Has `nodes`, ascending, hold the policy's number of replicas of each of `groups`, or one on each if there are fewer
+/// nodes. What is elsewhere goes, what is missing is added where there is least, and then so many move that zones and
+/// nodes are even. Who is to lead may be no member any more: `spread_leaders` follows.
+pub(super) fn spread_replicas(groups: &mut [GroupInfo], nodes: &[NodeId], policy: &Policy) {
+    let mut counts = Counts::of(groups, nodes);
     for group in groups.iter_mut() {
-        group.members.retain(|member| counts.contains_key(member));
-        for _ in group.members.len()..replicas {
-            let free = counts.iter().filter(|(node, _)| !group.members.contains(node));
-            let Some((&node, _)) = free.min_by_key(|&(&node, &count)| (count, node)) else { break };
-            *counts.get_mut(&node).expect("just found") += 1;
-            group.members.push(node);
+        counts.complete(group, policy);
+    }
+    while let Some((at, from, to)) = counts.widest_gap(groups, policy) {
+        counts.replace(&mut groups[at], from, to);
+    }
+}
+
+/// How many replicas each node has that may hold some.
+struct Counts(BTreeMap<NodeId, usize>);
+
+impl Counts {
+    fn of(groups: &[GroupInfo], nodes: &[NodeId]) -> Self {
+        let mut counts: BTreeMap<NodeId, usize> = nodes.iter().map(|&node| (node, 0)).collect();
+        for member in groups.iter().flat_map(|group| &group.members) {
+            if let Some(count) = counts.get_mut(member) {
+                *count += 1;
+            }
         }
-        group.members.sort_unstable();
+        Self(counts)
     }
-    while let Some((from, to)) = widest_gap(&counts) {
-        let here_only =
-            |group: &&mut GroupInfo| group.members.contains(&from) && !group.members.contains(&to);
-        let group = groups.iter_mut().find(here_only);
-        let group = group.expect("two more replicas here than there: one group is here only");
-        group.members.retain(|&member| member != from);
+
+    /// Gives a group the members that it lacks, and parts those that share a zone.
+    fn complete(&mut self, group: &mut GroupInfo, policy: &Policy) {
+        group.members.retain(|member| self.0.contains_key(member));
+        while group.members.len() < policy.replicas.into()
+            && let Some((_, node)) = self.best_for(group, NodeId(0), policy)
+        {
+            self.replace(group, NodeId(0), node);
+        }
+        while !policy.is_fixed(group.id)
+            && let Some((crowd @ 1.., from)) = self.worst_of(group, policy)
+            && let Some((_, to)) = self.best_for(group, from, policy).filter(|it| it.0 < crowd)
+        {
+            self.replace(group, from, to);
+        }
+    }
+
+    /// The node that is to take the place of `from`, and how many other members its zone has.
+    fn best_for(
+        &self,
+        group: &GroupInfo,
+        from: NodeId,
+        policy: &Policy,
+    ) -> Option<(usize, NodeId)> {
+        let free = self.0.iter().filter(|(node, _)| !group.members.contains(node));
+        let costs = free.map(|(&node, &count)| {
+            (policy.crowd(&group.members, node, from), policy.away.contains(&node), count, node)
+        });
+        costs.min().map(|(crowd, .., node)| (crowd, node))
+    }
+
+    /// The member that is to go first, and how many others its zone has.
+    fn worst_of(&self, group: &GroupInfo, policy: &Policy) -> Option<(usize, NodeId)> {
+        let costs = group.members.iter().map(|&node| {
+            let follows = node != group.preferred_leader;
+            (policy.crowd(&group.members, node, node), follows, self.0.get(&node), node)
+        });
+        costs.max().map(|(crowd, .., node)| (crowd, node))
+    }
+
+    /// `NodeId(0)` stands for nobody.
+    fn replace(&mut self, group: &mut GroupInfo, from: NodeId, to: NodeId) {
         group.members.push(to);
+        group.members.retain(|&member| member != from && member != NodeId(0));
         group.members.sort_unstable();
-        *counts.get_mut(&from).expect("a node") -= 1;
-        *counts.get_mut(&to).expect("a node") += 1;
+        self.0.entry(to).and_modify(|count| *count += 1);
+        self.0.entry(from).and_modify(|count| *count = count.saturating_sub(1));
+    }
+
+    /// The fullest node that can give a replica to one with two fewer, the emptiest such one, and the first such group.
+    fn widest_gap(&self, groups: &[GroupInfo], policy: &Policy) -> Option<(usize, NodeId, NodeId)> {
+        let present = self.0.iter().filter(|(node, _)| !policy.away.contains(node));
+        let mut emptiest: Vec<_> = present.map(|(&node, &count)| (count, node)).collect();
+        emptiest.sort_unstable();
+        let mut fullest = emptiest.clone();
+        fullest.sort_unstable_by_key(|&(count, node)| (Reverse(count), node));
+        fullest.into_iter().find_map(|(most, from)| {
+            let is_there = |it: &GroupInfo| it.members.contains(&from) && !policy.is_fixed(it.id);
+            let mut takers = emptiest.iter().take_while(|(count, _)| count + 1 < most).peekable();
+            takers.peek()?;
+            let there: Vec<_> = (0..groups.len()).filter(|&at| is_there(&groups[at])).collect();
+            takers.find_map(|&(_, to)| {
+                let at =
+                    there.iter().find(|&&at| policy.may_replace(&groups[at].members, from, to))?;
+                Some((*at, from, to))
+            })
+        })
     }
 }
 
-/// The fullest and the emptiest node, if they differ by two or more.
-fn widest_gap(counts: &BTreeMap<NodeId, usize>) -> Option<(NodeId, NodeId)> {
-    let (&from, &most) = counts.iter().max_by_key(|&(&node, &count)| (count, Reverse(node)))?;
-    let (&to, &least) = counts.iter().min_by_key(|&(&node, &count)| (count, node))?;
-    (most > least + 1).then_some((from, to))
+/// Takes from each group the members that are more than the policy wants.
+pub(super) fn trim(groups: &mut [GroupInfo], policy: &Policy) {
+    let members: Vec<_> = groups.iter().flat_map(|group| group.members.iter().copied()).collect();
+    let mut counts = Counts::of(groups, &members);
+    for group in groups.iter_mut().filter(|group| !policy.pinned.contains(&group.id)) {
+        while group.members.len() > policy.replicas.into()
+            && let Some((_, node)) = counts.worst_of(group, policy)
+        {
+            counts.replace(group, node, NodeId(0));
+        }
+    }
 }
 
-/// Has `nodes` hold `replicas` of the meta group, or one on each if there are fewer nodes. Who holds one goes
-/// on doing so unless it is not among `nodes`; who is to lead, too. Else those come who hold or lead least of
-/// the other `groups`.
+/// Has `nodes` hold the replicas of the meta group. Who holds one goes on doing so unless it is not among `nodes` or
+/// shares its zone; who is to lead, too. Else those come who hold or lead least of the other `groups`.
 pub(super) fn keep_meta(
     meta: &mut GroupInfo,
     groups: &[GroupInfo],
     nodes: &[NodeId],
-    replicas: usize,
+    policy: &Policy,
 ) {
-    meta.members.retain(|member| nodes.contains(member));
-    let holds = |node: NodeId| groups.iter().filter(|group| group.members.contains(&node)).count();
-    let mut free: Vec<NodeId> =
-        nodes.iter().copied().filter(|node| !meta.members.contains(node)).collect();
-    free.sort_by_key(|&node| (holds(node), node));
-    free.truncate(replicas.saturating_sub(meta.members.len()));
-    meta.members.append(&mut free);
-    meta.members.sort_unstable();
-    if !meta.members.contains(&meta.preferred_leader) {
+    Counts::of(groups, nodes).complete(meta, policy);
+    let candidates = candidates(meta, policy);
+    if !candidates.contains(&meta.preferred_leader) {
         let leads =
             |node: NodeId| groups.iter().filter(|group| group.preferred_leader == node).count();
-        let fewest = meta.members.iter().min_by_key(|&&node| (leads(node), Reverse(node)));
-        meta.preferred_leader = *fewest.expect("a cluster has a node that may hold replicas");
+        let fewest = candidates.into_iter().min_by_key(|&node| (leads(node), Reverse(node)));
+        meta.preferred_leader = fewest.expect("a cluster has a node that may hold replicas");
     }
+}
+
+/// The members among which a group's leader is chosen.
+fn candidates(group: &GroupInfo, policy: &Policy) -> Vec<NodeId> {
+    let leader = group.preferred_leader;
+    let is_kept = policy.pinned.contains(&group.id) && group.members.contains(&leader);
+    if is_kept { vec![leader] } else { policy.may_lead(&group.members) }
 }
 
 /// Chooses who is to lead among each group's members, so that the numbers of groups led are as even as members
 /// allow: the sum of their squares is the least there is. Of such choices it takes one with the fewest
 /// changes of a leader. Who was to lead and is no member any more does not count.
-pub(super) fn spread_leaders(groups: &mut [GroupInfo]) {
-    let mut leaders = Leaders::of(groups);
+pub(super) fn spread_leaders(groups: &mut [GroupInfo], policy: &Policy) {
+    let mut leaders = Leaders::of(groups, policy);
     for group in 0..groups.len() {
         leaders.add(group);
     }
     for (group, &leader) in groups.iter_mut().zip(&leaders.chosen) {
         group.preferred_leader = leaders.nodes[leader];
+    }
+}
+
+/// Changes only the leaders that cannot stay: to the member that leads the fewest `slots`, and then groups.
+pub(super) fn fill_leaders(
+    groups: &mut [GroupInfo],
+    slots: &BTreeMap<GroupId, u16>,
+    policy: &Policy,
+) {
+    let mut led = BTreeMap::<NodeId, (usize, usize)>::new();
+    let has_one = |it: &GroupInfo| {
+        let is_chosen =
+            policy.handled.contains(&it.id) && it.members.contains(&it.preferred_leader);
+        is_chosen || candidates(it, policy).contains(&it.preferred_leader)
+    };
+    let (kept, others): (Vec<_>, Vec<_>) = groups.iter_mut().partition(|it| has_one(it));
+    for group in kept.into_iter().chain(others) {
+        let owned = slots.get(&group.id).map_or(0, |&count| usize::from(count));
+        if !has_one(group) {
+            let cost = |node: &NodeId| {
+                let (slots, groups) = led.get(node).copied().unwrap_or_default();
+                (slots * owned.min(1), groups)
+            };
+            let best = candidates(group, policy).into_iter().min_by_key(cost);
+            group.preferred_leader = best.expect("a group has members");
+        }
+        let sums = led.entry(group.preferred_leader).or_default();
+        *sums = (sums.0 + owned, sums.1 + 1);
     }
 }
 
@@ -174,12 +272,13 @@ struct Leaders {
 }
 
 impl Leaders {
-    fn of(groups: &[GroupInfo]) -> Self {
+    fn of(groups: &[GroupInfo], policy: &Policy) -> Self {
         let nodes: BTreeSet<NodeId> =
             groups.iter().flat_map(|group| &group.members).copied().collect();
         let nodes: Vec<NodeId> = nodes.into_iter().collect();
         let place = |node: &NodeId| nodes.binary_search(node).expect("a member of some group");
-        let members = groups.iter().map(|group| group.members.iter().map(place).collect());
+        let members =
+            groups.iter().map(|group| candidates(group, policy).iter().map(place).collect());
         let before = |group: &GroupInfo| {
             let leader = &group.preferred_leader;
             group.members.contains(leader).then(|| place(leader))

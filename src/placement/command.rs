@@ -5,7 +5,7 @@ use std::fmt;
 use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
-use super::{GROUPS_MAX, Layout, Losses, NodeInfo};
+use super::{CatalogueChange, GROUPS_MAX, Layout, Losses, NodeInfo, PolicyChange, Step};
 
 /// What an administrator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +61,22 @@ pub enum Command {
     },
     /// The slots are to be gathered or spread.
     Arrange(Layout),
+    /// The same as `AddNode`, for a node in this zone.
+    AddNodeIn(NodeInfo, String),
+    /// The rules of placement change.
+    SetPolicy(PolicyChange),
+    /// The cluster takes a step by itself.
+    Take(Step),
+    /// The list of backups, or their schedule, changes.
+    Catalogue(CatalogueChange),
+}
+
+impl Command {
+    /// Whether programs before cluster version 5 cannot read it, or would read another.
+    pub const fn needs_version_5(&self) -> bool {
+        use Command::{AddNodeIn, Arrange, Catalogue, SetPolicy, Take};
+        matches!(self, Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
+    }
 }
 
 /// Why a command changes nothing.
@@ -137,6 +153,16 @@ pub enum Refusal {
     /// Group 0 was recovered, and may have lost epochs that others know.
     #[error("the shard map changes again once the groups are reconciled after `recover-quorum`")]
     Recovering,
+    /// The number of replicas is none that may be chosen, or there are too few nodes for it.
+    #[error(
+        "{replicas} replicas cannot be: {nodes} nodes may hold one each, and 1, 3, 5 or 7 can be chosen"
+    )]
+    Replicas {
+        /// How many were asked for.
+        replicas: usize,
+        /// The nodes that are neither draining nor replaced.
+        nodes: usize,
+    },
 }
 
 impl Refusal {
@@ -159,6 +185,7 @@ impl Refusal {
             Self::LongAddress { .. } => "give the node a shorter name",
             Self::AddressTaken { .. } => "see which of the two is to listen there",
             Self::TooFewNodes { .. } => "let another node join first: `sunstar start --join`",
+            Self::Replicas { .. } => "choose fewer, or let more nodes join: `sunstar start --join`",
             Self::Recovering => "the log of the leader of g0 says which groups it waits for",
             Self::NotDrained(_) => {
                 "drain it first: `sunstar ctl drain`, or `decommission` for both"
@@ -210,6 +237,10 @@ pub enum Reason {
     Recover(Losses),
     /// [`Command::Arrange`].
     Arrange(Layout),
+    /// [`Command::SetPolicy`], in words.
+    Policy(String),
+    /// [`Command::Take`], in words.
+    Step(String),
 }
 
 impl fmt::Display for Reason {
@@ -229,6 +260,7 @@ impl fmt::Display for Reason {
             Self::SetMembers(group) => write!(f, "members of {group} set by hand"),
             Self::SetLeader { group, leader } => write!(f, "{group} led by {leader} by hand"),
             Self::Arrange(layout) => write!(f, "slots {layout}"),
+            Self::Policy(words) | Self::Step(words) => f.write_str(words),
             Self::Recover(losses) => write!(f, "recovery; {losses}"),
         }
     }

@@ -12,7 +12,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::balance::keep_meta;
-use super::{FIRST_EPOCH, GroupInfo, META, REPLICAS};
+use super::{FIRST_EPOCH, GroupInfo, META, Policy, REPLICAS};
 
 /// The owner of each slot: contiguous runs whose lengths differ by at most one.
 pub(super) fn slots(groups: u32) -> Vec<GroupId> {
@@ -37,7 +37,7 @@ pub(super) fn groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
 pub(super) fn meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
     let members: Vec<NodeId> = nodes.iter().copied().take(REPLICAS).collect();
     let mut meta = GroupInfo::new(META, members, NodeId(0), FIRST_EPOCH);
-    keep_meta(&mut meta, groups, nodes, REPLICAS);
+    keep_meta(&mut meta, groups, nodes, &Policy::default());
     meta
 }
 

@@ -9,7 +9,8 @@
 //!     └── move, join, leave ── any layout ── gather, spread ──▶ Gathered, Pinned, Spread
 //! ```
 //!
-//! After the first start, the cluster's own steps only add owners. So no load can make it move slots back and forth.
+//! After the first start, these steps only add owners. So no load can make them move slots back and forth. Once `planning`
+//! has moved slots, an automatic layout is `Balanced`, and only a full core changes it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ pub enum Layout {
     Pinned,
     /// In more groups than they were gathered in, to fill the nodes evenly.
     Widened,
+    /// Shifted from there by their bytes or their load.
+    Balanced,
     /// Spread by an operator.
     Spread,
     /// Spread because a core was full.
@@ -50,7 +53,7 @@ pub enum Layout {
 impl Layout {
     /// Whether the cluster may spread the slots by itself.
     pub const fn is_automatic(self) -> bool {
-        matches!(self, Self::New | Self::Gathered | Self::Widened)
+        matches!(self, Self::New | Self::Gathered | Self::Widened | Self::Balanced)
     }
 
     /// Its stable name, in JSON.
@@ -61,6 +64,7 @@ impl Layout {
             Self::Gathered => "gathered",
             Self::Pinned => "pinned",
             Self::Widened => "widened",
+            Self::Balanced => "balanced",
             Self::Spread => "spread",
             Self::Outgrown { .. } => "outgrown",
         }
@@ -76,6 +80,8 @@ impl Layout {
             Self::Gathered | Self::Pinned => return Some(fewest_owners(map, &[])),
             Self::Spread => return Some(all()),
             Self::New if is_untouched => fewest_owners(map, &[]),
+            // It goes by the number of slots, and would undo what their bytes have called for.
+            Self::Widened if map.layout == Self::Balanced => return None,
             Self::Widened if map.layout.is_automatic() => fewest_owners(map, &map.owning_groups()),
             Self::Outgrown { .. } if map.layout.is_automatic() => all(),
             _ => return None,
@@ -92,6 +98,7 @@ impl fmt::Display for Layout {
             Self::Gathered => "gathered by an operator, until spreading pays",
             Self::Pinned => "gathered by an operator",
             Self::Widened => "spread just enough to fill the nodes evenly",
+            Self::Balanced => "shifted to even out the nodes' bytes and load",
             Self::Spread => "spread by an operator",
             Self::Outgrown { busy_percent, throughput_percent } => {
                 return write!(

@@ -10,10 +10,13 @@
 //!
 //! A first start has no shard master yet: every node computes the same [`ShardMap::initial`] from the
 //! same list of nodes. Every later map is made by the [`Master`], the state of the meta group, by one
-//! command from the one before. Most commands are an operator's; the [`Planner`] changes the [`Layout`] by itself.
+//! command from the one before. Most commands are an operator's. The [`Planner`] changes the [`Layout`] by itself,
+//! and the [`Supervisor`] repairs and balances as the [`Policy`] lets it.
 
 mod balance;
+mod catalogue;
 mod command;
+mod draft;
 mod error;
 mod forecast;
 mod handovers;
@@ -22,20 +25,31 @@ mod layout;
 mod master;
 mod past;
 mod planner;
+mod planning;
+mod policy;
 mod reconciliation;
 mod shard_map;
+mod step;
 mod transition;
 
+pub use catalogue::{
+    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, span,
+};
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
 pub use forecast::{CoreLoad, Forecast, NodeLoad};
 pub use handovers::{HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, Handover};
 pub use layout::Layout;
-pub use master::{GROUPS_MAX, Master, MasterParts};
+pub use master::{Master, MasterParts};
 pub use past::{Change, Former, PIECES_KEPT};
 pub use planner::Planner;
+pub use planning::{
+    BackupWork, Chores, GroupUsage, NodeState, Outlook, Part, Supervisor, mebibytes,
+};
+pub use policy::{Choices, Exposure, Policy, PolicyChange, REPLICA_COUNTS, check_zone};
 pub use reconciliation::{Held, Holding, Inventory, Losses, Reconciliation, slots_text};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap, SlotRange};
+pub use step::{Action, Step};
 pub use transition::Transition;
 
 use sunstar_base::GroupId;
@@ -46,5 +60,8 @@ pub const META: GroupId = GroupId(0);
 /// The epoch of a first start.
 pub const FIRST_EPOCH: u64 = 1;
 
-/// Replicas of a group, where there are that many nodes.
+/// Groups that a cluster may have, at most.
+pub const GROUPS_MAX: usize = 4_096;
+
+/// Replicas of a group, where there are that many nodes and the [`Policy`] says nothing else.
 pub const REPLICAS: usize = 3;

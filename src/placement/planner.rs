@@ -1,13 +1,13 @@
 //! Decides from the nodes' reports when the cluster spreads its slots by itself.
 //!
-//! It acts only while every node reports. A silent node may be down, may have clients whose work crosses slots, or may
+//! It acts only while every node reports that was not replaced. A silent node may be down, may have clients whose work crosses slots, or may
 //! have been told to keep the slots where they are.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId, Time};
 
-use super::{Forecast, Layout, NodeLoad, ShardMap};
+use super::{Forecast, Layout, Master, NodeLoad};
 
 /// How long a report counts. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
@@ -39,9 +39,9 @@ impl Planner {
         }
     }
 
-    /// The layout to change to now, if any. `is_settled`: slots and replicas are where `map` has them, so the load is
+    /// The layout to change to now, if any. `is_settled`: slots and replicas are where the map has them, so the load is
     /// that of clients.
-    pub fn review(&mut self, now: Time, map: &ShardMap, is_settled: bool) -> Option<Layout> {
+    pub fn review(&mut self, now: Time, master: &Master, is_settled: bool) -> Option<Layout> {
         if now < self.review_at {
             return None;
         }
@@ -49,7 +49,9 @@ impl Planner {
         self.heard.retain(|_, at| now <= *at + REPORT_LIFETIME);
         self.loads.retain(|node, _| self.heard.contains_key(node));
         let since = self.pays_since.take().unwrap_or(now);
-        let is_known = is_settled && map.nodes.iter().all(|node| self.loads.contains_key(&node.id));
+        let (map, policy) = (master.latest(), master.policy());
+        let is_heard = |node| self.loads.contains_key(node) || policy.lost.contains(node);
+        let is_known = is_settled && map.nodes.iter().all(|node| is_heard(&node.id));
         self.forecast = is_known.then(|| Forecast::of(map, &self.loads)).flatten();
         let forecast @ Forecast { busy_percent, throughput_percent, .. } = self.forecast?;
         self.pays_since = forecast.objection().is_none().then_some(since);
@@ -59,7 +61,10 @@ impl Planner {
             }
             _ => Layout::Widened,
         };
-        step.owners_after(map).map(|_| step)
+        // These steps move the slots of all groups.
+        step.owners_after(map)
+            .map(|_| step)
+            .filter(|_| !policy.is_paused && policy.pinned.is_empty())
     }
 
     /// The result of the last review, if the load was known then.
@@ -88,7 +93,7 @@ mod tests {
             for (id, load) in (1..=4).filter_map(|id| Some((id, load(second, id)?))) {
                 planner.report(now, NodeId(id.into()), load);
             }
-            if let Some(step) = planner.review(now, master.latest(), true) {
+            if let Some(step) = planner.review(now, &master, true) {
                 master.apply(&Command::Arrange(step), WallTime(0)).unwrap();
                 steps.push((second, step.name()));
             }

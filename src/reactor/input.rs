@@ -175,6 +175,11 @@ pub enum Input<'a> {
     },
     /// If this node founds the shard master, the new cluster is to gather its slots. To be said before the first turn.
     GatherAtFirstStart,
+    /// Likewise, the new cluster is to replace nodes that stay down.
+    SuperviseAtFirstStart {
+        /// It also evens out bytes and load.
+        balances: bool,
+    },
     /// In a larger cluster, nodes that share nothing stop watching each other (`Effects::strangers`). Without this
     /// input there is no limit. The nodes that hold group 0 must have it if any node has.
     LimitMesh {

@@ -55,7 +55,9 @@ pub fn main() -> ExitCode {
         }
     }
     let done = match (name, matches.subcommand()) {
-        ("start", _) => node::start::run(file, matches, backup::export_for_sync),
+        ("start", _) => {
+            node::start::run(file, matches, (backup::export_for_sync, backup::ARCHIVER))
+        }
         ("dev", _) => dev::run(matches),
         ("import", _) => migration::import(matches),
         ("export", _) => backup::export(matches),

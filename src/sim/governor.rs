@@ -407,6 +407,6 @@ impl World {
         node.standing = Standing::Newcomer;
         self.nodes.insert(id, node);
         let NodeInfo { client_address, peer_address, .. } = node_info(id);
-        Some(PlacementOperation::AddNode { node: id, client_address, peer_address })
+        Some(PlacementOperation::AddNode { node: id, client_address, peer_address, zone: None })
     }
 }

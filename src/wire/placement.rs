@@ -5,8 +5,10 @@
 //! structure and limits, and `placement` checks the meaning, so a decoded map is valid whoever sent it.
 
 mod answer;
+mod catalogue;
 mod command;
 mod layout;
+mod policy;
 mod state;
 
 pub use answer::{Answer, decode_answer, encode_answer};

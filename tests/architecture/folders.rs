@@ -64,6 +64,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "turn",
         ],
     ),
+    ("src/placement", &["draft", "planning"]),
     ("src/serial", &[]),
     ("src/txn", &["coordinator"]),
     (

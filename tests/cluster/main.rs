@@ -42,5 +42,6 @@ mod security;
 mod settings;
 mod skipping;
 mod starts;
+mod supervision;
 mod support;
 mod transactions;

@@ -1,14 +1,17 @@
 //! `/users` and `/reload`.
 
+use std::collections::BTreeMap;
+
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sunstar_acl::Edit;
+use sunstar_base::settings::ClusterSettings;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
 use super::call::Call;
 use super::http::{Answer, SILENT, json, respond, text};
-use super::query::{Query, query};
+use super::query::{Detail, Query, query};
 use crate::reloading::Unchanged;
 
 /// The body of `POST /users`.
@@ -27,11 +30,15 @@ pub enum UserOperation {
         /// The user.
         name: String,
     },
+    /// Stores settings of the cluster as they are, for a restore. A node takes the default for one that it cannot use.
+    Configure {
+        /// By name.
+        settings: BTreeMap<String, String>,
+    },
 }
 
 pub(super) async fn users(call: &Call<'_>) -> Answer {
-    let users = query(call.inbox, Query::Users).await;
-    json(StatusCode::OK, users.map(|users| json!({ "users": users })).as_ref())
+    json(StatusCode::OK, query(call.inbox, Query::Source).await.map(|it| it.roster).as_ref())
 }
 
 pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
@@ -40,6 +47,21 @@ pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
             Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
         }
         Ok(UserOperation::Delete { name }) => Edit::Delete(vec![name.into()]),
+        Ok(UserOperation::Configure { settings }) => {
+            if query(call.inbox, Query::Source).await.is_none_or(|it| it.roster.settings.is_none())
+            {
+                return refuse(
+                    GroupReason::Refused,
+                    "settings need version 5 of the cluster",
+                    "finish the upgrade",
+                );
+            }
+            let mut changes = ClusterSettings::default();
+            for (name, value) in &settings {
+                changes.set(name, value);
+            }
+            Edit::Configure(changes)
+        }
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     let author = call.author.clone();
@@ -68,7 +90,7 @@ pub(super) async fn reload(&Call { inbox, .. }: &Call<'_>) -> Answer {
         unchanged.push(Unchanged::password());
     }
     // Each core answers this after it has taken the settings.
-    let report = query(inbox, |asker| Query::Status { with_hash: false, asker }).await;
+    let report = query(inbox, |asker| Query::Status { detail: Detail::None, asker }).await;
     let answer = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
     json(StatusCode::OK, answer.as_ref())
 }

@@ -6,11 +6,11 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use serde::Serialize;
 use sunstar_base::Micros;
-use sunstar_metrics::{NodeReport, PAGE, Sample, Scrape};
+use sunstar_metrics::{NodeReport, PAGE, Sample, Scrape, Survey};
 
 use super::call::Call;
 use super::http::{Answer, SILENT, json, response, text};
-use super::query::{Inbox, Query, query};
+use super::query::{Detail, Inbox, Query, query};
 use super::sampler::with_usage;
 use super::timeout::within;
 
@@ -31,7 +31,15 @@ pub(super) fn page() -> Answer {
     answer
 }
 
-pub(super) async fn overview(&Call { inbox, .. }: &Call<'_>) -> Answer {
+pub(super) async fn overview(call: &Call<'_>) -> Answer {
+    json(StatusCode::OK, survey(call.inbox).await.map(|survey| survey.overview()).as_ref())
+}
+
+pub(super) async fn usage(call: &Call<'_>) -> Answer {
+    json(StatusCode::OK, survey(call.inbox).await.map(|survey| survey.usage()).as_ref())
+}
+
+async fn survey(inbox: &Inbox) -> Option<Survey> {
     let ask = |refreshes| query(inbox, move |asker| Query::Survey { refreshes, asker });
     let mut survey = ask(true).await;
     for _ in 0..SURVEY_WAITS {
@@ -41,7 +49,7 @@ pub(super) async fn overview(&Call { inbox, .. }: &Call<'_>) -> Answer {
         within(SURVEY_WAIT, pending::<()>()).await;
         survey = ask(false).await;
     }
-    json(StatusCode::OK, survey.map(|survey| survey.overview()).as_ref())
+    survey
 }
 
 pub(super) async fn metrics(call: &Call<'_>) -> Answer {
@@ -62,7 +70,8 @@ pub(super) async fn status(call: &Call<'_>) -> Answer {
 
 /// The node's status; nothing if a core does not answer.
 async fn report_of(inbox: &Inbox, with_hash: bool) -> Option<NodeReport> {
-    query(inbox, |asker| Query::Status { with_hash, asker }).await
+    let detail = if with_hash { Detail::Hashes } else { Detail::None };
+    query(inbox, |asker| Query::Status { detail, asker }).await
 }
 
 pub(super) async fn ready(&Call { inbox, .. }: &Call<'_>) -> Answer {

@@ -11,11 +11,12 @@ use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
 use sunstar_metrics::{Digest, Host, NodeReport, Survey};
 use sunstar_peering::NoRoom;
-use sunstar_placement::{Forecast, NodeLoad};
-use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
+use sunstar_placement::{Forecast, Outlook};
+use sunstar_reactor::{AdminOutcome, GroupOperation, MasterRequest, PlacementOperation};
 
 use super::rights::{Admission, Denied};
 use super::timeout::within;
+use crate::archiver::Source;
 use crate::data_dir::KeptMap;
 use crate::reloading::Reloader;
 use crate::system::Mailbox;
@@ -29,8 +30,8 @@ pub(super) type Inbox = Mailbox<Query>;
 pub(crate) enum Query {
     /// Whether a request may be answered, and if so its user and address.
     Admit(Admission, Asker<Result<String, Denied>>),
-    /// The lines of `ACL LIST`.
-    Users(Asker<Vec<String>>),
+    /// The nodes, users and settings, and how to reach the first.
+    Source(Asker<Source>),
     EditUsers {
         author: String,
         edit: Edit,
@@ -42,7 +43,7 @@ pub(crate) enum Query {
     /// To be counted.
     HandshakeFailed,
     Status {
-        with_hash: bool,
+        detail: Detail,
         asker: Asker<NodeReport>,
     },
     Group {
@@ -58,7 +59,7 @@ pub(crate) enum Query {
         asker: Asker<AdminOutcome>,
     },
     /// To be reported to the shard master.
-    Load(NodeLoad, Asker<AdminOutcome>),
+    Report(MasterRequest, Asker<AdminOutcome>),
     Map(Asker<KeptMap>),
     /// The sampler's newest result, and its digest as other nodes get it.
     Publish {
@@ -79,6 +80,16 @@ pub(crate) enum Query {
     },
 }
 
+/// What a report is to have beyond the usual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    None,
+    /// The states' hashes.
+    Hashes,
+    /// Bytes and commands by slot. Reading them begins a new count, so only the sampler may.
+    Usage,
+}
+
 /// The result of one sample.
 #[derive(Default)]
 pub(crate) struct Observation {
@@ -86,6 +97,8 @@ pub(crate) struct Observation {
     pub(super) host: Host,
     /// The shard master's answer to its load.
     pub(crate) forecast: Option<Forecast>,
+    /// Its last answer to its state.
+    pub(crate) outlook: Option<Arc<Outlook>>,
 }
 
 /// Who a node is, and all groups; or nobody new can be let in.

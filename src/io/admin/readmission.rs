@@ -1,4 +1,5 @@
-//! Lets in a node that joins under the ID of one that was removed.
+//! Lets in a node with an empty disk: by the steps of `member replace` when the shard master says so, or if it joins under
+//! the ID of one that was removed.
 //!
 //! The registry still holds the removed node's incarnation, so the new one is refused like any unknown disk. A node
 //! that refuses it takes the last step of `member replace` by itself, if the earlier steps are done already:
@@ -10,6 +11,8 @@
 //! The other nodes learn of it from the failure detector, as of any replacement.
 
 use std::io;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use flume::Sender;
@@ -18,24 +21,51 @@ use sunstar_placement::Reason;
 use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, PlacementOperation};
 
 use super::query::{Asker, Inbox, MemberIdentity, Query, post};
-use super::replacement::belongs;
+use super::replacement::{advance, belongs};
 use crate::system::threads;
 
 /// How long one answer may take. What fails is tried again while the node is refused.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 
-/// Starts a thread that looks into each list of refused nodes. It ends with the sender.
-pub(super) fn start(inbox: Inbox) -> io::Result<Sender<Vec<NodeId>>> {
-    let (sender, refused) = flume::bounded::<Vec<NodeId>>(1);
+/// How often answers are looked for during a step of a replacement.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Starts a thread that looks into each list of refused nodes, each with whether it is to be replaced. It ends with the
+/// sender.
+pub(super) fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
+    let (sender, refused) = flume::bounded::<Vec<(NodeId, bool)>>(1);
     let run = move || {
-        for node in refused.iter().flatten() {
-            if let Some(incarnation) = readmit(node, &inbox) {
+        for (node, is_overdue) in refused.iter().flatten() {
+            if is_overdue {
+                replace(node, &inbox);
+            } else if let Some(incarnation) = readmit(node, &inbox) {
                 tracing::info!(%node, %incarnation, "a new node has the ID of a removed one");
             }
         }
     };
     threads::spawn("readmission", run)?;
     Ok(sender)
+}
+
+/// Takes a replacement one step further. The shard master asks again while the node is refused.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "this thread is no core, and has no timer to wake it"
+)]
+fn replace(node: NodeId, inbox: &Inbox) {
+    let mut step = pin!(advance(node, None, inbox));
+    loop {
+        match step.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Pending => std::thread::sleep(POLL_INTERVAL),
+            Poll::Ready(Ok(it)) if it.accepted => {
+                return tracing::info!(%node, %it.incarnation, "a node is let in with a new data directory");
+            }
+            Poll::Ready(Ok(_)) => return,
+            Poll::Ready(Err(it)) => {
+                return tracing::warn!(%node, it.message, "a node is not let in");
+            }
+        }
+    }
 }
 
 /// Returns the incarnation that was let in, if any.

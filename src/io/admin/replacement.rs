@@ -129,7 +129,7 @@ async fn identity_of(
 }
 
 /// Does what can be done now.
-async fn advance(
+pub(super) async fn advance(
     node: NodeId,
     wanted: Option<Incarnation>,
     inbox: &Inbox,

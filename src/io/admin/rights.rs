@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use sunstar_acl::{Demand, LoginError, User};
 use sunstar_client::Credentials;
 use sunstar_commands::Id;
+use sunstar_commands::rights::KeyAccess;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
@@ -12,6 +13,7 @@ pub(crate) enum Right {
     /// Concerns this node only, so it works while the node is cut off, perhaps by an expired certificate.
     Manage,
     Change,
+    SeeKeys,
     ListUsers,
     EditUsers,
 }
@@ -38,6 +40,7 @@ impl Right {
         match self {
             Self::Look => may_run(Id::INFO) || Self::Manage.is_held_by(user),
             Self::Manage | Self::Change => user.permits(Demand::administration(), None),
+            Self::SeeKeys => user.permits(Demand::administration(), Some(KeyAccess::READ)),
             Self::ListUsers => may_run(Id::ACL_LIST),
             Self::EditUsers => may_run(Id::ACL_SETUSER),
         }
@@ -48,6 +51,7 @@ impl Right {
         match self {
             Self::Look => "+info",
             Self::Manage | Self::Change => "+@admin",
+            Self::SeeKeys => "+@admin %R~*",
             Self::ListUsers => "+acl|list",
             Self::EditUsers => "+acl|setuser",
         }

@@ -6,7 +6,7 @@ use hyper::{Method, StatusCode};
 
 use super::call::Call;
 use super::http::{Answer, text};
-use super::rights::Right::{self, Change, EditUsers, ListUsers, Look, Manage};
+use super::rights::Right::{self, Change, EditUsers, ListUsers, Look, Manage, SeeKeys};
 use super::{access, cluster, monitoring, replacement};
 use Needs::{ChangeUnless, Nothing, Only};
 
@@ -14,6 +14,7 @@ use Needs::{ChangeUnless, Nothing, Only};
 pub static ROUTES: &[Route] = &[
     get("/", Only(Look), |_| Box::pin(async { monitoring::page() })),
     get("/overview", Only(Look), |call| Box::pin(monitoring::overview(call))).hint(None),
+    get("/usage", Only(SeeKeys), |call| Box::pin(monitoring::usage(call))).hint(None),
     get("/metrics", Only(Look), |call| Box::pin(monitoring::metrics(call))),
     get("/livez", Nothing, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
     get("/readyz", Nothing, |call| Box::pin(monitoring::ready(call))),

@@ -1,5 +1,5 @@
 //! The thread that samples the node at intervals, applies the health rules, keeps the recent history and reports the
-//! load to the shard master.
+//! load and the state to the shard master.
 //!
 //! The cores only copy their counters. Everything else, including file system calls that may block, happens here.
 
@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
-use sunstar_base::{Micros, NodeId, WallTime};
+use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_metrics::{Host, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume};
-use sunstar_placement::{Forecast, NodeLoad};
-use sunstar_reactor::AdminOutcome;
+use sunstar_placement::{Chores, NodeState, Outlook};
+use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
 
-use super::query::{Inbox, Observation, Query, post};
+use super::archiving::Archiving;
+use super::query::{Detail, Inbox, Observation, Query, post};
 use super::readmission;
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
@@ -24,8 +25,8 @@ use crate::system::{Clock, cpus, process, threads};
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 /// How often the end of the recovery is looked for.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a sample waits for the shard master's forecast, which is only shown.
-const FORECAST_TIME: Duration = Duration::from_millis(250);
+/// How long a sample waits for an answer of the shard master. The next sample asks again.
+const ANSWER_TIME: Duration = Duration::from_millis(250);
 
 /// Samples until it is dropped.
 pub(crate) struct Sampler {
@@ -33,6 +34,7 @@ pub(crate) struct Sampler {
 }
 
 struct Sampling {
+    node: NodeId,
     monitor: Monitor,
     host: Host,
     data_dir: PathBuf,
@@ -41,7 +43,11 @@ struct Sampling {
     clock: Clock,
     inbox: Inbox,
     /// Takes the nodes that are refused.
-    readmission: Sender<Vec<NodeId>>,
+    readmission: Sender<Vec<(NodeId, bool)>>,
+    archiving: Archiving,
+    /// What the node's settings add to its state.
+    settings: NodeState,
+    outlook: Option<Arc<Outlook>>,
 }
 
 impl Sampler {
@@ -54,6 +60,7 @@ impl Sampler {
         let uptime = Micros::from_secs(clock.uptime_seconds());
         let started = WallTime(clock.wall(clock.now()).0.saturating_sub(uptime.0));
         let mut sampling = Sampling {
+            node: config.node,
             monitor: Monitor::new(config.node).with_redis(redis_listeners(config)),
             host: Host {
                 started,
@@ -67,6 +74,13 @@ impl Sampler {
             reports_load: config.auto_placement,
             clock,
             readmission: readmission::start(inbox.clone())?,
+            archiving: Archiving::start(config.node, config.archiver, inbox.clone())?,
+            settings: NodeState {
+                zone: config.zone.clone(),
+                flags: config.policy.clone(),
+                ..NodeState::default()
+            },
+            outlook: None,
             inbox,
         };
         let (running, stopped) = flume::bounded(0);
@@ -86,7 +100,7 @@ impl Sampler {
 
 impl Sampling {
     fn sample(&mut self, stopped: &Receiver<()>) {
-        let answer = post(&self.inbox, |asker| Query::Status { with_hash: false, asker });
+        let answer = post(&self.inbox, |asker| Query::Status { detail: Detail::Usage, asker });
         // A core that hangs is asked only once, so questions do not pile up behind it.
         while !stopped.is_disconnected() {
             match answer.recv_timeout(INTERVAL) {
@@ -98,29 +112,52 @@ impl Sampling {
     }
 
     fn publish(&mut self, report: Option<NodeReport>) {
-        if let Some(report) = report.as_ref().filter(|report| !report.refused.is_empty()) {
-            // If it is busy, the next sample names them again.
-            _ = self.readmission.try_send(report.refused.iter().map(|it| it.node).collect());
-        }
+        let refused: Vec<_> = report.iter().flat_map(|it| &it.refused).map(|it| it.node).collect();
         let now = self.clock.now();
         let wall = self.clock.wall(now);
         self.host.idle = cpus::idle_time(&self.cpuset).unwrap_or(self.host.idle);
-        let host = with_usage(Host { volume: volume_of(&self.data_dir), ..self.host });
+        let host = with_usage(Host { volume: volume_of(&self.data_dir), wall, ..self.host });
         let sample = report.map(|it| Sample::new(it, host));
         let load = sample
             .as_ref()
             .filter(|_| self.reports_load)
             .and_then(|it| self.monitor.load_until(now, it));
-        let forecast = load.and_then(|load| self.report_load(load));
+        let forecast = load
+            .and_then(|load| self.ask(MasterRequest::Report { node: self.node, load })?.forecast);
+        let is_sampled = sample.is_some();
         let digest = self.monitor.observe(now, wall, sample);
-        let encoded = digest.encode();
-        let observation = Arc::new(Observation { digest: Arc::new(digest), host, forecast });
-        self.inbox.post(Query::Publish { observation, encoded });
+        let chores = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
+        if !refused.is_empty() {
+            // If it is busy, the next sample names them again.
+            _ = self.readmission.try_send(
+                refused.into_iter().map(|it| (it, chores.readmit.contains(&it))).collect(),
+            );
+        }
+        self.archiving.begin(chores);
+        let (encoded, outlook) = (digest.encode(), self.outlook.clone());
+        let observation = Observation {
+            digest: Arc::new(digest),
+            host,
+            forecast: forecast.map(|it| *it),
+            outlook,
+        };
+        self.inbox.post(Query::Publish { observation: Arc::new(observation), encoded });
     }
 
-    fn report_load(&self, load: NodeLoad) -> Option<Forecast> {
-        match post(&self.inbox, |asker| Query::Load(load, asker)).recv_timeout(FORECAST_TIME) {
-            Ok(AdminOutcome::Placement(Ok(view))) => view.forecast.map(|forecast| *forecast),
+    /// Without an answer the last outlook stays: the policy seldom changes.
+    fn report_state(&mut self, now: Time) -> Option<Chores> {
+        let (NodeState { zone, flags, .. }, backup) =
+            (self.settings.clone(), self.archiving.work(now));
+        let state = Box::new(NodeState { zone, flags, backup, ..self.monitor.state()? });
+        let mut outlook = *self.ask(MasterRequest::State { node: self.node, state })?.outlook?;
+        let chores = std::mem::take(&mut outlook.chores);
+        self.outlook = Some(Arc::new(outlook));
+        Some(chores)
+    }
+
+    fn ask(&self, request: MasterRequest) -> Option<PlacementView> {
+        match post(&self.inbox, |asker| Query::Report(request, asker)).recv_timeout(ANSWER_TIME) {
+            Ok(AdminOutcome::Placement(answer)) => answer.ok(),
             _ => None,
         }
     }

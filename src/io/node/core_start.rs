@@ -137,6 +137,10 @@ impl Start {
         if node.config.gathers() {
             reactor.step(node.clock.now(), Input::GatherAtFirstStart);
         }
+        reactor.step(
+            node.clock.now(),
+            Input::SuperviseAtFirstStart { balances: node.config.balances },
+        );
         reactor.step(node.clock.now(), Input::UsersFound { table: &self.users });
         let replay = reactor.replay();
         let state = if replay.left == 0 { "recovered" } else { "loaded: the log is applied next" };

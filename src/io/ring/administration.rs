@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
-use sunstar_metrics::{KeysReport, PeerReport, RefusedReport, Survey};
+use sunstar_metrics::{CoreMeters, KeysReport, PeerReport, RefusedReport, Survey};
 use sunstar_placement::ShardMap;
-use sunstar_reactor::{AdminAnswer, Input, MasterRequest};
+use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
 
 use super::authentication::EditAsker;
 use super::core::Core;
 use super::letter::Letter;
 use super::questions::Questions;
-use crate::admin::{CoreReport, Identified, MemberIdentity, Names, NodeReport, Query};
+use crate::admin::{CoreReport, Detail, Identified, MemberIdentity, Names, NodeReport, Query};
 use crate::config::RespConfig;
 use crate::data_dir::{KeptMap, PeersFile};
 use crate::system::calls;
@@ -30,16 +30,7 @@ impl Core {
     pub(super) fn take_query(&mut self, query: Query) {
         match query {
             Query::Admit(admission, asker) => self.admit_request(admission, asker),
-            Query::Users(asker) => {
-                let guard = self.auth.guard.borrow();
-                asker.answer(
-                    guard
-                        .users()
-                        .iter()
-                        .map(|user| String::from_utf8_lossy(&user.line()).into())
-                        .collect(),
-                );
-            }
+            Query::Source(asker) => asker.answer(self.source()),
             Query::EditUsers { author, edit, asker } => {
                 self.edit_users(EditAsker::Admin(asker), (author, edit));
             }
@@ -48,10 +39,11 @@ impl Core {
                 asker.answer(self.auth.guard.borrow().ignores_first_password());
             }
             Query::HandshakeFailed => self.auth.handshakes.failed += 1,
-            Query::Status { with_hash, asker } => {
+            Query::Status { detail, asker } => {
                 let ticket = self.questions().reports.issue((asker, Vec::new()));
-                self.mesh.broadcast(|| Letter::StatusRequest { ticket, with_hash });
-                self.take_report(ticket, self.report(with_hash));
+                self.mesh.broadcast(|| Letter::StatusRequest { ticket, detail });
+                let report = self.report(detail);
+                self.take_report(ticket, report);
             }
             Query::Group { group, operation, author, asker } => {
                 let ticket = self.questions().operations.issue(asker);
@@ -69,12 +61,9 @@ impl Core {
                 let ticket = self.questions().operations.issue(asker);
                 self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
             }
-            Query::Load(load, asker) => {
+            Query::Report(request, asker) => {
                 let ticket = self.questions().operations.issue(asker);
-                self.ask_master(
-                    ticket,
-                    MasterRequest::Report { node: self.node.config.node, load },
-                );
+                self.ask_master(ticket, request);
             }
             Query::Map(asker) => {
                 let map = ShardMap::clone(self.peering.map());
@@ -136,9 +125,11 @@ impl Core {
     }
 
     /// How this core is.
-    pub(super) fn report(&self, with_hash: bool) -> CoreReport {
+    pub(super) fn report(&mut self, detail: Detail) -> CoreReport {
+        let usage =
+            if detail == Detail::Usage { self.reactor.take_usage() } else { CoreUsage::default() };
         CoreReport {
-            status: self.reactor.status(with_hash),
+            status: self.reactor.status(detail == Detail::Hashes),
             system_calls: calls::so_far(),
             connections: self.sockets.len(),
             client_buffers_bytes: self.sockets.buffers.clients(),
@@ -146,7 +137,7 @@ impl Core {
             link_buffers_bytes: self.sockets.buffers.peers(),
             stalls: self.ticks.stalls(),
             stall_max_ms: self.ticks.longest_millis(),
-            meters: self.read_meters(),
+            meters: CoreMeters { usage, ..self.read_meters() },
         }
     }
 
@@ -158,6 +149,7 @@ impl Core {
         };
         let map = self.shared_map();
         let keys = KeysReport::new(&map, self.questions().observation.forecast);
+        let outlook = self.questions().observation.outlook.clone();
         let config = &self.node.config;
         NodeReport {
             node: config.node,
@@ -176,6 +168,7 @@ impl Core {
             redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects),
             security: self.security_report(&cores),
             keys,
+            outlook,
             awaits_gathering: self.reactor.awaits_gathering(),
             map,
             cores,
@@ -184,6 +177,7 @@ impl Core {
 
     fn survey(&mut self) -> Survey {
         let (map, own) = (self.shared_map(), self.questions().observation.digest.clone());
+        let outlook = self.questions().observation.outlook.clone();
         let peers = self.peer_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
         Survey {
             node: self.node.config.node,
@@ -191,6 +185,7 @@ impl Core {
             wall: self.node.clock.wall(self.now),
             map,
             own,
+            outlook,
             peers: peers.collect(),
             is_complete: !self.peering.awaits_digests(),
         }
@@ -204,6 +199,7 @@ impl Core {
             incarnation: peer.incarnation,
             clock: peer.clock,
             round_trip: peer.round_trip,
+            for_s: self.now.since(peer.since).0 / 1_000_000,
             losses: peer.losses,
             serves_redis: peer.resp_address.is_some(),
         })

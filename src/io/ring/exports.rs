@@ -5,7 +5,9 @@ use sunstar_client::Credentials;
 
 use super::core::Core;
 use super::role::CloseReason;
+use super::socket::Socket;
 use super::sockets::Token;
+use crate::archiver::{Roster, Source};
 use crate::exporting::{Chunk, Export};
 
 /// Bytes that may wait in the client's socket.
@@ -28,7 +30,7 @@ impl Core {
         match self.start_export() {
             Ok(export) => {
                 self.sending =
-                    Some(Sending { export, ticket, connection, signed_at: Some(self.now) })
+                    Some(Sending { export, ticket, connection, signed_at: Some(self.now) });
             }
             Err(cause) => self.tell_exported(ticket, Err(cause)),
         }
@@ -39,19 +41,25 @@ impl Core {
         if self.sending.is_some() {
             return Err("another client is getting one: try again later".to_owned());
         }
+        let source = self.source();
+        Export::start(move || exporter(source)).map_err(|error| error.to_string())
+    }
+
+    /// How a thread of this node reads the cluster.
+    pub(super) fn source(&self) -> Source {
         let nodes =
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
         let guard = self.auth.guard.borrow();
         let (name, key) = guard.node_credentials();
-        let credentials = Credentials::new(name, key);
-        Export::start(move || exporter(nodes, credentials)).map_err(|error| error.to_string())
+        let roster = Roster::of(guard.users(), self.reactor.cluster_version().has_settings());
+        Source { nodes, credentials: Credentials::new(name, key), roster }
     }
 
     /// At each tick.
     pub(super) fn pump_export(&mut self) {
         while let Some(sending) = &mut self.sending {
             let (connection, token) = (sending.connection, Token(sending.connection.0));
-            let backlog = self.sockets.get(token).map(|socket| socket.backlog());
+            let backlog = self.sockets.get(token).map(Socket::backlog);
             let is_quiet = sending.signed_at.is_some_and(|at| self.now.since(at) >= SIGN_OF_LIFE);
             let result =
                 match (backlog.unwrap_or(0) < BACKLOG_MAX).then(|| sending.export.poll()).flatten()

@@ -11,7 +11,7 @@ use sunstar_resp::Message;
 use sunstar_wire::client::LocalReply;
 
 use super::socket::Handed;
-use crate::admin::CoreReport;
+use crate::admin::{CoreReport, Detail};
 use crate::security::Security;
 
 pub(super) enum Letter {
@@ -34,7 +34,7 @@ pub(super) enum Letter {
     /// How it has ended.
     UsersEdited { ticket: u64, answer: EditAnswer },
     /// Core 0 asks for a report.
-    StatusRequest { ticket: u64, with_hash: bool },
+    StatusRequest { ticket: u64, detail: Detail },
     /// The report.
     Status { ticket: u64, report: Box<CoreReport> },
     /// Core 0 passes a question to the group's home core.

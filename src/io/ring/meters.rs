@@ -76,6 +76,7 @@ impl Core {
             redis_clients: gateway.map_or(0, Gateway::clients),
             led: self.reactor.groups_led().collect(),
             in_transit: self.reactor.slots_in_transit().collect(),
+            ..CoreMeters::default()
         }
     }
 

@@ -301,8 +301,8 @@ impl Core {
                     .expect("only gateways with ports write, and all cores have one");
                 listener.transport.gateway.heard(from.0, *message, self.now);
             }
-            Letter::StatusRequest { ticket, with_hash } => {
-                let report = Box::new(self.report(with_hash));
+            Letter::StatusRequest { ticket, detail } => {
+                let report = Box::new(self.report(detail));
                 self.mesh.send(from, Letter::Status { ticket, report });
             }
             Letter::Status { ticket, report } => self.take_report(ticket, *report),

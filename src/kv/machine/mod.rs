@@ -6,6 +6,7 @@ mod effects;
 mod eviction;
 mod movement;
 mod outline;
+mod sizes;
 pub(crate) mod slices;
 
 use sunstar_base::limits::DATABASES;

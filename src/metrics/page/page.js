@@ -4,6 +4,7 @@ const REFRESH_MS = 2000;
 const TIMEOUT_MS = 6000;
 const GROUPS_SHOWN = 200;
 const LEGEND_SHOWN = 24;
+const SLOTS_SHOWN = 10;
 const SLOTS_PER_ROW = 4096;
 const TITLES = { healthy: "Healthy", notice: "Notice", warning: "Warning", critical: "Critical" };
 
@@ -23,15 +24,60 @@ let isPaused = false;
 
 async function refresh() {
   try {
-    // Browsers refuse to fetch a relative address if the page's own contains credentials.
-    const address = new URL("overview", location.origin + location.pathname);
-    const response = await fetch(address, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (!response.ok) throw new Error(`${response.status} ${(await response.text()).trim().slice(0, 200)}`);
-    const answer = await response.json();
+    const answer = await ask("overview");
     if (!isPaused) show(answer);
   } catch (error) {
     if (!isPaused) showFailure(error);
   }
+  await refreshUsage();
+}
+
+async function ask(path) {
+  // Browsers refuse to fetch a relative address if the page's own contains credentials.
+  const address = new URL(path, location.origin + location.pathname);
+  const response = await fetch(address, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (!response.ok) throw new Error(`${response.status} ${(await response.text()).trim().slice(0, 200)}`);
+  return response.json();
+}
+
+// Only on request: it is long, and takes the right to read keys.
+async function refreshUsage() {
+  if (!byId("usage-details").open) return;
+  try {
+    const { groups, hottest, largest } = await ask("usage");
+    const slots = groups.flatMap(({ group, slots: own }) => own.map((slot) => [...slot, group]));
+    const top = (field) => slots.filter((it) => it[field]).sort((a, b) => b[field] - a[field]).slice(0, SLOTS_SHOWN);
+    const slotRow = ([slot, size, commands, group]) => [String(slot), `g${group}`, bytes(size), perSecond(commands)];
+    const slotHeadings = ["Group", "Bytes", "Commands/s"];
+    fill("usage", [
+      table(["Hottest keys", "Slot", "Commands/s"], hottest.map((it) => [it.key, it.slot, perSecond(it.amount)])),
+      table(["Largest keys", "Database", "Slot", "Bytes"], largest.map((it) => [it.key, it.database, it.slot, bytes(it.amount)])),
+      table(["Hottest slots", ...slotHeadings], top(2).map(slotRow)),
+      table(["Largest slots", ...slotHeadings], top(1).map(slotRow)),
+    ]);
+  } catch (error) {
+    fill("usage", [html("p", { class: "warning" }, error.message)]);
+  }
+}
+
+function table([title, ...headings], rows) {
+  const head = html("tr", {}, html("th", {}, title), ...headings.map((it) => html("th", { class: "number" }, it)));
+  const body = rows.map(([heading, ...cells]) => row(heading, ...cells.map(numberCell)));
+  const frame = { class: "scroll", tabindex: 0, role: "region", "aria-label": title };
+  return html("div", frame, html("table", {}, html("thead", {}, head), html("tbody", {}, ...body)));
+}
+
+function perSecond(perMinute) {
+  return count(Math.round(perMinute / 6) / 10);
+}
+
+function showSupervision() {
+  byId("supervision-section").hidden = !overview.supervision;
+  if (!overview.supervision) return;
+  const { policy, plan, zones, backups } = overview.supervision;
+  const lines = [["Policy", [policy]], ["Plan", plan], ["Zones", zones], ["Backups", [backups]]];
+  const paragraph = ([title, texts]) => html("p", {}, html("b", {}, `${title}: `), ...withCode(`${texts.join("; ") || "none"}.`));
+  fill("supervision", lines.map(paragraph));
 }
 
 function show(answer) {
@@ -46,6 +92,7 @@ function show(answer) {
   fill("charts", CHARTS.map(chart));
   fill("nodes", [...nodes].sort((a, b) => a.up - b.up).map(nodeRow));
   fill("events", events.map(eventRow));
+  showSupervision();
   showCrossGroup();
   showSlots();
   showGroups();
@@ -135,11 +182,13 @@ function polyline(values, scale) {
 function nodeRow(node) {
   const [colour, state] = stateOf(node);
   const figures = node.load ? loadCells(node) : [html("td", { class: "muted", colspan: 8 }, "no figures")];
-  return row(`n${node.node}`, html("td", { class: colour }, state), ...figures, html("td", {}, node.address));
+  const zone = html("td", {}, node.zone ?? "–");
+  return row(`n${node.node}`, html("td", { class: colour }, state), zone, ...figures, html("td", {}, node.address));
 }
 
-function stateOf({ up, draining }) {
+function stateOf({ up, draining, away, replaced }) {
   if (up === null) return ["muted", "unknown"];
+  if (away || replaced) return ["notice", `${up ? "up" : "down"}, ${away ? "away" : "replaced"}`];
   if (!up) return ["critical", "down"];
   return draining ? ["notice", "draining"] : ["healthy", "up"];
 }
@@ -240,6 +289,8 @@ function groupRow(group, ranges) {
     led ? html("td", {}, `n${led.leader}`) : html("td", { class: "warning" }, "unknown"),
     html("td", {}, ...membersOf(group).map(member)),
     ...["term", "commit_index", "keys", "sessions"].map((field) => numberCell(led ? count(led[field]) : "–")),
+    numberCell(led ? bytes(led.bytes) : "–"),
+    numberCell(led ? count(led.commands_per_s) : "–"),
     ranges ? html("td", {}, rangesText(ranges)) : html("td", { class: "muted" }, group.group ? "none" : "shard master"),
   );
 }
@@ -347,6 +398,7 @@ function assemble(element, attributes = {}, ...children) {
 }
 
 byId("filter").addEventListener("input", showGroups);
+byId("usage-details").addEventListener("toggle", refreshUsage);
 byId("pause").addEventListener("click", ({ target }) => {
   isPaused = !isPaused;
   target.textContent = isPaused ? "Resume" : "Pause";

@@ -2,7 +2,7 @@
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{Incarnation, NodeId};
-use sunstar_placement::{FIRST_EPOCH, GroupInfo, REPLICAS};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use super::Severity::{Critical, Notice, Warning};
@@ -128,7 +128,7 @@ pub(super) const RULES: &[Rule] = &[
         grace_s: 2,
         alert_after: Some("15m"),
         condition: "A leader cannot reach a member of its group",
-        remedy: "Bring the node back, or drain it to restore redundancy.",
+        remedy: "Bring the node back. `sunstar ctl plan` says when it is replaced.",
         check: Check::Members(|group| {
             each_member(group, |it| (!it.up).then(|| "is down".to_owned()))
         }),
@@ -151,7 +151,7 @@ pub(super) const RULES: &[Rule] = &[
         severity: Warning,
         grace_s: 2,
         alert_after: Some("15m"),
-        condition: "A group has under three replicas although there are nodes for more",
+        condition: "A group has fewer replicas than are set, although there are nodes for more",
         remedy: "Add a replica.",
         check: Check::Members(missing_replicas),
     },
@@ -322,7 +322,7 @@ fn changing_members(led: &LedGroup<'_>) -> Found {
 }
 
 fn missing_replicas(led: &LedGroup<'_>) -> Found {
-    let (group, has, could) = (led.members.group, led.intended.len(), REPLICAS.min(led.hosts));
+    let (group, has, could) = (led.members.group, led.intended.len(), led.replicas);
     let message = || {
         format!(
             "{group} has {has} of {could} replicas; `sunstar ctl group add {group} NODE` adds one"

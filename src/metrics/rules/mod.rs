@@ -10,11 +10,13 @@ mod layout;
 mod nodes;
 mod resources;
 mod security;
+mod supervision;
 
 use std::fmt::Display;
 
 use serde::{Deserialize, Serialize};
-use sunstar_base::{GroupId, NodeId, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, NodeId, WallTime};
+use sunstar_placement::REPLICAS;
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
@@ -74,8 +76,8 @@ pub struct LedGroup<'a> {
     pub members: &'a GroupMembers,
     /// Its members by the shard map, ascending.
     pub intended: &'a [NodeId],
-    /// The number of nodes that may hold replicas.
-    pub hosts: usize,
+    /// How many it could have: as many as the policy wants, where there are the nodes.
+    pub replicas: usize,
 }
 
 /// The fields of a replica in `/status` that the rules need.
@@ -137,9 +139,17 @@ enum Check {
 
 /// Every rule, causes before their effects.
 pub fn all() -> impl Iterator<Item = &'static Rule> {
-    [nodes::RULES, resources::RULES, groups::RULES, layout::RULES, clients::RULES, security::RULES]
-        .into_iter()
-        .flatten()
+    [
+        nodes::RULES,
+        resources::RULES,
+        groups::RULES,
+        layout::RULES,
+        supervision::RULES,
+        clients::RULES,
+        security::RULES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// Applies the rules about a group's members.
@@ -290,9 +300,15 @@ impl Replica<'_> {
 }
 
 fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
-    let hosts = report.map.nodes.len() - report.map.draining.len();
+    // Until the shard master has answered, the policy may be any.
+    let has_policy = report.cluster_version().is_some_and(|it| ClusterVersion(it).has_policy());
+    let wanted = report
+        .outlook
+        .as_ref()
+        .map_or(if has_policy { 1 } else { REPLICAS }, |it| it.policy.replicas.into());
+    let replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
     report.led().filter_map(move |(members, _)| {
-        Some(LedGroup { members, intended: &report.map.group(members.group)?.members, hosts })
+        Some(LedGroup { members, intended: &report.map.group(members.group)?.members, replicas })
     })
 }
 

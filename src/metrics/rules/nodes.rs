@@ -131,8 +131,12 @@ pub const NODE_DOWN: Rule = Rule {
     alert_after: Some("1m"),
     condition: "Another node is unreachable",
     remedy: "Start it, or check the network to its peer port.",
-    check: Check::Peer(|_, peer| {
-        (!peer.up).then(|| format!("{} is down or unreachable", peer.node))
+    check: Check::Peer(|facts, peer| {
+        let is_lost =
+            facts.report.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&peer.node));
+        let more =
+            if is_lost { ", and was replaced: `sunstar ctl decommission` removes it" } else { "" };
+        (!peer.up).then(|| format!("{} is down or unreachable{more}", peer.node))
     }),
 };
 

@@ -65,6 +65,7 @@ fn healthy() -> NodeReport {
         uptime_s: 0,
         epoch: 1,
         removed: false,
+        outlook: Some(Arc::default()),
         stalls: 0,
         stall_max_ms: 0,
         peers: vec![peer(2), peer(3)],

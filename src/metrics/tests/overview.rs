@@ -21,6 +21,7 @@ fn busy(samples: u64) -> Digest {
 
 fn overview(own: Digest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
     let survey = Survey {
+        outlook: None,
         node: NodeId(1),
         cluster: ClusterId(7),
         wall: WallTime(own.at_ms * 1_000),

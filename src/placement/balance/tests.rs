@@ -65,9 +65,9 @@ fn random_groups(random: &mut fastrand::Rng, nodes: u64) -> Vec<GroupInfo> {
 #[test]
 fn a_group_grows_with_the_cluster() {
     let mut groups = [group(1, &[1], 1), group(2, &[1], 1)];
-    spread_replicas(&mut groups, &[1, 2].map(NodeId), 3);
+    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default());
     assert_eq!(groups, [group(1, &[1, 2], 1), group(2, &[1, 2], 1)]);
-    spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), 3);
+    spread_replicas(&mut groups, &[1, 2, 3, 4].map(NodeId), &Policy::default());
     assert!(groups.iter().all(|group| group.members.len() == 3), "{groups:?}");
 }
 
@@ -93,7 +93,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
         let gone = round % 3;
         let nodes: Vec<NodeId> = (1..=6).filter(|&node| node != gone).map(NodeId).collect();
         let mut after = before.clone();
-        spread_replicas(&mut after, &nodes, 3);
+        spread_replicas(&mut after, &nodes, &Policy::default());
         assert!(spread(nodes.iter().map(|node| replicas(&after, node.0))) <= 1);
         let mut moved = 0;
         for (before, after) in before.iter().zip(&after) {
@@ -124,8 +124,8 @@ fn fewest_moves(counts: &[usize], total: usize) -> usize {
 #[test]
 fn a_group_has_no_more_replicas_than_there_are_nodes() {
     let mut groups = [group(1, &[1, 2, 3], 3), group(2, &[1, 2, 3], 1)];
-    spread_replicas(&mut groups, &[1, 2].map(NodeId), 3);
-    spread_leaders(&mut groups);
+    spread_replicas(&mut groups, &[1, 2].map(NodeId), &Policy::default());
+    spread_leaders(&mut groups, &Policy::default());
     assert_eq!(groups, [group(1, &[1, 2], 2), group(2, &[1, 2], 1)]);
 }
 
@@ -135,7 +135,7 @@ fn leaders_are_even_wherever_members_allow_it() {
     for _ in 0..2_000 {
         let mut groups = random_groups(&mut random, 6);
         let before = groups.clone();
-        spread_leaders(&mut groups);
+        spread_leaders(&mut groups, &Policy::default());
         for (before, after) in before.iter().zip(&groups) {
             assert_eq!(before.members, after.members);
             assert!(after.members.contains(&after.preferred_leader));
@@ -144,7 +144,7 @@ fn leaders_are_even_wherever_members_allow_it() {
         for group in &mut groups {
             group.members = (1..=6).map(NodeId).collect();
         }
-        spread_leaders(&mut groups);
+        spread_leaders(&mut groups, &Policy::default());
         assert!(spread((1..=6).map(|node| leads(&groups, node))) <= 1, "{groups:?}");
     }
 }
@@ -158,7 +158,7 @@ fn a_leadership_may_pass_through_a_node_that_leads_as_many_as_before() {
         group(4, &[2, 3], 2),
         group(5, &[1, 2], 1),
     ];
-    spread_leaders(&mut groups);
+    spread_leaders(&mut groups, &Policy::default());
     assert_eq!([1, 2, 3].map(|node| leads(&groups, node)), [2, 2, 1], "{groups:?}");
 }
 
@@ -215,7 +215,11 @@ fn no_way_of_spreading_replicas_moves_less() {
         let before: Vec<GroupInfo> = (1..=4).map(one).collect();
         for nodes in [&[1, 2, 3, 4][..], &[1, 2, 3, 4, 5], &[2, 3, 4], &[1, 3, 4, 5], &[2, 3]] {
             let mut after = before.clone();
-            spread_replicas(&mut after, &nodes.iter().copied().map(NodeId).collect::<Vec<_>>(), 2);
+            spread_replicas(
+                &mut after,
+                &nodes.iter().copied().map(NodeId).collect::<Vec<_>>(),
+                &Policy { replicas: 2, ..Policy::default() },
+            );
             assert!(spread(nodes.iter().map(|&node| replicas(&after, node))) <= 1, "{after:?}");
             let added = after.iter().zip(&before).map(|(after, before)| {
                 after.members.iter().filter(|member| !before.members.contains(member)).count()
@@ -256,7 +260,7 @@ fn no_way_of_choosing_leaders_is_more_even_or_changes_less() {
             (unevenness(way, nodes), changed)
         };
         let mut after = before.clone();
-        spread_leaders(&mut after);
+        spread_leaders(&mut after, &Policy::default());
         let least = ways.iter().map(cost).min();
         assert_eq!(Some(cost(&leaders(&after))), least, "{before:?} to {after:?}");
     }

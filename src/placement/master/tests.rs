@@ -1,8 +1,9 @@
 use std::collections::BTreeSet;
 
-use sunstar_base::{SLOT_COUNT, SlotSet};
+use sunstar_base::{NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::*;
+use crate::{META, NodeInfo, REPLICAS};
 
 fn node(id: u64) -> NodeInfo {
     NodeInfo {

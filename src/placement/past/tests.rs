@@ -71,6 +71,8 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         .expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
     let parts = MasterParts {
+        policy: crate::Policy::default(),
+        catalogue: crate::Catalogue::default(),
         users: master.users().clone(),
         recovered: None,
         map: master.latest().parts(),

@@ -56,13 +56,13 @@ impl Placement {
         i: usize,
         (node, load): (NodeId, NodeLoad),
     ) -> Option<Forecast> {
-        let map = host.replicas[i].shard_master.master.as_ref()?.latest();
-        let is_settled = self.leader.is_followed(map);
+        let master = host.replicas[i].shard_master.master.as_ref()?;
+        let is_settled = self.leader.is_followed(master.latest());
         let planner = &mut self.leader.planner;
         planner.report(now, node, load);
-        let step = planner.review(now, map, is_settled);
+        let step = planner.review(now, master, is_settled);
         let forecast = planner.forecast()?;
-        if step.is_some_and(|layout| maybe_propose(host, now, i, layout)) {
+        if step.is_some_and(|layout| maybe_propose(host, now, i, &Command::Arrange(layout))) {
             tracing::info!(%forecast, "the slots are spread over more groups");
         }
         Some(forecast)
@@ -73,14 +73,14 @@ impl Placement {
 pub(crate) fn gather_new_cluster(host: &mut Host, now: Time) {
     if let Some(i) = host.position(META)
         && host.replicas[i].shard_master.is_to_gather
-        && maybe_propose(host, now, i, Layout::New)
+        && maybe_propose(host, now, i, &Command::Arrange(Layout::New))
     {
         tracing::info!("the slots of the new cluster are gathered until spreading pays");
     }
 }
 
 /// Proposes nothing behind an entry that is not applied, which may be the same step.
-fn maybe_propose(host: &mut Host, now: Time, i: usize, layout: Layout) -> bool {
+pub(super) fn maybe_propose(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
     let replica = &host.replicas[i];
     let may = replica.governs()
         && replica.machine.version().has_layouts()
@@ -89,6 +89,6 @@ fn maybe_propose(host: &mut Host, now: Time, i: usize, layout: Layout) -> bool {
     if !may {
         return false;
     }
-    let command = &encode_command(&Command::Arrange(layout));
+    let command = &encode_command(command);
     host.propose_order(now, i, &Order::Govern { command }).is_ok()
 }

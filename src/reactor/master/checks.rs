@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, WallTime};
-use sunstar_placement::{Command, GroupInfo, META, Master, REPLICAS, ShardMap};
+use sunstar_placement::{Command, GroupInfo, META, Master, ShardMap};
 
 use crate::config::ReactorConfig;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
@@ -30,7 +30,12 @@ impl Checks<'_> {
         operation: &PlacementOperation,
     ) -> Result<Option<Command>, GroupRefusal> {
         self.check_operation(operation)?;
-        let command = command_of(operation, &self.incarnations())?;
+        let master = self.replica.shard_master.master.as_ref().expect("checked above");
+        let mut command =
+            command_of(operation, &incarnations(master.latest(), self.config, self.peers))?;
+        if !self.replica.machine.version().has_policy() {
+            command = command.map(for_older_version).transpose()?;
+        }
         command.iter().try_for_each(|command| self.check_remembered(command))?;
         Ok(command)
     }
@@ -43,7 +48,12 @@ impl Checks<'_> {
         };
         let map = master.latest();
         match operation {
-            PlacementOperation::Join { .. } => self.check_founders(map),
+            PlacementOperation::Join { .. } => self.check_founders(master),
+            PlacementOperation::Policy { replicas: Some(replicas), .. }
+                if *replicas != master.policy().replicas =>
+            {
+                self.check_all_up(master)
+            }
             PlacementOperation::Gather { .. } | PlacementOperation::Spread {} => {
                 self.check_has_layouts()
             }
@@ -68,17 +78,19 @@ impl Checks<'_> {
         Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
     }
 
-    /// Which incarnations the nodes of the newest map are, as far as is known here, ascending: a group that
-    /// begins names its founders', so that one which took a lost one's place counts there.
-    fn incarnations(&self) -> Vec<(NodeId, Incarnation)> {
-        let config = self.config;
-        let of = |node| {
-            let reached = self.peers.identity(node).map(|identity| identity.0);
-            if node == config.node { Some(config.incarnation) } else { reached }
-        };
-        let nodes =
-            self.replica.shard_master.master.iter().flat_map(|master| &master.latest().nodes);
-        nodes.filter_map(|node| Some((node.id, of(node.id)?))).collect()
+    /// The map cannot tell who is down, and would leave replicas there or put some there.
+    fn check_all_up(&self, master: &Master) -> Result<(), GroupRefusal> {
+        let mut hosts = master.policy().hosts(master.latest()).into_iter();
+        hosts.find(|&node| node != self.config.node && !self.peers.is_up(node)).map_or(
+            Ok(()),
+            |node| {
+                let message = format!(
+                    "the number of replicas changes only while all nodes are up, and {node} is not"
+                );
+                let remedy = "start it, or drain it".to_owned();
+                Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+            },
+        )
     }
 
     /// That the map is the one that the next command meets: it may give slots or replicas to what goes.
@@ -93,11 +105,11 @@ impl Checks<'_> {
 
     /// That whichever nodes a group begins on, most of them are up: it begins with a majority. And that it is known
     /// which incarnation each of them is, since the group names it.
-    fn check_founders(&self, map: &ShardMap) -> Result<(), GroupRefusal> {
-        let hosts =
-            map.nodes.iter().map(|node| node.id).filter(|node| !map.draining.contains(node));
+    fn check_founders(&self, master: &Master) -> Result<(), GroupRefusal> {
+        let hosts = master.policy().hosts(master.latest()).into_iter();
         let others: Vec<NodeId> = hosts.filter(|node| *node != self.config.node).collect();
-        let mut spared = (REPLICAS.min(others.len() + 1) - 1) / 2;
+        let mut spared =
+            usize::from(master.policy().replicas).min(others.len() + 1).saturating_sub(1) / 2;
         for node in others.into_iter().filter(|node| !self.peers.is_up(*node)) {
             if spared == 0 || self.peers.identity(node).is_none() {
                 return Err(refusal(GroupReason::NodeDown, format!("{node} cannot be reached")));
@@ -183,4 +195,31 @@ impl Checks<'_> {
         }
         Ok(())
     }
+}
+
+/// A node's zone can wait: the node reports it once the upgrade is finished.
+fn for_older_version(command: Command) -> Result<Command, GroupRefusal> {
+    match command {
+        Command::AddNodeIn(node, _) => Ok(Command::AddNode(node)),
+        command if command.needs_version_5() => {
+            let message = "this needs version 5 of the cluster".to_owned();
+            let remedy = "finish the upgrade of all nodes".to_owned();
+            Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
+        }
+        command => Ok(command),
+    }
+}
+
+/// Which incarnations the nodes of a map are, as far as is known here, ascending: a group that begins names its
+/// founders', so that one which took a lost one's place counts there.
+pub(super) fn incarnations(
+    map: &ShardMap,
+    config: &ReactorConfig,
+    peers: &Peers,
+) -> Vec<(NodeId, Incarnation)> {
+    let of = |node| {
+        let reached = peers.identity(node).map(|identity| identity.0);
+        if node == config.node { Some(config.incarnation) } else { reached }
+    };
+    map.nodes.iter().filter_map(|node| Some((node.id, of(node.id)?))).collect()
 }

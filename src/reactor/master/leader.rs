@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
-use sunstar_placement::{FIRST_EPOCH, Planner, ShardMap};
+use sunstar_placement::{FIRST_EPOCH, Planner, ShardMap, Supervisor};
 
 use super::returns::Census;
 use crate::admin::Asker;
@@ -43,6 +43,8 @@ pub(super) struct Leader {
     pub(super) census_at: Option<Time>,
     /// The load that nodes have reported. Forgotten with the leadership.
     pub(super) planner: Planner,
+    /// Likewise their states.
+    pub(super) supervisor: Supervisor,
     /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
     authors: VecDeque<(GroupId, String, Time)>,
 }
@@ -64,7 +66,7 @@ impl Leader {
         self.told.clear();
         self.known.clear();
         self.authors.clear();
-        self.planner = Planner::default();
+        (self.planner, self.supervisor) = Default::default();
         (self.census, self.census_at) = (None, None);
         self.leads = leads;
         leads.is_some()

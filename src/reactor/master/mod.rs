@@ -2,7 +2,7 @@
 //!
 //! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide `requests`, to
 //! store and spread each new `map`, to raise the cluster's version (`versions`), to gather and spread slots
-//! (`arranging`), and to reconcile groups after a recovery (`census`).
+//! (`arranging`), to repair and balance (`supervising`), and to reconcile groups after a recovery (`census`).
 //!
 //! ```text
 //!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
@@ -20,6 +20,7 @@ mod leader;
 pub(crate) mod map;
 mod requests;
 mod returns;
+pub(crate) mod supervising;
 mod torn;
 pub(crate) mod versions;
 mod views;
@@ -45,6 +46,8 @@ pub(crate) struct Placement {
     leader: Leader,
     /// If this node founds the shard master, the slots are to be gathered.
     gathers: bool,
+    /// Likewise, the cluster is to get a policy; and whether that balances.
+    pub(crate) balances: Option<bool>,
 }
 
 impl Placement {

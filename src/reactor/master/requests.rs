@@ -67,6 +67,11 @@ impl Placement {
                 let view = PlacementView { forecast, ..PlacementView::default() };
                 return administration.answer_placement(&mut host.core, asker, Ok(view));
             }
+            (Some(i), _, MasterRequest::State { node, state }) => {
+                let outlook = self.state_reported(host, now, i, (node, *state)).map(Box::new);
+                let view = PlacementView { outlook, ..PlacementView::default() };
+                return administration.answer_placement(&mut host.core, asker, Ok(view));
+            }
             (None, Asker::Here(ticket), request) => {
                 administration.ask_leader(host, question(ticket), &request)
             }
@@ -153,7 +158,9 @@ impl Placement {
             return;
         }
         let map = encode_map(&self.founding_map(&host.core));
-        if host.propose_order(now, i, &Order::FoundMaster { map: &map }).is_ok() {
+        // A cluster that is held at an older version has to be told, like any other that is upgraded.
+        let balances = self.balances.filter(|_| host.core.peers.versions.knows.has_policy());
+        if host.propose_order(now, i, &Order::FoundMaster { map: &map, balances }).is_ok() {
             self.leader.founded_in = Some(term);
         }
     }
@@ -177,7 +184,7 @@ impl Placement {
         if self.leader.observe(leads) {
             say_progress_again(host, movement);
         }
-        self.settle_requests(host, administration, i, &decisions);
+        self.settle_requests(host, administration, (now, i), &decisions);
         self.note_census(host, now, i, &decisions);
         users.note(host, administration, now, i, &decisions);
         self.tell_map(host, movement, now, i);
@@ -210,18 +217,21 @@ impl Placement {
         &mut self,
         host: &mut Host,
         administration: &mut Administration,
-        i: usize,
+        (now, i): (Time, usize),
         decisions: &[Decision],
     ) {
         let applied = host.replicas[i].applied_index();
         while let Some(awaited) = self.leader.proposed.take_upto(applied) {
             let Awaited { term, index, by: Request { asker, operation } } = awaited;
+            let time = (now, host.replicas[i].log_time(&host.core, now));
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             let answer = match (
                 found.map(|decisions| &decisions.result),
                 &host.replicas[i].shard_master.master,
             ) {
-                (Some(Ok(_)), Some(master)) => self.leader.view(master, &operation),
+                (Some(Ok(_)), Some(master)) => {
+                    self.leader.view(master, &operation, || self.leader.outlook(host, time, i))
+                }
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {
                     let message = "another node took over; nothing was done here".to_owned();

@@ -1,7 +1,7 @@
 //! The shard master's answers to administrators and to groups.
 
 use sunstar_base::GroupId;
-use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, ShardMap, Transition};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, Outlook, ShardMap, Transition};
 use sunstar_wire::map::SlotRun;
 
 use super::leader::Leader;
@@ -14,7 +14,12 @@ use crate::state::movement::state::runs_of;
 
 impl Leader {
     /// What is asked for, as the shard master sees it.
-    pub(super) fn view(&self, master: &Master, operation: &PlacementOperation) -> PlacementAnswer {
+    pub(super) fn view(
+        &self,
+        master: &Master,
+        operation: &PlacementOperation,
+        outlook: impl FnOnce() -> Option<Outlook>,
+    ) -> PlacementAnswer {
         let asked = match operation {
             PlacementOperation::Query { epoch } => epoch.unwrap_or(master.latest().epoch),
             _ => master.latest().epoch,
@@ -54,6 +59,9 @@ impl Leader {
             groups: map.groups.iter().map(|info| self.group_view(&map, info)).collect(),
             history,
             forecast: None,
+            outlook: (asked == master.latest().epoch).then(outlook).flatten().map(Box::new),
+            backups: matches!(operation, PlacementOperation::Backups { .. })
+                .then(|| master.catalogue().backups.clone()),
         })
     }
 

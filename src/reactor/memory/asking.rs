@@ -77,7 +77,7 @@ impl Replica {
         };
         match self.amended_allowance(core, asking) {
             Some((bytes_max, is_final)) => {
-                payload.extend_from_slice(&asking.frame_of(bytes_max, is_final))
+                payload.extend_from_slice(&asking.frame_of(bytes_max, is_final));
             }
             None => payload.extend_from_slice(&asking.frame),
         }

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
-use sunstar_placement::{Command, Forecast, Layout, NodeInfo, NodeLoad, Refusal};
+use sunstar_placement::{
+    BackupEntry, CatalogueChange, Choices, Command, Forecast, Layout, NodeInfo, NodeLoad,
+    NodeState, Outlook, PolicyChange, Refusal, check_zone,
+};
 
 use super::admin::{GroupReason, GroupRefusal, refusal};
 
@@ -37,6 +40,13 @@ pub enum MasterRequest {
         node: NodeId,
         /// What it has measured.
         load: NodeLoad,
+    },
+    /// How a node is. Not logged; answered with a view that has only an outlook.
+    State {
+        /// The node.
+        node: NodeId,
+        /// What it sees.
+        state: Box<NodeState>,
     },
 }
 
@@ -91,6 +101,9 @@ pub enum PlacementOperation {
         client_address: String,
         /// Where other nodes reach it, `host:port`.
         peer_address: String,
+        /// The zone of a new one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        zone: Option<String>,
     },
     /// Have a node hold nothing.
     Drain {
@@ -112,6 +125,38 @@ pub enum PlacementOperation {
         /// The group.
         group: GroupId,
     },
+    /// Change those rules of placement that are given.
+    Policy {
+        /// Of each group.
+        replicas: Option<u8>,
+        /// Seconds after which a node that is down is replaced; 0: never.
+        replace_after_s: Option<u32>,
+        /// Whether bytes and load are evened out.
+        balance: Option<bool>,
+        /// Whether the cluster is to take no step by itself.
+        paused: Option<bool>,
+        /// Where leaders are to be; empty: anywhere.
+        leader_zone: Option<String>,
+    },
+    /// Mark a node as under maintenance, or as back.
+    Away {
+        /// The node.
+        node: NodeId,
+        /// Which of the two.
+        away: bool,
+    },
+    /// Have the cluster leave groups alone, or no longer.
+    Pin {
+        /// Which.
+        groups: Vec<GroupId>,
+        /// Which of the two.
+        pinned: bool,
+    },
+    /// List the backups.
+    Backups {
+        /// What is to change first.
+        change: Option<CatalogueChange>,
+    },
 }
 
 /// The shard map of an epoch, as the shard master sees it.
@@ -130,6 +175,12 @@ pub struct PlacementView {
     /// What spreading would gain, in the answer to a report of load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Box<Forecast>>,
+    /// The policy, and what the cluster does next. Absent for earlier epochs, and before cluster version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outlook: Option<Box<Outlook>>,
+    /// The backups, if those were asked for; the latest last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Vec<BackupEntry>>,
 }
 
 /// A node, as the shard master sees it.
@@ -233,7 +284,7 @@ impl PlacementOperation {
 
     /// Whether nothing changes by it, however often it is asked.
     pub const fn is_question(&self) -> bool {
-        matches!(self, Self::Query { .. } | Self::History { .. })
+        matches!(self, Self::Query { .. } | Self::History { .. } | Self::Backups { change: None })
     }
 }
 
@@ -247,7 +298,9 @@ pub(crate) fn command_of(
     incarnations: &[(NodeId, Incarnation)],
 ) -> Result<Option<Command>, GroupRefusal> {
     Ok(Some(match operation {
-        PlacementOperation::Query { .. } | PlacementOperation::History { .. } => return Ok(None),
+        PlacementOperation::Query { .. }
+        | PlacementOperation::History { .. }
+        | PlacementOperation::Backups { change: None } => return Ok(None),
         &PlacementOperation::Join { groups, lanes } => {
             Command::Join { groups, lanes, incarnations: incarnations.to_vec() }
         }
@@ -255,12 +308,46 @@ pub(crate) fn command_of(
         PlacementOperation::Move { slots, to } => {
             Command::Move { slots: slots_of(slots)?, to: *to }
         }
-        PlacementOperation::AddNode { node, client_address, peer_address } => {
-            Command::AddNode(NodeInfo {
-                id: *node,
-                client_address: client_address.clone(),
-                peer_address: peer_address.clone(),
-            })
+        PlacementOperation::AddNode { node, client_address, peer_address, zone } => {
+            let (client_address, peer_address) = (client_address.clone(), peer_address.clone());
+            let node = NodeInfo { id: *node, client_address, peer_address };
+            match zone {
+                None => Command::AddNode(node),
+                Some(zone) => Command::AddNodeIn(node, checked_zone(zone)?),
+            }
+        }
+        &PlacementOperation::Policy {
+            replicas,
+            replace_after_s,
+            balance,
+            paused,
+            ref leader_zone,
+        } => {
+            let leader_zone = leader_zone.as_deref().map(checked_zone).transpose()?;
+            let choices = Choices {
+                replicas,
+                replace_after_s,
+                balances: balance,
+                is_paused: paused,
+                leader_zone,
+            };
+            Command::SetPolicy(PolicyChange { choices, ..PolicyChange::default() })
+        }
+        &PlacementOperation::Away { node, away } => {
+            Command::SetPolicy(PolicyChange { away: vec![(node, away)], ..PolicyChange::default() })
+        }
+        PlacementOperation::Pin { groups, pinned } => {
+            let pins = groups
+                .iter()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .map(|&it| (it, *pinned))
+                .collect();
+            Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() })
+        }
+        PlacementOperation::Backups { change: Some(change) } => {
+            change.check().map_err(|cause| refusal(GroupReason::Invalid, cause))?;
+            Command::Catalogue(change.clone())
         }
         PlacementOperation::Gather { auto: true } => Command::Arrange(Layout::Gathered),
         PlacementOperation::Gather { auto: false } => Command::Arrange(Layout::Pinned),
@@ -270,6 +357,12 @@ pub(crate) fn command_of(
         PlacementOperation::RemoveNode { node } => Command::RemoveNode(*node),
         PlacementOperation::Forget { group } => Command::Forget(*group),
     }))
+}
+
+/// An empty name stands for none.
+fn checked_zone(name: &str) -> Result<String, GroupRefusal> {
+    let checked = if name.is_empty() { Ok(()) } else { check_zone(name) };
+    checked.map(|()| name.to_owned()).map_err(|cause| refusal(GroupReason::Invalid, cause))
 }
 
 const fn one() -> u16 {

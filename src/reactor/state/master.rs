@@ -3,7 +3,7 @@
 use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
 use sunstar_kv::Machine;
-use sunstar_placement::{Command, Layout, Losses, META, Master, Refusal};
+use sunstar_placement::{Choices, Command, Layout, Losses, META, Master, Refusal};
 
 use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
@@ -19,6 +19,8 @@ pub(crate) struct MasterState {
     /// The founder has asked for the slots to be gathered, and the log has not tried yet. No part of the state: only
     /// leaders act on it, and a snapshot forgets it.
     pub is_to_gather: bool,
+    /// Likewise the policy that the founder has asked for.
+    pub founding: Option<Choices>,
 }
 
 impl MasterState {
@@ -31,7 +33,7 @@ impl MasterState {
 
     /// Another machine takes the place of the replica's. Decisions that are not answered yet remain.
     pub(crate) fn reload(&mut self, machine: &Machine) {
-        self.is_to_gather = false;
+        (self.is_to_gather, self.founding) = (false, None);
         self.master = master_of(machine).expect("an annex is read where it is taken in");
     }
 
@@ -54,13 +56,14 @@ impl MasterState {
     }
 
     /// The shard master begins with this map, unless there is one.
-    pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8]) {
+    pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8], balances: Option<bool>) {
         if self.master.is_some() {
             return;
         }
         match decode_map(map) {
             Ok(mut map) => {
                 self.is_to_gather = std::mem::take(&mut map.layout) == Layout::New;
+                self.founding = balances.map(Choices::of_new_cluster);
                 self.master = Some(Box::new(Master::new(map)));
                 self.keep(machine);
             }
@@ -82,9 +85,12 @@ impl MasterState {
                     Err(Refusal::TooManyNodes)
                 }
                 // Older programs cannot read it, and pass it over.
-                Ok(Command::Arrange(_)) if !machine.version().has_layouts() => return,
+                Ok(command) if command.needs_version_5() && !machine.version().has_policy() => {
+                    return;
+                }
                 Ok(command) => {
                     self.is_to_gather &= !matches!(command, Command::Arrange(_));
+                    self.founding.take_if(|_| matches!(command, Command::SetPolicy(_)));
                     master.apply_by(&command, at, author.as_deref()).map(Some)
                 }
                 Err(error) => {

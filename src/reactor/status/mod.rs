@@ -1,8 +1,9 @@
 //! What a core says of itself.
 //!
-//! Owns no state. Offers the types here, which `report` and `turn::queries` fill in.
+//! Owns only the search for large keys (`usage`). Offers the types here, which `report` and `turn::queries` fill in.
 
 mod report;
+pub(crate) mod usage;
 
 use serde::Serialize;
 use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};

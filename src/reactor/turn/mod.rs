@@ -25,6 +25,7 @@ use crate::input::Input;
 use crate::leadership::Handovers;
 use crate::master::Placement;
 use crate::master::arranging::gather_new_cluster;
+use crate::master::supervising::supervise_new_cluster;
 use crate::master::versions::hold_version;
 use crate::members::Reviews;
 use crate::members::presence::snapshots_removed;
@@ -39,6 +40,7 @@ use crate::recovery::first_start::FirstStart;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_failed, snapshot_written};
 use crate::snapshots::transfer::restore_received;
+use crate::status::usage::Search;
 use crate::storage::disk_full::{segment_failed, segment_ready};
 use crate::storage::durable::{let_go_of_entries, release};
 use crate::storage::old_entries::{log_read, read_old_entries};
@@ -64,6 +66,7 @@ pub struct Reactor {
     movement: Movement,
     placement: Placement,
     users: Users,
+    search: Search,
 }
 
 impl Reactor {
@@ -119,6 +122,7 @@ impl Reactor {
             }
             Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
             Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
+            Input::SuperviseAtFirstStart { balances } => self.placement.balances = Some(balances),
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
             Input::WallClock { offset } => {
                 self.alarms.wall_clock_set(&mut self.host.core, now, offset);
@@ -146,6 +150,7 @@ impl Reactor {
         self.placement.take_census(&mut self.host, &mut self.movement, now);
         self.placement.raise_versions(&mut self.host, now);
         gather_new_cluster(&mut self.host, now);
+        supervise_new_cluster(&mut self.host, now);
         self.alarms.correct_dates(&mut self.host, now);
         self.propose(now);
         restore_received(&mut self.host);
@@ -244,6 +249,7 @@ impl Reactor {
             reviews: Reviews::new(now),
             handovers: Handovers::new(now),
             changes: Changes::default(),
+            search: Search::default(),
             turns: 0,
         };
         reactor.handovers.campaign_where_preferred(&mut reactor.host, now);

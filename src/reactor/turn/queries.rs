@@ -16,6 +16,7 @@ use crate::state::catching_up::Replay;
 use crate::state::clients::locality::Locality;
 use crate::state::movement::state::runs_of;
 use crate::state::skipping::{CommandId, Skips};
+use crate::status::usage::CoreUsage;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
 use crate::time::stamps::{restart_log_time, wall_clock_lag};
 
@@ -88,6 +89,11 @@ impl Reactor {
             makes_snapshot: self.host.core.snapshots.is_making(),
             divergences: self.host.core.divergences.count(),
         }
+    }
+
+    /// The bytes of the groups led here, and their commands since this was last asked. Takes up to a millisecond.
+    pub fn take_usage(&mut self) -> CoreUsage {
+        self.search.read(&mut self.host)
     }
 
     /// How far it is in applying the entries that it found in its log.

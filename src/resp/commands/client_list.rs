@@ -46,7 +46,9 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     }
     gateway.ask(state, question, move |_, parts, writer| {
         let mut sum = Answer::default();
-        parts.into_iter().for_each(|part| sum.add(answer_of(part)));
+        for part in parts {
+            sum.add(answer_of(part));
+        }
         shape.write(&[sum], writer);
     })
 }

@@ -1,7 +1,7 @@
 //! `SAVE`, `WAIT` and their kin, which have nothing left to do: what was acknowledged is durable on a majority. Also
 //! `SYNC`, for tools that fetch an RDB file.
 
-use sunstar_acl::Demand;
+use sunstar_acl::{Demand, Login};
 use sunstar_base::decimal::read as integer;
 use sunstar_commands::Id;
 use sunstar_commands::rights::KeyAccess;
@@ -81,7 +81,7 @@ pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     if !state.modes.wants_file {
         return state.fail(NO_REPLICAS);
     }
-    let (called, user) = (state.called(), state.auth.login.as_ref().map(|login| login.user()));
+    let (called, user) = (state.called(), state.auth.login.as_ref().map(Login::user));
     if !user.is_some_and(|user| user.permits(Demand::of(called), Some(KeyAccess::READ))) {
         return state.fail("NOPERM No permissions to read every key");
     }

@@ -33,7 +33,9 @@ fn answer(
     if !cx.listeners.has_plain() && cx.view.nodes.values().all(|it| it.plain_address.is_none()) {
         return state.fail(NO_PLAIN);
     }
-    names.iter().for_each(|name| gateway.sentinel.asked(cx, name));
+    for name in names {
+        gateway.sentinel.asked(cx, name);
+    }
     cx.review_service(gateway.access.freshness());
     state.reply(|writer| write(cx, listener, writer))
 }
@@ -51,7 +53,7 @@ pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<
 pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let name = args.text(2);
     answer(gateway, state, &[&name], |cx, listener, writer| {
-        write_master(cx, listener, &name, writer)
+        write_master(cx, listener, &name, writer);
     })
 }
 
@@ -61,7 +63,9 @@ pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     let all: Vec<_> = all.split(' ').collect();
     answer(gateway, state, &all, |cx, listener, writer| {
         writer.array(all.len());
-        all.iter().for_each(|name| write_master(cx, listener, name, writer));
+        for name in &all {
+            write_master(cx, listener, name, writer);
+        }
     })
 }
 

@@ -37,7 +37,7 @@ impl Gateway {
                     self.log_denial(integer(client).unwrap_or(0).cast_unsigned(), event);
                 }
                 Note::Ran { database, call } => {
-                    self.monitors.show_scripted(&self.cx, database, call)
+                    self.monitors.show_scripted(&self.cx, database, call);
                 }
             }
         }

@@ -176,7 +176,9 @@ impl PubSub {
                 cx.connections.get_mut(connection).expect("it was found").push(|writer| {
                     writer.push(3 + usize::from(pattern.is_some()));
                     writer.text(if pattern.is_some() { "pmessage" } else { "message" });
-                    pattern.into_iter().for_each(|pattern| writer.bulk(pattern));
+                    if let Some(pattern) = pattern {
+                        writer.bulk(pattern);
+                    }
                     writer.bulk(channel);
                     writer.text(&message);
                 });

@@ -63,6 +63,14 @@ pub(crate) fn restore_arguments(command: Command) -> Command {
             "replace",
             "Delete all keys that the cluster holds; without it, it must be empty",
         ))
+        .arg(flag("keys-only", "Leave out the backup's users and settings"))
+        .arg(
+            flag(
+                "replace-users",
+                "Take the backup's users and settings even where the cluster has its own",
+            )
+            .conflicts_with("keys-only"),
+        )
         .arg(timeout_argument())
         .after_help(RESTORE_HELP)
 }
@@ -78,6 +86,10 @@ pub(crate) fn inspect_command() -> Command {
 
 pub(super) fn location(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("location").expect("required")
+}
+
+pub(super) fn rate(matches: &ArgMatches) -> u64 {
+    *matches.get_one("max-rate").expect("it has a default")
 }
 
 pub(super) fn timeout(matches: &ArgMatches) -> Duration {

@@ -35,6 +35,23 @@ fn add_with(
     sync(directory)
 }
 
+/// Removes the files whose names are parts', also half-written ones, and the directory if that empties it.
+pub(super) fn remove(directory: &Path, is_part: impl Fn(&str) -> bool) -> io::Result<()> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(());
+        }
+        entries => entries?,
+    };
+    let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    names.retain(|name| name.to_str().and_then(|it| it.split('#').next()).is_some_and(&is_part));
+    names.sort_unstable();
+    names.iter().rev().try_for_each(|name| fs::remove_file(directory.join(name)))?;
+    fs::remove_dir(directory).or_else(|error| {
+        if error.kind() == ErrorKind::DirectoryNotEmpty { Ok(()) } else { Err(error) }
+    })
+}
+
 /// Makes the names in a directory durable, unless its file system has no such operation.
 pub(super) fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all().or_else(|error| match error.kind() {

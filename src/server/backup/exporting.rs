@@ -10,15 +10,15 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_rdb::Writer;
 use tempfile::{NamedTempFile, TempDir};
 
+use super::arguments;
 use super::links::Links;
 use super::outage::Retries;
 use super::progress::{date, note};
 use super::reading::{Choice, Totals, Unpacked};
 use super::store::Store;
 use super::summary::{Summary, report};
-use super::{arguments, taking};
-use crate::base::NodeId;
-use crate::client::Credentials;
+use super::taking::{Job, take_by};
+use crate::io::Source;
 use crate::server::failure::Failure;
 use crate::server::remote::master::governing;
 
@@ -97,14 +97,11 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// The file for a node's answer to `SYNC`. It has no name.
-pub(crate) fn export_for_sync(
-    nodes: Vec<(NodeId, String)>,
-    credentials: Credentials,
-) -> Result<File, String> {
+pub(crate) fn export_for_sync(Source { nodes, credentials, .. }: Source) -> Result<File, String> {
     let make = || {
         let (directory, location) = temporary_location()?;
         let links = Links::to(nodes.into_iter().collect(), Some(credentials));
-        taking::take_by(links, &location, (0, SYNC_TIMEOUT), false)?;
+        take_by(links, &location, Job::plain(0, SYNC_TIMEOUT))?;
         let store = Store::open(&location, &Retries::within(SYNC_TIMEOUT))?;
         let mut backup = Unpacked::read(&store, Choice::Newest)?;
         drop(directory);
@@ -166,7 +163,8 @@ fn unpack(matches: &ArgMatches) -> Result<Unpacked, Failure> {
         return read(location.as_str());
     }
     let (_directory, location) = temporary_location()?;
-    taking::take(matches, &location, false)?;
+    let job = Job::plain(arguments::rate(matches), arguments::timeout(matches));
+    take_by(Links::new(matches)?, &location, job)?;
     read(&location)
 }
 

@@ -11,11 +11,14 @@ mod capacity;
 mod directory;
 mod exporting;
 mod links;
+mod noting;
 mod outage;
 mod progress;
 mod reading;
 mod rehearsal;
 mod restoring;
+mod roster;
+mod scheduled;
 mod spool;
 mod store;
 mod summary;
@@ -28,14 +31,16 @@ use serde_json::json;
 
 pub(super) use self::arguments::{backup_arguments, inspect_command, restore_arguments};
 pub(super) use self::exporting::{export, export_command, export_for_sync};
+pub(super) use self::progress::wall;
 use self::progress::{date, size};
 use self::reading::Unpacked;
+pub(super) use self::scheduled::ARCHIVER;
 use self::summary::{Summary, describe, report};
 use super::failure::Failure;
 
 /// `sunstar ctl backup`.
 pub(super) fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, taking::take(matches, arguments::location(matches), matches.get_flag("follow")))
+    report(matches, taking::take(matches))
 }
 
 /// `sunstar ctl restore`.
@@ -52,7 +57,7 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
     let mut backup = Unpacked::read(&store, arguments::choice(matches))?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
-    let Unpacked { identity, cut, times, bytes, .. } = backup;
+    let Unpacked { identity, cut, times, bytes, roster, .. } = backup;
     let gap = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
     let mut lines = vec![
         format!(
@@ -67,6 +72,11 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let mut json = totals.json(&cut);
     json["sound"] = true.into();
     json["bytes"] = bytes.into();
+    if let Some(roster) = roster {
+        let (users, settings) = (roster.users.len(), roster.settings.map_or(0, |it| it.len()));
+        lines.push(format!("besides users: {users}, settings: {settings}"));
+        (json["users"], json["settings"]) = (users.into(), settings.into());
+    }
     json["gap_max_ms"] = gap.into();
     if matches.get_flag("list") {
         let cuts = times.iter().zip(1_u64..).map(|(&time, number)| (number, date(time)));

@@ -28,8 +28,11 @@ impl Ticker {
     }
 }
 
-/// Prints a line to standard error. A closed terminal does not end a backup.
+/// Prints a line to standard error, or within a node to its log. A closed terminal does not end a backup.
 pub(super) fn note(line: &str) {
+    if tracing::dispatcher::has_been_set() {
+        return tracing::debug!("{line}");
+    }
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
@@ -41,7 +44,7 @@ pub(super) fn sleep_until(time: Instant) {
     std::thread::sleep(time.saturating_duration_since(now()));
 }
 
-pub(super) fn wall() -> WallTime {
+pub(crate) fn wall() -> WallTime {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }

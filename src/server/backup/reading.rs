@@ -4,13 +4,14 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sunstar_backup::{Chain, Cut, Identity, Part};
+use sunstar_backup::{Chain, Cut, Identity, Part, unpack};
 
 use super::progress::{Ticker, date, note, size};
 use super::spool::{BUCKETS, Spool};
 use super::store::{LATER, Store};
 use super::summary::describe;
 use crate::base::{SLOT_COUNT, WallTime};
+use crate::io::Roster;
 use crate::kv::SlotContent;
 use crate::server::failure::Failure;
 
@@ -54,11 +55,12 @@ fn read_parts(
             }
         })?;
         let damaged = |damage| refuse(format!("{} is damaged: {damage}", store.name(number)));
+        total += bytes.len() as u64;
+        let bytes = unpack(bytes).map_err(damaged)?;
         let part = chain.read(&bytes).map_err(damaged)?;
         if let Some(cut) = &part.cut {
             remedy = format!("{} can still be restored, with --cut {}", describe(cut), cut.number);
         }
-        total += bytes.len() as u64;
         ticker.tick(|| format!("reading: {number} of {count} parts, {}", size(total)));
         if !visit(part)? {
             break;
@@ -75,6 +77,8 @@ pub(super) struct Unpacked {
     pub(super) times: Vec<WallTime>,
     /// Bytes read from the store.
     pub(super) bytes: u64,
+    /// The users and settings at the cut, if the backup has them.
+    pub(super) roster: Option<Roster>,
     /// Why the cut is not the state at the time that was asked for.
     pub(super) warning: Option<String>,
     spool: Spool,
@@ -84,7 +88,13 @@ impl Unpacked {
     pub(super) fn read(store: &Store, choice: Choice) -> Result<Self, Failure> {
         let mut spool = Spool::new()?;
         let (mut chosen, mut too_late, mut times) = (None, None, Vec::new());
+        let (mut roster, mut newer) = (None, None);
         let (chain, bytes) = read_parts(store, |part| {
+            if let Some(bytes) = part.roster {
+                let damaged =
+                    |error| Failure::failed(format!("the users in {store} are damaged: {error}"));
+                newer = Some(serde_json::from_slice(bytes).map_err(damaged)?);
+            }
             part.pieces.iter().try_for_each(|&(slot, piece)| spool.push(slot, piece))?;
             let Some(cut) = part.cut else { return Ok(true) };
             if matches!(choice, Choice::At(time) if time < cut.time) {
@@ -92,6 +102,7 @@ impl Unpacked {
                 return Ok(false);
             }
             spool.commit();
+            roster = newer.take().or(roster.take());
             times.push(cut.time);
             Ok(choice != Choice::Number(chosen.insert(cut).number))
         })?;
@@ -104,7 +115,15 @@ impl Unpacked {
                 if let Some(warning) = &warning {
                     note(&format!("warning: {warning}"));
                 }
-                return Ok(Self { identity: chain.identity(), cut, times, bytes, warning, spool });
+                return Ok(Self {
+                    identity: chain.identity(),
+                    cut,
+                    times,
+                    bytes,
+                    roster,
+                    warning,
+                    spool,
+                });
             }
             (None, _, Some(time)) => format!("begins at {}; use an earlier backup", date(time)),
             _ if bytes == 0 => "holds no backup; check the location".to_owned(),

@@ -13,7 +13,7 @@ use sunstar_backup::Cut;
 use super::reading::Unpacked;
 use super::rehearsal::{self, Rehearsal};
 use super::summary::{Summary, describe};
-use super::{arguments, capacity, links};
+use super::{arguments, capacity, links, roster};
 use crate::base::Slot;
 use crate::base::call::call_of;
 use crate::client::blocking::{Client, Ticket};
@@ -67,7 +67,14 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     target.client.delete(MARKER).map_err(unfinished)?;
     let mut json = totals.json(&cut);
     json["warning"] = backup.warning.into();
-    Ok(Summary { text: format!("restored {}: {totals}", describe(&cut)), json })
+    let (users, settings) = roster::restore(matches, backup.roster)?;
+    (json["users"], json["settings"]) = (users.into(), settings.into());
+    let more =
+        (users + settings > 0).then(|| format!("\nrestored users: {users}, settings: {settings}"));
+    Ok(Summary {
+        text: format!("restored {}: {totals}{}", describe(&cut), more.unwrap_or_default()),
+        json,
+    })
 }
 
 /// The cluster that is restored into.

@@ -49,6 +49,34 @@ impl Store {
         Self::in_time(location, retries, Self::made)
     }
 
+    /// Deletes a backup's parts and nothing else, the last first: what is left after an interruption is an earlier backup.
+    pub(super) fn delete(location: &str, retries: &Retries) -> Result<(), Failure> {
+        let (name, own) = (location.to_owned(), retries.clone());
+        let attempt = move || {
+            let deleted = match directory_of(&name) {
+                Some(path) => directory::remove(&path, |it| part_number(it).is_some())
+                    .map_err(|it| it.to_string()),
+                None => Self::existing(&name, own.clone())
+                    .map_err(|it| it.text)
+                    .and_then(|it| it.delete_objects()),
+            };
+            deleted.map_err(|cause| StoreError::permanent(format!("cannot delete {name}: {cause}")))
+        };
+        retries
+            .run(&format!("delete {location}"), attempt)
+            .map_err(|error| Failure::failed(error.cause))
+    }
+
+    fn delete_objects(&self) -> Result<(), String> {
+        for number in (0..self.parts().map_err(|it| it.text)?).rev() {
+            match self.runtime.block_on(self.objects.delete(&self.path(number))) {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        Ok(())
+    }
+
     /// Even the first look at a mounted share may hang.
     fn in_time(
         location: &str,

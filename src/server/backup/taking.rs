@@ -9,17 +9,20 @@ use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use sunstar_backup::{
-    Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response,
+    Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response, pack,
 };
 
 use super::links::Links;
+use super::noting::{Follower, Notes};
 use super::outage::Retries;
 use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
 use super::store::Store;
 use super::summary::{Summary, describe};
 use super::{arguments, reading};
 use crate::base::{SLOT_COUNT, WallTime};
+use crate::io::Roster;
 use crate::server::failure::Failure;
+use crate::server::remote::master::Master;
 use crate::wire::map::ClusterView;
 
 /// From one cut to the next while following.
@@ -29,45 +32,79 @@ const CUT_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
 
-pub(super) fn take(
-    matches: &ArgMatches,
-    location: &str,
-    follows: bool,
-) -> Result<Summary, Failure> {
-    let timeout = if follows { Duration::MAX } else { arguments::timeout(matches) };
-    let rate = *matches.get_one("max-rate").expect("it has a default");
-    take_by(Links::new(matches)?, location, (rate, timeout), follows)
+/// How a backup is taken.
+pub(super) struct Job {
+    /// Bytes per second, or 0.
+    pub(super) rate: u64,
+    /// How long it tries without progress.
+    pub(super) timeout: Duration,
+    /// Without settings, the cluster may go back to a release that reads only format 1. So that is written.
+    pub(super) roster: Roster,
+    /// With one, cuts are added until a signal comes.
+    pub(super) follower: Option<Follower>,
 }
 
-/// `rate`: bytes per second, or 0. `timeout`: how long it tries without progress.
-pub(super) fn take_by(
-    links: Links,
-    location: &str,
-    (rate, timeout): (u64, Duration),
-    follows: bool,
-) -> Result<Summary, Failure> {
-    let retries = Retries::within(timeout);
+impl Job {
+    /// Keys alone, for an export.
+    pub(super) fn plain(rate: u64, timeout: Duration) -> Self {
+        Self { rate, timeout, roster: Roster::default(), follower: None }
+    }
+}
+
+/// `sunstar ctl backup`.
+pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let (location, links, master) =
+        (arguments::location(matches), Links::new(matches)?, Master::read(matches));
+    let roster = master.roster().unwrap_or_else(|why| {
+        note(&format!("warning: the backup holds no users and settings: {}", why.text()));
+        Roster::default()
+    });
+    let (notes, follows) = (Notes::new(master, location), matches.get_flag("follow"));
+    let timeout = if follows { Duration::MAX } else { arguments::timeout(matches) };
+    let follower = follows.then(|| notes.clone().follow());
+    let (cut, written) = take_by(
+        links,
+        location,
+        Job { rate: arguments::rate(matches), timeout, roster, follower },
+    )?;
+    notes.tell(&cut, written, false);
+    Ok(Summary {
+        text: format!(
+            "{} is in {}; {} written",
+            describe(&cut),
+            location.trim_end_matches('/'),
+            size(written)
+        ),
+        json: json!({ "cut": cut.number, "time": date(cut.time), "written_bytes": written }),
+    })
+}
+
+/// Returns the last cut, and the bytes written.
+pub(super) fn take_by(links: Links, location: &str, job: Job) -> Result<(Cut, u64), Failure> {
+    let retries = Retries::within(job.timeout);
     let mut run = Run {
         store: Store::create(location, &retries)?,
         links,
-        rate,
+        rate: job.rate,
+        packs: job.roster.settings.is_some(),
+        roster: Roster::default(),
         written: 0,
         progressed: now(),
         ticker: Ticker::new(),
         is_stopped: retries.is_stopped,
     };
     let mut backup = run.open()?;
-    let cut = if follows {
-        run.follow(&mut backup)?
+    run.set_roster(&mut backup, job.roster);
+    let cut = if let Some(mut follower) = job.follower {
+        let cut = run.follow(&mut backup, &mut follower)?;
+        follower.finish();
+        cut
     } else {
-        let cut = run.add_cut(&mut backup, timeout)?;
+        let cut = run.add_cut(&mut backup, job.timeout)?;
         backup.finish(&mut run);
         cut
     };
-    Ok(Summary {
-        text: format!("{} is in {}; {} written", describe(&cut), run.store, size(run.written)),
-        json: json!({ "cut": cut.number, "time": date(cut.time), "written_bytes": run.written }),
-    })
+    Ok((cut, run.written))
 }
 
 /// One run of the command.
@@ -76,6 +113,9 @@ struct Run {
     links: Links,
     /// Bytes per second; 0 is no limit.
     rate: u64,
+    /// Whether parts have format 2, and the users and settings that they hold.
+    packs: bool,
+    roster: Roster,
     written: u64,
     /// When data last came.
     progressed: Instant,
@@ -102,8 +142,15 @@ impl Run {
         Ok(Backup::resume(chain))
     }
 
+    fn set_roster(&mut self, backup: &mut Backup, roster: Roster) {
+        if roster.settings.is_some() && roster != self.roster {
+            backup.set_roster(&serde_json::to_vec(&roster).expect("plain data"));
+            (self.packs, self.roster) = (true, roster);
+        }
+    }
+
     /// Adds cuts until a signal comes. The replicas keep their images, for a restart to continue from.
-    fn follow(&mut self, backup: &mut Backup) -> Result<Cut, Failure> {
+    fn follow(&mut self, backup: &mut Backup, follower: &mut Follower) -> Result<Cut, Failure> {
         let (mut begun, mut written) = (now(), 0);
         let mut cut = self.add_cut(backup, Duration::MAX)?;
         self.store.is_established = true;
@@ -114,6 +161,9 @@ impl Run {
         }
         loop {
             note(&format!("{}: {}", describe(&cut), size(self.written - written)));
+            if let Some(roster) = follower.cut_added(&cut, self.written) {
+                self.set_roster(backup, roster);
+            }
             sleep_until(begun + CUT_INTERVAL);
             (begun, written) = (now(), self.written);
             match self.add_cut(backup, Duration::MAX) {
@@ -166,6 +216,7 @@ impl Host for Run {
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        let bytes = if self.packs { pack(&bytes) } else { bytes };
         self.written += bytes.len() as u64;
         // The part is sealed, so no later attempt at a cut could make up for it.
         self.store.put(number, bytes).map_err(|error| BackupError::Fatal(error.cause))

@@ -2,6 +2,7 @@
 
 pub(crate) mod byte_size;
 pub(crate) mod nearest;
+pub(crate) mod seconds;
 pub(crate) mod table;
 
 use std::num::NonZeroU16;

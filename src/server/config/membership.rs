@@ -37,6 +37,8 @@ pub(crate) struct Joining {
     pub(crate) through: String,
     /// This node, as others are to reach it.
     pub(crate) node: NodeInfo,
+    /// Its zone.
+    pub(crate) zone: Option<String>,
 }
 
 impl FirstNodes {
@@ -80,16 +82,20 @@ impl Membership {
         };
         let Some(through) = settings.join.clone() else {
             let first = first_nodes(here, settings, layers)?;
+            check_replicas(settings, first.shard_map.nodes.len(), layers)?;
+            let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // Whoever asks for a number of groups wants them used.
             settings.node.auto_placement &=
                 first.groups_follow_cpus || layers.is_set("cluster.auto_placement");
+            settings.node.balances = settings.node.auto_placement || with_zones;
             settings.groups = Some(first.groups);
             return Ok(Self::First(Box::new(first)));
         };
         let node = joining_node(here, settings, layers)?;
         settings.groups = None;
         settings.join_as = Some((node.peer_address.clone(), node.client_address.clone()));
-        Ok(Self::Joining(Joining { through, node }))
+        let zone = Some(settings.node.zone.clone()).filter(|zone| !zone.is_empty());
+        Ok(Self::Joining(Joining { through, node, zone }))
     }
 
     /// Where clients and other nodes reach this node.
@@ -138,6 +144,21 @@ fn first_nodes(
         FirstNodes::new(nodes, is_alone, &settings.cluster_name, settings.groups.unwrap_or(cores))
             .map_err(|error| layers.error("cluster.groups", &error))?;
     Ok(FirstNodes { groups_follow_cpus: settings.groups.is_none(), ..first })
+}
+
+/// A cluster that has started may have more nodes than it began with.
+fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<(), ConfigError> {
+    let is_new = || crate::io::identity_of(&settings.node.data_dir).is_none();
+    match settings.node.policy.replicas {
+        Some(replicas) if usize::from(replicas) > nodes && is_new() => {
+            let cause = format!(
+                "each replica needs a node of its own, and the cluster begins with {nodes}: list more in --initial-nodes, \
+                 or drop this and run `sunstar ctl policy --replicas {replicas}` once more have joined"
+            );
+            Err(layers.error("cluster.replicas", &cause))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// This node, as others are to reach it. `here`: where it listens.

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use super::types::{
     ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BACKEND, COMMAND_IDS, COMMAND_SIZE, CPUS, Choice,
     Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY, Millis, NODE, NODES, Number,
-    Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, SEGMENT_SIZE, SWITCH, TEXT, Type, VERSION,
+    Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS, SEGMENT_SIZE, SWITCH, TEXT,
+    Type, VERSION, ZONE, ZONE_OR_ANY,
 };
 use crate::base::SLOT_COUNT;
 use crate::base::limits::CORES_MAX;
@@ -121,6 +122,16 @@ pub static SETTINGS: &[Setting] = &[
         default: "n1",
         reloads: false,
         help: "This node's permanent identifier: n1, n2, …",
+    },
+    Setting {
+        name: "node.zone",
+        flag: "zone",
+        placeholder: "NAME",
+        value: &Field(OrZero(ZONE), |it| &mut it.node.zone),
+        default: "",
+        reloads: false,
+        help: "The rack or availability zone that may fail together with this node. The replicas of \
+               each group are spread over zones once all nodes have one",
     },
     Setting {
         name: "node.data_dir",
@@ -319,6 +330,35 @@ pub static SETTINGS: &[Setting] = &[
         reloads: false,
         help: "Keep the keys of a new cluster that forwards Redis commands in as few groups as \
                possible, and spread them when that pays. With --groups the default is false",
+    },
+    Setting {
+        name: "cluster.replicas",
+        flag: "replicas",
+        placeholder: "COUNT",
+        value: &Field(Optional(REPLICAS), |it| &mut it.node.policy.replicas),
+        default: "",
+        reloads: false,
+        help: "Replicas of each group: 1, 3, 5 or 7. It takes effect once all nodes have it. Default: \
+               what `sunstar ctl policy` has set, at first 3",
+    },
+    Setting {
+        name: "cluster.replace_after",
+        flag: "replace-after",
+        placeholder: "DURATION",
+        value: &Field(Optional(SECONDS), |it| &mut it.node.policy.replace_after_s),
+        default: "",
+        reloads: false,
+        help: "Rebuild the replicas of a node that is down for so long, or never. It takes effect once \
+               all nodes have it. Default: what `sunstar ctl policy` has set, at first 5m in a new cluster",
+    },
+    Setting {
+        name: "cluster.leader_zone",
+        flag: "leader-zone",
+        placeholder: "NAME",
+        value: &Field(Optional(ZONE_OR_ANY), |it| &mut it.node.policy.leader_zone),
+        default: "",
+        reloads: false,
+        help: "The zone that is to have the leaders, or any. It takes effect once all nodes have it",
     },
     Setting {
         name: "cluster.version_max",

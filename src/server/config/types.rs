@@ -11,8 +11,8 @@ use super::{cpu_list, log_filter};
 use crate::base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::{ClusterVersion, Micros, NodeId};
 use crate::io::{CommandId, Port, ReactorBackend};
-use crate::placement::NodeInfo;
-use crate::server::cli::{byte_size, with_host};
+use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
+use crate::server::cli::{byte_size, seconds, with_host};
 use crate::wal::SEGMENT_BYTES_MIN;
 
 /// Reads and prints values of `T`.
@@ -163,6 +163,30 @@ pub(super) const SWITCH: Custom<bool> = Custom {
 
 pub(super) const TEXT: Custom<String> =
     Custom { kind: Kind::Text, parse: |text| Ok(text.to_owned()), print: String::clone };
+
+pub(super) const ZONE: Custom<String> =
+    Custom { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
+
+/// Any zone is the empty text.
+pub(super) const ZONE_OR_ANY: Custom<String> = Custom {
+    kind: Kind::Text,
+    parse: |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
+    print: |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
+};
+
+pub(super) const REPLICAS: Custom<u8> = Custom {
+    kind: Kind::Integer,
+    parse: |text| {
+        let count = text.parse().ok().filter(|count| REPLICA_COUNTS.contains(count));
+        count.ok_or_else(|| {
+            "write 1, 3, 5 or 7: an even number survives no more than one less".to_owned()
+        })
+    },
+    print: u8::to_string,
+};
+
+pub(super) const SECONDS: Custom<u32> =
+    Custom { kind: Kind::Text, parse: seconds::parse, print: |&it| seconds::format(it) };
 
 pub(super) const PATH: Custom<PathBuf> = Custom {
     kind: Kind::Text,

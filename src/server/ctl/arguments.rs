@@ -2,6 +2,8 @@
 
 use clap::{Arg, ArgAction, ArgGroup, Command};
 
+use super::watching::watch;
+use super::{backups, plan, usage};
 use crate::server::backup;
 use crate::server::cli::{number, output};
 use crate::server::remote::master::{addresses, governing};
@@ -33,6 +35,8 @@ pub(crate) fn command() -> Command {
                 number("last", "COUNT").default_value("20").help("Number of epochs to show"),
             ),
         )
+        .subcommand(usage::command())
+        .subcommands(plan::commands())
         .subcommand(
             change("join", "Add groups and give them an even share of the slots")
                 .arg(
@@ -82,6 +86,7 @@ pub(crate) fn command() -> Command {
         .subcommand(group())
         .subcommand(member())
         .subcommand(backup::backup_arguments(governing("backup", "Back up one moment of the whole cluster while it serves")))
+        .subcommand(backups::command())
         .subcommand(backup::restore_arguments(governing("restore", "Load a backup into a cluster of any shape")))
 }
 
@@ -131,14 +136,6 @@ fn user() -> Command {
         .subcommand(governing("list", "List the users and their rules"))
         .subcommand(governing("set", "Create or change a user").args([&name, &rules, &password]))
         .subcommand(governing("delete", "Delete a user and close its connections").arg(name))
-}
-
-fn watch() -> Arg {
-    number("watch", "SECONDS")
-        .num_args(0..=1)
-        .require_equals(true)
-        .default_missing_value("2")
-        .help("Refresh at this interval (default 2) until interrupted")
 }
 
 fn epoch() -> Arg {

@@ -13,12 +13,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sunstar_metrics::causes::{self, SYMPTOM};
 use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
-use sunstar_metrics::{Problem, REMOVED};
+use sunstar_metrics::{Problem, REMOVED, exposure_text};
 
+use super::plan::exposures;
 use super::views::{Movement, all_groups};
 use super::watching::{Shown, interval, show};
 use crate::base::{GroupId, NodeId};
 use crate::io::{GroupMembers, GroupPlacement, GroupRefusal, PlacementView};
+use crate::placement::{Exposure, REPLICAS};
 use crate::server::cli::is_json;
 use crate::server::remote::asking::{Pauses, Unanswered};
 use crate::server::remote::http;
@@ -48,6 +50,8 @@ struct Findings {
     epoch: u64,
     groups: usize,
     nodes: usize,
+    /// What the loss of each zone would stop.
+    zones: Vec<Exposure>,
     /// What is not as it should be, one sentence each.
     troubles: Vec<Finding>,
     /// What the nodes report besides.
@@ -120,6 +124,7 @@ impl HealthCommand {
             epoch: view.epoch,
             groups: view.groups.len(),
             nodes: view.nodes.len(),
+            zones: view.outlook.as_ref().map(|it| exposures(it, &view)).unwrap_or_default(),
             troubles: troubles_of_nodes(&view, &self.master.liveness()?),
             has_master: true,
             roster: Roster::of(&view),
@@ -272,7 +277,7 @@ impl Findings {
     }
 
     fn shown(&self, as_json: bool) -> Shown {
-        let Self { epoch, groups, nodes, .. } = self;
+        let Self { epoch, groups, nodes, zones, .. } = self;
         let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.lines());
         let mut text = if as_json {
             let reported = |fail| {
@@ -281,7 +286,7 @@ impl Findings {
             let reasons: Vec<_> =
                 messages(&self.troubles).into_iter().chain(reported(true)).collect();
             let all = json!({
-                "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes,
+                "healthy": is_healthy, "epoch": epoch, "groups": groups, "nodes": nodes, "zones": zones,
                 "causes": causes, "reasons": reasons, "warnings": reported(false).collect::<Vec<_>>(),
             });
             format!("{all}\n")
@@ -295,6 +300,10 @@ impl Findings {
         };
         if !as_json && !warnings.is_empty() {
             text = format!("{text}warnings:\n  {}\n", warnings.join("\n  "));
+        }
+        if !as_json && !zones.is_empty() {
+            let lines: Vec<_> = zones.iter().map(exposure_text).collect();
+            text = format!("{text}zones:\n  {}\n", lines.join("\n  "));
         }
         Shown { text, trouble: None, code: u8::from(!is_healthy) }
     }
@@ -328,7 +337,13 @@ fn messages(findings: &[Finding]) -> Vec<String> {
 }
 
 fn troubles_of_nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Finding> {
-    let down = view.nodes.iter().filter(|node| !liveness.contains(&(node.node.0, true)));
+    // Nothing depends on a node that was replaced, so that is only a warning.
+    let is_replaced =
+        |node: NodeId| view.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&node));
+    let down = view
+        .nodes
+        .iter()
+        .filter(|it| !liveness.contains(&(it.node.0, true)) && !is_replaced(it.node));
     down.map(|node| node_down(node.node.0)).collect()
 }
 
@@ -342,9 +357,12 @@ fn troubles_of_group(
     placed: &GroupPlacement,
     members: &Result<GroupMembers, Unanswered>,
 ) -> Vec<Finding> {
-    let hosts = view.nodes.iter().filter(|node| !node.draining).count();
+    let wanted = view.outlook.as_ref().map_or(REPLICAS, |it| it.policy.replicas.into());
+    let replicas = wanted.min(view.nodes.iter().filter(|node| !node.draining).count());
     match members {
-        Ok(members) => rules::check_group(&LedGroup { members, intended: &placed.members, hosts }),
+        Ok(members) => {
+            rules::check_group(&LedGroup { members, intended: &placed.members, replicas })
+        }
         Err(why) => {
             let message = format!("{} has no leader that answers: {}", placed.group, why.text());
             vec![rules::NO_LEADER.finding(placed.group, message)]

@@ -1,12 +1,15 @@
 //! `sunstar ctl`: showing and changing a running cluster.
 
 mod arguments;
+mod backups;
 mod change;
 mod group;
 mod health;
 mod member;
 mod outcome;
+mod plan;
 mod status;
+mod usage;
 mod users;
 mod views;
 mod watching;
@@ -30,6 +33,9 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
         ("status", _) => Ok(status::status(matches)),
         ("backup", _) => backup::backup(matches),
         ("restore", _) => backup::restore(matches),
+        ("backups", _) => Ok(backups::run(matches)),
+        ("plan" | "policy" | "away" | "back" | "pin" | "unpin", _) => plan::run(name, matches),
+        ("usage", _) => Ok(usage::run(matches)),
         ("health", _) => Ok(HealthCommand::read(matches).run()),
         ("nodes" | "groups" | "shards" | "epochs", _) => Ok(ViewCommand::read(name, matches).run()),
         ("reload", _) => Ok(users::reload(matches)),

@@ -10,6 +10,7 @@ use crate::base::{GroupId, NodeId, slot_runs};
 use crate::io::{
     EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementOperation, PlacementView,
 };
+use crate::placement::Policy;
 use crate::server::cli::is_json;
 use crate::server::cli::table::aligned;
 use crate::server::remote::asking::Unanswered;
@@ -87,6 +88,10 @@ fn json(view: &PlacementView) -> String {
 fn nodes_json(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
     let mut all = serde_json::to_value(view).expect("a view is plain data");
     for node in all["nodes"].as_array_mut().into_iter().flatten() {
+        let zones = view.outlook.as_ref().map(|it| &it.policy.zones);
+        if let Some(zone) = node["node"].as_u64().and_then(|id| zones?.get(&NodeId(id))) {
+            node["zone"] = zone.clone().into();
+        }
         node["up"] = node["node"].as_u64().and_then(|id| is_up(id, liveness)).into();
     }
     format!("{all}\n")
@@ -96,7 +101,7 @@ fn is_up(node: u64, liveness: &[(u64, bool)]) -> Option<bool> {
     liveness.iter().find(|(id, _)| *id == node).map(|(_, up)| *up)
 }
 
-fn head(texts: &[&str]) -> Vec<String> {
+pub(super) fn head(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
@@ -110,20 +115,37 @@ fn nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
         "CLIENT ADDRESS",
         "PEER ADDRESS",
     ])];
+    let policy = view.outlook.as_ref().map(|it| it.policy.clone()).unwrap_or_default();
     for NodePlacement { node, client_address, peer_address, draining } in &view.nodes {
         let count =
             |is_so: &dyn Fn(&&GroupPlacement) -> bool| all_groups(view).filter(is_so).count();
         rows.push(vec![
             node.to_string(),
             is_up(node.0, liveness).map_or("-", |up| if up { "yes" } else { "no" }).to_owned(),
-            if *draining { "draining" } else { "serving" }.to_owned(),
+            state(*node, *draining, &policy).to_owned(),
             count(&|group| group.members.contains(node)).to_string(),
             count(&|group| leaders(group).contains(node)).to_string(),
             client_address.clone(),
             peer_address.clone(),
         ]);
     }
+    if !policy.zones.is_empty() {
+        let zones =
+            view.nodes.iter().map(|it| policy.zones.get(&it.node).map_or("-", String::as_str));
+        rows.iter_mut()
+            .zip(["ZONE"].into_iter().chain(zones))
+            .for_each(|(row, zone)| row.push(zone.to_owned()));
+    }
     format!("epoch {}\n\n{}", view.epoch, aligned(&rows))
+}
+
+fn state(node: NodeId, is_draining: bool, policy: &Policy) -> &'static str {
+    match (is_draining, policy.lost.contains(&node), policy.away.contains(&node)) {
+        (true, ..) => "draining",
+        (_, true, _) => "replaced",
+        (.., true) => "away",
+        _ => "serving",
+    }
 }
 
 /// The groups, and how far each is.
@@ -274,7 +296,7 @@ pub(super) fn named(nodes: &[NodeId]) -> String {
 /// `2026-11-23T20:15:00Z`, of ms since 1970.
 ///
 /// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`.
-fn utc(ms: u64) -> String {
+pub(super) fn utc(ms: u64) -> String {
     let (days, second) = (ms / 86_400_000, ms / 1_000 % 86_400);
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
@@ -315,6 +337,8 @@ pub(super) mod tests {
             ..GroupPlacement::default()
         };
         let mut view = PlacementView {
+            outlook: None,
+            backups: None,
             forecast: None,
             epoch: 7,
             nodes: vec![node(1), node(2)],

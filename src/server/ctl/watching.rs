@@ -4,8 +4,9 @@ use std::io::{IsTerminal, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::ArgMatches;
+use clap::{Arg, ArgMatches};
 
+use crate::server::cli::number;
 use crate::server::remote::asking::Unanswered;
 
 /// What is to be shown.
@@ -25,6 +26,15 @@ impl Shown {
         let text = if as_json { format!("{}\n", why.json()) } else { String::new() };
         Self { text, trouble: Some(why.text()), code: why.code() }
     }
+}
+
+/// The flag that [`interval`] reads.
+pub(super) fn watch() -> Arg {
+    number("watch", "SECONDS")
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_missing_value("2")
+        .help("Refresh at this interval (default 2) until interrupted")
 }
 
 /// How often to show it, if more than once.

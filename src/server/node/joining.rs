@@ -176,7 +176,9 @@ impl Asking<'_> {
     /// Has the shard master list this node.
     fn add(&self) -> Result<PlacementView, Unanswered> {
         let NodeInfo { id, client_address, peer_address } = self.joining.node.clone();
-        let operation = PlacementOperation::AddNode { node: id, client_address, peer_address };
+        let zone = self.joining.zone.clone();
+        let operation =
+            PlacementOperation::AddNode { node: id, client_address, peer_address, zone };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");
         ask(&self.joining.through, "/placement", &body, ANSWER_TIME)
     }

@@ -8,7 +8,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use super::reloading::Running;
 use super::{first_contact, joining, logging};
-use crate::io::{self, Exporter, NodeConfig, Reloader};
+use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader};
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
@@ -43,7 +43,7 @@ pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
 pub(crate) fn run(
     file: Option<PathBuf>,
     matches: &ArgMatches,
-    exporter: Exporter,
+    (exporter, archiver): (Exporter, Archiver),
 ) -> Result<ExitCode, Failure> {
     let machine = Machine::look();
     let layers = sources::gather(file.as_deref(), matches)?;
@@ -73,7 +73,13 @@ pub(crate) fn run(
         Membership::Joining(joining) => joining::join(config, joining)?,
     };
     io::run_skipping(
-        NodeConfig { security, reloader, exporter: Some(exporter), ..node },
+        NodeConfig {
+            security,
+            reloader,
+            exporter: Some(exporter),
+            archiver: Some(archiver),
+            ..node
+        },
         &config.settings.skip_commands,
     )
     .map_err(Failure::failed)?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 
 use super::http;
-use crate::io::GroupRefusal;
+use crate::io::{GroupReason, GroupRefusal};
 use crate::server::failure::Failure;
 
 /// Between two questions while waiting.
@@ -54,6 +54,19 @@ pub(crate) fn answer_of<T: DeserializeOwned>(
 }
 
 impl Unanswered {
+    /// A part of an answer that a cluster has only from version 5 on.
+    pub(crate) fn need_version_5<T>(part: Option<T>) -> Result<T, Self> {
+        part.ok_or_else(|| {
+            let (message, remedy) =
+                ("this needs version 5 of the cluster", "finish the upgrade of all nodes");
+            Self::Refused(GroupRefusal {
+                reason: GroupReason::Refused,
+                message: message.into(),
+                remedy: remedy.into(),
+            })
+        })
+    }
+
     pub(crate) fn text(&self) -> String {
         let (message, remedy) = match self {
             Self::Silent(cause) => (cause.as_str(), ASK_ANOTHER),

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use sunstar_base::collections::ColdSort;
@@ -14,7 +15,7 @@ use super::{http, status};
 use crate::base::{GroupId, Incarnation, NodeId};
 use crate::io::{
     GroupMembers, GroupOperation, GroupReason, PlacementOperation, PlacementView, Replacement,
-    UserOperation,
+    Roster, UserOperation,
 };
 use crate::server::cli::{self, output};
 
@@ -85,6 +86,42 @@ impl Master {
                 answer => return answer,
             }
         }
+    }
+
+    /// Asks for a change, and takes it for done if it is so already.
+    ///
+    /// # Errors
+    /// As `ask`.
+    pub(crate) fn ensure(
+        &self,
+        operation: &PlacementOperation,
+    ) -> Result<PlacementView, Unanswered> {
+        match self.ask(operation) {
+            Err(why) if why.is(GroupReason::NoChange) => {
+                eprintln!("nothing to do: the cluster is already in that state");
+                self.view()
+            }
+            answer => answer,
+        }
+    }
+
+    /// The answer of any node at a path.
+    ///
+    /// # Errors
+    /// If nobody answers, or it is refused.
+    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
+        self.any(
+            |address| answer_of(address, http::get(address, path, PATIENCE)),
+            Unanswered::may_pass,
+        )
+    }
+
+    /// The users and settings.
+    ///
+    /// # Errors
+    /// As `get`.
+    pub(crate) fn roster(&self) -> Result<Roster, Unanswered> {
+        self.get("/users")
     }
 
     /// Everything as it is now.

@@ -73,7 +73,7 @@ impl SlotTables {
     /// A key was used so, elsewhere.
     pub fn set_use(&self, at: Located, name: Name<'_>, known: Use) {
         self.with_use(at, name, |uses, position, now_ms| {
-            uses.set(at.slot, position, known, now_ms)
+            uses.set(at.slot, position, known, now_ms);
         });
     }
 

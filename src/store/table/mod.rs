@@ -47,7 +47,7 @@ pub enum Table {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sums {
     /// Bytes of keys and values, with a fixed overhead for each key.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The sum of the hashes of all values, versions and expiries, each under its key: equal content, equal
     /// sum, whatever the order.
     pub content: u64,

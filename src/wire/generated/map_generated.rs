@@ -13,10 +13,10 @@ pub mod map {
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_LAYOUT_KIND: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_LAYOUT_KIND: u8 = 6;
+pub const ENUM_MAX_LAYOUT_KIND: u8 = 7;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_LAYOUT_KIND: [LayoutKind; 7] = [
+pub const ENUM_VALUES_LAYOUT_KIND: [LayoutKind; 8] = [
   LayoutKind::Manual,
   LayoutKind::New,
   LayoutKind::Gathered,
@@ -24,6 +24,7 @@ pub const ENUM_VALUES_LAYOUT_KIND: [LayoutKind; 7] = [
   LayoutKind::Widened,
   LayoutKind::Spread,
   LayoutKind::Outgrown,
+  LayoutKind::Balanced,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -38,9 +39,10 @@ impl LayoutKind {
   pub const Widened: Self = Self(4);
   pub const Spread: Self = Self(5);
   pub const Outgrown: Self = Self(6);
+  pub const Balanced: Self = Self(7);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 6;
+  pub const ENUM_MAX: u8 = 7;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Manual,
     Self::New,
@@ -49,6 +51,7 @@ impl LayoutKind {
     Self::Widened,
     Self::Spread,
     Self::Outgrown,
+    Self::Balanced,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -60,6 +63,7 @@ impl LayoutKind {
       Self::Widened => Some("Widened"),
       Self::Spread => Some("Spread"),
       Self::Outgrown => Some("Outgrown"),
+      Self::Balanced => Some("Balanced"),
       _ => None,
     }
   }
@@ -115,12 +119,108 @@ impl<'a> ::flatbuffers::Verifiable for LayoutKind {
 
 impl ::flatbuffers::SimpleToVerifyInSlice for LayoutKind {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MIN_ORDER: u8 = 0;
+pub const ENUM_MIN_STEP_KIND: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_ORDER: u8 = 11;
+pub const ENUM_MAX_STEP_KIND: u8 = 4;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_ORDER: [Order; 12] = [
+pub const ENUM_VALUES_STEP_KIND: [StepKind; 5] = [
+  StepKind::Place,
+  StepKind::Welcome,
+  StepKind::AddGroup,
+  StepKind::MoveSlots,
+  StepKind::Lead,
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[repr(transparent)]
+pub struct StepKind(pub u8);
+#[allow(non_upper_case_globals)]
+impl StepKind {
+  pub const Place: Self = Self(0);
+  pub const Welcome: Self = Self(1);
+  pub const AddGroup: Self = Self(2);
+  pub const MoveSlots: Self = Self(3);
+  pub const Lead: Self = Self(4);
+
+  pub const ENUM_MIN: u8 = 0;
+  pub const ENUM_MAX: u8 = 4;
+  pub const ENUM_VALUES: &'static [Self] = &[
+    Self::Place,
+    Self::Welcome,
+    Self::AddGroup,
+    Self::MoveSlots,
+    Self::Lead,
+  ];
+  /// Returns the variant's name or "" if unknown.
+  pub fn variant_name(self) -> Option<&'static str> {
+    match self {
+      Self::Place => Some("Place"),
+      Self::Welcome => Some("Welcome"),
+      Self::AddGroup => Some("AddGroup"),
+      Self::MoveSlots => Some("MoveSlots"),
+      Self::Lead => Some("Lead"),
+      _ => None,
+    }
+  }
+}
+impl ::core::fmt::Debug for StepKind {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    if let Some(name) = self.variant_name() {
+      f.write_str(name)
+    } else {
+      f.write_fmt(format_args!("<UNKNOWN {:?}>", self.0))
+    }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for StepKind {
+  type Inner = Self;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    let b = unsafe { ::flatbuffers::read_scalar_at::<u8>(buf, loc) };
+    Self(b)
+  }
+}
+
+impl ::flatbuffers::Push for StepKind {
+    type Output = StepKind;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        unsafe { ::flatbuffers::emplace_scalar::<u8>(dst, self.0) };
+    }
+}
+
+impl ::flatbuffers::EndianScalar for StepKind {
+  type Scalar = u8;
+  #[inline]
+  fn to_little_endian(self) -> u8 {
+    self.0.to_le()
+  }
+  #[inline]
+  #[allow(clippy::wrong_self_convention)]
+  fn from_little_endian(v: u8) -> Self {
+    let b = u8::from_le(v);
+    Self(b)
+  }
+}
+
+impl<'a> ::flatbuffers::Verifiable for StepKind {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    u8::run_verifier(v, pos)
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for StepKind {}
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MIN_ORDER: u8 = 0;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+pub const ENUM_MAX_ORDER: u8 = 14;
+#[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
+#[allow(non_camel_case_types)]
+pub const ENUM_VALUES_ORDER: [Order; 15] = [
   Order::NONE,
   Order::Join,
   Order::Leave,
@@ -133,6 +233,9 @@ pub const ENUM_VALUES_ORDER: [Order; 12] = [
   Order::SetMembers,
   Order::SetLeader,
   Order::Arrange,
+  Order::SetPolicy,
+  Order::Step,
+  Order::ChangeCatalogue,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -152,9 +255,12 @@ impl Order {
   pub const SetMembers: Self = Self(9);
   pub const SetLeader: Self = Self(10);
   pub const Arrange: Self = Self(11);
+  pub const SetPolicy: Self = Self(12);
+  pub const Step: Self = Self(13);
+  pub const ChangeCatalogue: Self = Self(14);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 11;
+  pub const ENUM_MAX: u8 = 14;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::NONE,
     Self::Join,
@@ -168,6 +274,9 @@ impl Order {
     Self::SetMembers,
     Self::SetLeader,
     Self::Arrange,
+    Self::SetPolicy,
+    Self::Step,
+    Self::ChangeCatalogue,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -184,6 +293,9 @@ impl Order {
       Self::SetMembers => Some("SetMembers"),
       Self::SetLeader => Some("SetLeader"),
       Self::Arrange => Some("Arrange"),
+      Self::SetPolicy => Some("SetPolicy"),
+      Self::Step => Some("Step"),
+      Self::ChangeCatalogue => Some("ChangeCatalogue"),
       _ => None,
     }
   }
@@ -243,10 +355,10 @@ pub struct OrderUnionTableOffset {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_REFUSAL: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_REFUSAL: u8 = 16;
+pub const ENUM_MAX_REFUSAL: u8 = 17;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_REFUSAL: [Refusal; 17] = [
+pub const ENUM_VALUES_REFUSAL: [Refusal; 18] = [
   Refusal::None,
   Refusal::NoChange,
   Refusal::MetaGroup,
@@ -264,6 +376,7 @@ pub const ENUM_VALUES_REFUSAL: [Refusal; 17] = [
   Refusal::NotDrained,
   Refusal::TooManyLanes,
   Refusal::Recovering,
+  Refusal::Replicas,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -288,9 +401,10 @@ impl Refusal {
   pub const NotDrained: Self = Self(14);
   pub const TooManyLanes: Self = Self(15);
   pub const Recovering: Self = Self(16);
+  pub const Replicas: Self = Self(17);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 16;
+  pub const ENUM_MAX: u8 = 17;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::None,
     Self::NoChange,
@@ -309,6 +423,7 @@ impl Refusal {
     Self::NotDrained,
     Self::TooManyLanes,
     Self::Recovering,
+    Self::Replicas,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -330,6 +445,7 @@ impl Refusal {
       Self::NotDrained => Some("NotDrained"),
       Self::TooManyLanes => Some("TooManyLanes"),
       Self::Recovering => Some("Recovering"),
+      Self::Replicas => Some("Replicas"),
       _ => None,
     }
   }
@@ -387,10 +503,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for Refusal {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_REASON: u8 = 1;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_REASON: u8 = 12;
+pub const ENUM_MAX_REASON: u8 = 14;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_REASON: [Reason; 12] = [
+pub const ENUM_VALUES_REASON: [Reason; 14] = [
   Reason::Join,
   Reason::Leave,
   Reason::Move,
@@ -403,6 +519,8 @@ pub const ENUM_VALUES_REASON: [Reason; 12] = [
   Reason::SetLeader,
   Reason::Recover,
   Reason::Arrange,
+  Reason::Policy,
+  Reason::Step,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -422,9 +540,11 @@ impl Reason {
   pub const SetLeader: Self = Self(10);
   pub const Recover: Self = Self(11);
   pub const Arrange: Self = Self(12);
+  pub const Policy: Self = Self(13);
+  pub const Step: Self = Self(14);
 
   pub const ENUM_MIN: u8 = 1;
-  pub const ENUM_MAX: u8 = 12;
+  pub const ENUM_MAX: u8 = 14;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Join,
     Self::Leave,
@@ -438,6 +558,8 @@ impl Reason {
     Self::SetLeader,
     Self::Recover,
     Self::Arrange,
+    Self::Policy,
+    Self::Step,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -454,6 +576,8 @@ impl Reason {
       Self::SetLeader => Some("SetLeader"),
       Self::Recover => Some("Recover"),
       Self::Arrange => Some("Arrange"),
+      Self::Policy => Some("Policy"),
+      Self::Step => Some("Step"),
       _ => None,
     }
   }
@@ -2092,6 +2216,7 @@ impl<'a> ::flatbuffers::Follow<'a> for AddNode<'a> {
 
 impl<'a> AddNode<'a> {
   pub const VT_NODE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_ZONE: ::flatbuffers::VOffsetT = 6;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2103,6 +2228,7 @@ impl<'a> AddNode<'a> {
     args: &'args AddNodeArgs<'args>
   ) -> ::flatbuffers::WIPOffset<AddNode<'bldr>> {
     let mut builder = AddNodeBuilder::new(_fbb);
+    if let Some(x) = args.zone { builder.add_zone(x); }
     if let Some(x) = args.node { builder.add_node(x); }
     builder.finish()
   }
@@ -2115,6 +2241,13 @@ impl<'a> AddNode<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Node>>(AddNode::VT_NODE, None).unwrap()}
   }
+  #[inline]
+  pub fn zone(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(AddNode::VT_ZONE, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for AddNode<'_> {
@@ -2124,18 +2257,21 @@ impl ::flatbuffers::Verifiable for AddNode<'_> {
   ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
     v.visit_table(pos)?
      .visit_field::<::flatbuffers::ForwardsUOffset<Node>>("node", Self::VT_NODE, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("zone", Self::VT_ZONE, false)?
      .finish();
     Ok(())
   }
 }
 pub struct AddNodeArgs<'a> {
     pub node: Option<::flatbuffers::WIPOffset<Node<'a>>>,
+    pub zone: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for AddNodeArgs<'a> {
   #[inline]
   fn default() -> Self {
     AddNodeArgs {
       node: None, // required field
+      zone: None,
     }
   }
 }
@@ -2148,6 +2284,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> AddNodeBuilder<'a, 'b, A> {
   #[inline]
   pub fn add_node(&mut self, node: ::flatbuffers::WIPOffset<Node<'b >>) {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Node>>(AddNode::VT_NODE, node);
+  }
+  #[inline]
+  pub fn add_zone(&mut self, zone: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(AddNode::VT_ZONE, zone);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> AddNodeBuilder<'a, 'b, A> {
@@ -2169,6 +2309,7 @@ impl ::core::fmt::Debug for AddNode<'_> {
   fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
     let mut ds = f.debug_struct("AddNode");
       ds.field("node", &self.node());
+      ds.field("zone", &self.zone());
       ds.finish()
   }
 }
@@ -2896,6 +3037,1226 @@ impl ::core::fmt::Debug for Arrange<'_> {
       ds.finish()
   }
 }
+pub enum ChoicesOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Choices<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Choices<'a> {
+  type Inner = Choices<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Choices<'a> {
+  pub const VT_REPLICAS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_REPLACE_AFTER_S: ::flatbuffers::VOffsetT = 6;
+  pub const VT_BALANCES: ::flatbuffers::VOffsetT = 8;
+  pub const VT_IS_PAUSED: ::flatbuffers::VOffsetT = 10;
+  pub const VT_LEADER_ZONE: ::flatbuffers::VOffsetT = 12;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Choices { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChoicesArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Choices<'bldr>> {
+    let mut builder = ChoicesBuilder::new(_fbb);
+    if let Some(x) = args.leader_zone { builder.add_leader_zone(x); }
+    if let Some(x) = args.replace_after_s { builder.add_replace_after_s(x); }
+    if let Some(x) = args.is_paused { builder.add_is_paused(x); }
+    if let Some(x) = args.balances { builder.add_balances(x); }
+    if let Some(x) = args.replicas { builder.add_replicas(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn replicas(&self) -> Option<u8> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(Choices::VT_REPLICAS, None)}
+  }
+  #[inline]
+  pub fn replace_after_s(&self) -> Option<u32> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Choices::VT_REPLACE_AFTER_S, None)}
+  }
+  #[inline]
+  pub fn balances(&self) -> Option<bool> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Choices::VT_BALANCES, None)}
+  }
+  #[inline]
+  pub fn is_paused(&self) -> Option<bool> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Choices::VT_IS_PAUSED, None)}
+  }
+  #[inline]
+  pub fn leader_zone(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Choices::VT_LEADER_ZONE, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Choices<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u8>("replicas", Self::VT_REPLICAS, false)?
+     .visit_field::<u32>("replace_after_s", Self::VT_REPLACE_AFTER_S, false)?
+     .visit_field::<bool>("balances", Self::VT_BALANCES, false)?
+     .visit_field::<bool>("is_paused", Self::VT_IS_PAUSED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("leader_zone", Self::VT_LEADER_ZONE, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChoicesArgs<'a> {
+    pub replicas: Option<u8>,
+    pub replace_after_s: Option<u32>,
+    pub balances: Option<bool>,
+    pub is_paused: Option<bool>,
+    pub leader_zone: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ChoicesArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChoicesArgs {
+      replicas: None,
+      replace_after_s: None,
+      balances: None,
+      is_paused: None,
+      leader_zone: None,
+    }
+  }
+}
+
+pub struct ChoicesBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChoicesBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_replicas(&mut self, replicas: u8) {
+    self.fbb_.push_slot_always::<u8>(Choices::VT_REPLICAS, replicas);
+  }
+  #[inline]
+  pub fn add_replace_after_s(&mut self, replace_after_s: u32) {
+    self.fbb_.push_slot_always::<u32>(Choices::VT_REPLACE_AFTER_S, replace_after_s);
+  }
+  #[inline]
+  pub fn add_balances(&mut self, balances: bool) {
+    self.fbb_.push_slot_always::<bool>(Choices::VT_BALANCES, balances);
+  }
+  #[inline]
+  pub fn add_is_paused(&mut self, is_paused: bool) {
+    self.fbb_.push_slot_always::<bool>(Choices::VT_IS_PAUSED, is_paused);
+  }
+  #[inline]
+  pub fn add_leader_zone(&mut self, leader_zone: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Choices::VT_LEADER_ZONE, leader_zone);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChoicesBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChoicesBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Choices<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Choices<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Choices");
+      ds.field("replicas", &self.replicas());
+      ds.field("replace_after_s", &self.replace_after_s());
+      ds.field("balances", &self.balances());
+      ds.field("is_paused", &self.is_paused());
+      ds.field("leader_zone", &self.leader_zone());
+      ds.finish()
+  }
+}
+pub enum ZoneOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Zone<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Zone<'a> {
+  type Inner = Zone<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Zone<'a> {
+  pub const VT_NODE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NAME: ::flatbuffers::VOffsetT = 6;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Zone { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ZoneArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Zone<'bldr>> {
+    let mut builder = ZoneBuilder::new(_fbb);
+    builder.add_node(args.node);
+    if let Some(x) = args.name { builder.add_name(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn node(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Zone::VT_NODE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn name(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Zone::VT_NAME, None).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Zone<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("node", Self::VT_NODE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("name", Self::VT_NAME, true)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ZoneArgs<'a> {
+    pub node: u64,
+    pub name: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ZoneArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ZoneArgs {
+      node: 0,
+      name: None, // required field
+    }
+  }
+}
+
+pub struct ZoneBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ZoneBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_node(&mut self, node: u64) {
+    self.fbb_.push_slot::<u64>(Zone::VT_NODE, node, 0);
+  }
+  #[inline]
+  pub fn add_name(&mut self, name: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Zone::VT_NAME, name);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ZoneBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ZoneBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Zone<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, Zone::VT_NAME,"name");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Zone<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Zone");
+      ds.field("node", &self.node());
+      ds.field("name", &self.name());
+      ds.finish()
+  }
+}
+pub enum SetPolicyOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct SetPolicy<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for SetPolicy<'a> {
+  type Inner = SetPolicy<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> SetPolicy<'a> {
+  pub const VT_CHOICES: ::flatbuffers::VOffsetT = 4;
+  pub const VT_ARE_FLAGS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_ZONES: ::flatbuffers::VOffsetT = 8;
+  pub const VT_AWAY: ::flatbuffers::VOffsetT = 10;
+  pub const VT_BACK: ::flatbuffers::VOffsetT = 12;
+  pub const VT_PINNED: ::flatbuffers::VOffsetT = 14;
+  pub const VT_RELEASED: ::flatbuffers::VOffsetT = 16;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    SetPolicy { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args SetPolicyArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<SetPolicy<'bldr>> {
+    let mut builder = SetPolicyBuilder::new(_fbb);
+    if let Some(x) = args.released { builder.add_released(x); }
+    if let Some(x) = args.pinned { builder.add_pinned(x); }
+    if let Some(x) = args.back { builder.add_back(x); }
+    if let Some(x) = args.away { builder.add_away(x); }
+    if let Some(x) = args.zones { builder.add_zones(x); }
+    if let Some(x) = args.choices { builder.add_choices(x); }
+    builder.add_are_flags(args.are_flags);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn choices(&self) -> Option<Choices<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Choices>>(SetPolicy::VT_CHOICES, None)}
+  }
+  #[inline]
+  pub fn are_flags(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(SetPolicy::VT_ARE_FLAGS, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn zones(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Zone<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Zone>>>>(SetPolicy::VT_ZONES, None)}
+  }
+  #[inline]
+  pub fn away(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(SetPolicy::VT_AWAY, None)}
+  }
+  #[inline]
+  pub fn back(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(SetPolicy::VT_BACK, None)}
+  }
+  #[inline]
+  pub fn pinned(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(SetPolicy::VT_PINNED, None)}
+  }
+  #[inline]
+  pub fn released(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(SetPolicy::VT_RELEASED, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for SetPolicy<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Choices>>("choices", Self::VT_CHOICES, false)?
+     .visit_field::<bool>("are_flags", Self::VT_ARE_FLAGS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Zone>>>>("zones", Self::VT_ZONES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("away", Self::VT_AWAY, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("back", Self::VT_BACK, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("pinned", Self::VT_PINNED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("released", Self::VT_RELEASED, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct SetPolicyArgs<'a> {
+    pub choices: Option<::flatbuffers::WIPOffset<Choices<'a>>>,
+    pub are_flags: bool,
+    pub zones: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Zone<'a>>>>>,
+    pub away: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub back: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub pinned: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub released: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+}
+impl<'a> Default for SetPolicyArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    SetPolicyArgs {
+      choices: None,
+      are_flags: false,
+      zones: None,
+      away: None,
+      back: None,
+      pinned: None,
+      released: None,
+    }
+  }
+}
+
+pub struct SetPolicyBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> SetPolicyBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_choices(&mut self, choices: ::flatbuffers::WIPOffset<Choices<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Choices>>(SetPolicy::VT_CHOICES, choices);
+  }
+  #[inline]
+  pub fn add_are_flags(&mut self, are_flags: bool) {
+    self.fbb_.push_slot::<bool>(SetPolicy::VT_ARE_FLAGS, are_flags, false);
+  }
+  #[inline]
+  pub fn add_zones(&mut self, zones: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Zone<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SetPolicy::VT_ZONES, zones);
+  }
+  #[inline]
+  pub fn add_away(&mut self, away: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SetPolicy::VT_AWAY, away);
+  }
+  #[inline]
+  pub fn add_back(&mut self, back: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SetPolicy::VT_BACK, back);
+  }
+  #[inline]
+  pub fn add_pinned(&mut self, pinned: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SetPolicy::VT_PINNED, pinned);
+  }
+  #[inline]
+  pub fn add_released(&mut self, released: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(SetPolicy::VT_RELEASED, released);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> SetPolicyBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    SetPolicyBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<SetPolicy<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for SetPolicy<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("SetPolicy");
+      ds.field("choices", &self.choices());
+      ds.field("are_flags", &self.are_flags());
+      ds.field("zones", &self.zones());
+      ds.field("away", &self.away());
+      ds.field("back", &self.back());
+      ds.field("pinned", &self.pinned());
+      ds.field("released", &self.released());
+      ds.finish()
+  }
+}
+pub enum StepOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Step<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Step<'a> {
+  type Inner = Step<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Step<'a> {
+  pub const VT_KIND: ::flatbuffers::VOffsetT = 4;
+  pub const VT_EPOCH: ::flatbuffers::VOffsetT = 6;
+  pub const VT_WHY: ::flatbuffers::VOffsetT = 8;
+  pub const VT_GROUPS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_NODES: ::flatbuffers::VOffsetT = 12;
+  pub const VT_INCARNATIONS: ::flatbuffers::VOffsetT = 14;
+  pub const VT_GROUP: ::flatbuffers::VOffsetT = 16;
+  pub const VT_TO: ::flatbuffers::VOffsetT = 18;
+  pub const VT_NODE: ::flatbuffers::VOffsetT = 20;
+  pub const VT_SLOTS: ::flatbuffers::VOffsetT = 22;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Step { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args StepArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Step<'bldr>> {
+    let mut builder = StepBuilder::new(_fbb);
+    builder.add_node(args.node);
+    builder.add_epoch(args.epoch);
+    if let Some(x) = args.slots { builder.add_slots(x); }
+    builder.add_to(args.to);
+    builder.add_group(args.group);
+    if let Some(x) = args.incarnations { builder.add_incarnations(x); }
+    if let Some(x) = args.nodes { builder.add_nodes(x); }
+    if let Some(x) = args.groups { builder.add_groups(x); }
+    if let Some(x) = args.why { builder.add_why(x); }
+    builder.add_kind(args.kind);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn kind(&self) -> StepKind {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<StepKind>(Step::VT_KIND, Some(StepKind::Place)).unwrap()}
+  }
+  #[inline]
+  pub fn epoch(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Step::VT_EPOCH, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn why(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Step::VT_WHY, None).unwrap()}
+  }
+  #[inline]
+  pub fn groups(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<SetMembers<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<SetMembers>>>>(Step::VT_GROUPS, None)}
+  }
+  #[inline]
+  pub fn nodes(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(Step::VT_NODES, None)}
+  }
+  #[inline]
+  pub fn incarnations(&self) -> Option<::flatbuffers::Vector<'a, Identity>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Identity>>>(Step::VT_INCARNATIONS, None)}
+  }
+  #[inline]
+  pub fn group(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Step::VT_GROUP, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn to(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Step::VT_TO, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn node(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Step::VT_NODE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn slots(&self) -> Option<::flatbuffers::Vector<'a, Slots>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Slots>>>(Step::VT_SLOTS, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Step<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<StepKind>("kind", Self::VT_KIND, false)?
+     .visit_field::<u64>("epoch", Self::VT_EPOCH, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("why", Self::VT_WHY, true)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<SetMembers>>>>("groups", Self::VT_GROUPS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("nodes", Self::VT_NODES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Identity>>>("incarnations", Self::VT_INCARNATIONS, false)?
+     .visit_field::<u32>("group", Self::VT_GROUP, false)?
+     .visit_field::<u32>("to", Self::VT_TO, false)?
+     .visit_field::<u64>("node", Self::VT_NODE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Slots>>>("slots", Self::VT_SLOTS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct StepArgs<'a> {
+    pub kind: StepKind,
+    pub epoch: u64,
+    pub why: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub groups: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<SetMembers<'a>>>>>,
+    pub nodes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub incarnations: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Identity>>>,
+    pub group: u32,
+    pub to: u32,
+    pub node: u64,
+    pub slots: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Slots>>>,
+}
+impl<'a> Default for StepArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    StepArgs {
+      kind: StepKind::Place,
+      epoch: 0,
+      why: None, // required field
+      groups: None,
+      nodes: None,
+      incarnations: None,
+      group: 0,
+      to: 0,
+      node: 0,
+      slots: None,
+    }
+  }
+}
+
+pub struct StepBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> StepBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_kind(&mut self, kind: StepKind) {
+    self.fbb_.push_slot::<StepKind>(Step::VT_KIND, kind, StepKind::Place);
+  }
+  #[inline]
+  pub fn add_epoch(&mut self, epoch: u64) {
+    self.fbb_.push_slot::<u64>(Step::VT_EPOCH, epoch, 0);
+  }
+  #[inline]
+  pub fn add_why(&mut self, why: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_WHY, why);
+  }
+  #[inline]
+  pub fn add_groups(&mut self, groups: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<SetMembers<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_GROUPS, groups);
+  }
+  #[inline]
+  pub fn add_nodes(&mut self, nodes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_NODES, nodes);
+  }
+  #[inline]
+  pub fn add_incarnations(&mut self, incarnations: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , Identity>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_INCARNATIONS, incarnations);
+  }
+  #[inline]
+  pub fn add_group(&mut self, group: u32) {
+    self.fbb_.push_slot::<u32>(Step::VT_GROUP, group, 0);
+  }
+  #[inline]
+  pub fn add_to(&mut self, to: u32) {
+    self.fbb_.push_slot::<u32>(Step::VT_TO, to, 0);
+  }
+  #[inline]
+  pub fn add_node(&mut self, node: u64) {
+    self.fbb_.push_slot::<u64>(Step::VT_NODE, node, 0);
+  }
+  #[inline]
+  pub fn add_slots(&mut self, slots: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , Slots>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Step::VT_SLOTS, slots);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> StepBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    StepBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Step<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, Step::VT_WHY,"why");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Step<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Step");
+      ds.field("kind", &self.kind());
+      ds.field("epoch", &self.epoch());
+      ds.field("why", &self.why());
+      ds.field("groups", &self.groups());
+      ds.field("nodes", &self.nodes());
+      ds.field("incarnations", &self.incarnations());
+      ds.field("group", &self.group());
+      ds.field("to", &self.to());
+      ds.field("node", &self.node());
+      ds.field("slots", &self.slots());
+      ds.finish()
+  }
+}
+pub enum ScheduleOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Schedule<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Schedule<'a> {
+  type Inner = Schedule<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Schedule<'a> {
+  pub const VT_TO: ::flatbuffers::VOffsetT = 4;
+  pub const VT_EVERY_S: ::flatbuffers::VOffsetT = 6;
+  pub const VT_KEEP: ::flatbuffers::VOffsetT = 8;
+  pub const VT_KEEP_S: ::flatbuffers::VOffsetT = 10;
+  pub const VT_SINCE_MS: ::flatbuffers::VOffsetT = 12;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Schedule { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ScheduleArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Schedule<'bldr>> {
+    let mut builder = ScheduleBuilder::new(_fbb);
+    builder.add_since_ms(args.since_ms);
+    builder.add_keep_s(args.keep_s);
+    builder.add_keep(args.keep);
+    builder.add_every_s(args.every_s);
+    if let Some(x) = args.to { builder.add_to(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn to(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Schedule::VT_TO, None).unwrap()}
+  }
+  #[inline]
+  pub fn every_s(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Schedule::VT_EVERY_S, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn keep(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Schedule::VT_KEEP, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn keep_s(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Schedule::VT_KEEP_S, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn since_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Schedule::VT_SINCE_MS, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Schedule<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("to", Self::VT_TO, true)?
+     .visit_field::<u32>("every_s", Self::VT_EVERY_S, false)?
+     .visit_field::<u32>("keep", Self::VT_KEEP, false)?
+     .visit_field::<u32>("keep_s", Self::VT_KEEP_S, false)?
+     .visit_field::<u64>("since_ms", Self::VT_SINCE_MS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ScheduleArgs<'a> {
+    pub to: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub every_s: u32,
+    pub keep: u32,
+    pub keep_s: u32,
+    pub since_ms: u64,
+}
+impl<'a> Default for ScheduleArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ScheduleArgs {
+      to: None, // required field
+      every_s: 0,
+      keep: 0,
+      keep_s: 0,
+      since_ms: 0,
+    }
+  }
+}
+
+pub struct ScheduleBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScheduleBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_to(&mut self, to: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Schedule::VT_TO, to);
+  }
+  #[inline]
+  pub fn add_every_s(&mut self, every_s: u32) {
+    self.fbb_.push_slot::<u32>(Schedule::VT_EVERY_S, every_s, 0);
+  }
+  #[inline]
+  pub fn add_keep(&mut self, keep: u32) {
+    self.fbb_.push_slot::<u32>(Schedule::VT_KEEP, keep, 0);
+  }
+  #[inline]
+  pub fn add_keep_s(&mut self, keep_s: u32) {
+    self.fbb_.push_slot::<u32>(Schedule::VT_KEEP_S, keep_s, 0);
+  }
+  #[inline]
+  pub fn add_since_ms(&mut self, since_ms: u64) {
+    self.fbb_.push_slot::<u64>(Schedule::VT_SINCE_MS, since_ms, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScheduleBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ScheduleBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Schedule<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, Schedule::VT_TO,"to");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Schedule<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Schedule");
+      ds.field("to", &self.to());
+      ds.field("every_s", &self.every_s());
+      ds.field("keep", &self.keep());
+      ds.field("keep_s", &self.keep_s());
+      ds.field("since_ms", &self.since_ms());
+      ds.finish()
+  }
+}
+pub enum BackupOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Backup<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Backup<'a> {
+  type Inner = Backup<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Backup<'a> {
+  pub const VT_LOCATION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NODE: ::flatbuffers::VOffsetT = 6;
+  pub const VT_CUT_MS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_BYTES: ::flatbuffers::VOffsetT = 10;
+  pub const VT_FOLLOWS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_BEGUN_MS: ::flatbuffers::VOffsetT = 14;
+  pub const VT_NOTED_MS: ::flatbuffers::VOffsetT = 16;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Backup { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args BackupArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Backup<'bldr>> {
+    let mut builder = BackupBuilder::new(_fbb);
+    builder.add_noted_ms(args.noted_ms);
+    builder.add_begun_ms(args.begun_ms);
+    builder.add_bytes(args.bytes);
+    if let Some(x) = args.cut_ms { builder.add_cut_ms(x); }
+    if let Some(x) = args.node { builder.add_node(x); }
+    if let Some(x) = args.location { builder.add_location(x); }
+    builder.add_follows(args.follows);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn location(&self) -> &'a str {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Backup::VT_LOCATION, None).unwrap()}
+  }
+  #[inline]
+  pub fn node(&self) -> Option<u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Backup::VT_NODE, None)}
+  }
+  #[inline]
+  pub fn cut_ms(&self) -> Option<u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Backup::VT_CUT_MS, None)}
+  }
+  #[inline]
+  pub fn bytes(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Backup::VT_BYTES, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn follows(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(Backup::VT_FOLLOWS, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn begun_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Backup::VT_BEGUN_MS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn noted_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Backup::VT_NOTED_MS, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Backup<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("location", Self::VT_LOCATION, true)?
+     .visit_field::<u64>("node", Self::VT_NODE, false)?
+     .visit_field::<u64>("cut_ms", Self::VT_CUT_MS, false)?
+     .visit_field::<u64>("bytes", Self::VT_BYTES, false)?
+     .visit_field::<bool>("follows", Self::VT_FOLLOWS, false)?
+     .visit_field::<u64>("begun_ms", Self::VT_BEGUN_MS, false)?
+     .visit_field::<u64>("noted_ms", Self::VT_NOTED_MS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct BackupArgs<'a> {
+    pub location: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub node: Option<u64>,
+    pub cut_ms: Option<u64>,
+    pub bytes: u64,
+    pub follows: bool,
+    pub begun_ms: u64,
+    pub noted_ms: u64,
+}
+impl<'a> Default for BackupArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    BackupArgs {
+      location: None, // required field
+      node: None,
+      cut_ms: None,
+      bytes: 0,
+      follows: false,
+      begun_ms: 0,
+      noted_ms: 0,
+    }
+  }
+}
+
+pub struct BackupBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> BackupBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_location(&mut self, location: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Backup::VT_LOCATION, location);
+  }
+  #[inline]
+  pub fn add_node(&mut self, node: u64) {
+    self.fbb_.push_slot_always::<u64>(Backup::VT_NODE, node);
+  }
+  #[inline]
+  pub fn add_cut_ms(&mut self, cut_ms: u64) {
+    self.fbb_.push_slot_always::<u64>(Backup::VT_CUT_MS, cut_ms);
+  }
+  #[inline]
+  pub fn add_bytes(&mut self, bytes: u64) {
+    self.fbb_.push_slot::<u64>(Backup::VT_BYTES, bytes, 0);
+  }
+  #[inline]
+  pub fn add_follows(&mut self, follows: bool) {
+    self.fbb_.push_slot::<bool>(Backup::VT_FOLLOWS, follows, false);
+  }
+  #[inline]
+  pub fn add_begun_ms(&mut self, begun_ms: u64) {
+    self.fbb_.push_slot::<u64>(Backup::VT_BEGUN_MS, begun_ms, 0);
+  }
+  #[inline]
+  pub fn add_noted_ms(&mut self, noted_ms: u64) {
+    self.fbb_.push_slot::<u64>(Backup::VT_NOTED_MS, noted_ms, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> BackupBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    BackupBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Backup<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, Backup::VT_LOCATION,"location");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Backup<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Backup");
+      ds.field("location", &self.location());
+      ds.field("node", &self.node());
+      ds.field("cut_ms", &self.cut_ms());
+      ds.field("bytes", &self.bytes());
+      ds.field("follows", &self.follows());
+      ds.field("begun_ms", &self.begun_ms());
+      ds.field("noted_ms", &self.noted_ms());
+      ds.finish()
+  }
+}
+pub enum ChangeCatalogueOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct ChangeCatalogue<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for ChangeCatalogue<'a> {
+  type Inner = ChangeCatalogue<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> ChangeCatalogue<'a> {
+  pub const VT_SCHEDULE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NOTE: ::flatbuffers::VOffsetT = 6;
+  pub const VT_FORGET: ::flatbuffers::VOffsetT = 8;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangeCatalogue { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangeCatalogueArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangeCatalogue<'bldr>> {
+    let mut builder = ChangeCatalogueBuilder::new(_fbb);
+    if let Some(x) = args.forget { builder.add_forget(x); }
+    if let Some(x) = args.note { builder.add_note(x); }
+    if let Some(x) = args.schedule { builder.add_schedule(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn schedule(&self) -> Option<Schedule<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Schedule>>(ChangeCatalogue::VT_SCHEDULE, None)}
+  }
+  #[inline]
+  pub fn note(&self) -> Option<Backup<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Backup>>(ChangeCatalogue::VT_NOTE, None)}
+  }
+  #[inline]
+  pub fn forget(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ChangeCatalogue::VT_FORGET, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ChangeCatalogue<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Schedule>>("schedule", Self::VT_SCHEDULE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Backup>>("note", Self::VT_NOTE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("forget", Self::VT_FORGET, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangeCatalogueArgs<'a> {
+    pub schedule: Option<::flatbuffers::WIPOffset<Schedule<'a>>>,
+    pub note: Option<::flatbuffers::WIPOffset<Backup<'a>>>,
+    pub forget: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ChangeCatalogueArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangeCatalogueArgs {
+      schedule: None,
+      note: None,
+      forget: None,
+    }
+  }
+}
+
+pub struct ChangeCatalogueBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeCatalogueBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_schedule(&mut self, schedule: ::flatbuffers::WIPOffset<Schedule<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Schedule>>(ChangeCatalogue::VT_SCHEDULE, schedule);
+  }
+  #[inline]
+  pub fn add_note(&mut self, note: ::flatbuffers::WIPOffset<Backup<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Backup>>(ChangeCatalogue::VT_NOTE, note);
+  }
+  #[inline]
+  pub fn add_forget(&mut self, forget: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeCatalogue::VT_FORGET, forget);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeCatalogueBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangeCatalogueBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangeCatalogue<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for ChangeCatalogue<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangeCatalogue");
+      ds.field("schedule", &self.schedule());
+      ds.field("note", &self.note());
+      ds.field("forget", &self.forget());
+      ds.finish()
+  }
+}
 pub enum CommandOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -3108,6 +4469,48 @@ impl<'a> Command<'a> {
     }
   }
 
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn order_as_set_policy(&self) -> Option<SetPolicy<'a>> {
+    if self.order_type() == Order::SetPolicy {
+      let u = self.order();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { SetPolicy::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn order_as_step(&self) -> Option<Step<'a>> {
+    if self.order_type() == Order::Step {
+      let u = self.order();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { Step::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
+  #[inline]
+  #[allow(non_snake_case)]
+  pub fn order_as_change_catalogue(&self) -> Option<ChangeCatalogue<'a>> {
+    if self.order_type() == Order::ChangeCatalogue {
+      let u = self.order();
+      // Safety:
+      // Created from a valid Table for this object
+      // Which contains a valid union in this slot
+      Some(unsafe { ChangeCatalogue::init_from_table(u) })
+    } else {
+      None
+    }
+  }
+
 }
 
 impl ::flatbuffers::Verifiable for Command<'_> {
@@ -3129,6 +4532,9 @@ impl ::flatbuffers::Verifiable for Command<'_> {
           Order::SetMembers => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SetMembers>>("Order::SetMembers", pos),
           Order::SetLeader => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SetLeader>>("Order::SetLeader", pos),
           Order::Arrange => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Arrange>>("Order::Arrange", pos),
+          Order::SetPolicy => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<SetPolicy>>("Order::SetPolicy", pos),
+          Order::Step => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<Step>>("Order::Step", pos),
+          Order::ChangeCatalogue => v.verify_union_variant::<::flatbuffers::ForwardsUOffset<ChangeCatalogue>>("Order::ChangeCatalogue", pos),
           _ => Ok(()),
         }
      })?
@@ -3263,6 +4669,27 @@ impl ::core::fmt::Debug for Command<'_> {
         },
         Order::Arrange => {
           if let Some(x) = self.order_as_arrange() {
+            ds.field("order", &x)
+          } else {
+            ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Order::SetPolicy => {
+          if let Some(x) = self.order_as_set_policy() {
+            ds.field("order", &x)
+          } else {
+            ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Order::Step => {
+          if let Some(x) = self.order_as_step() {
+            ds.field("order", &x)
+          } else {
+            ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
+          }
+        },
+        Order::ChangeCatalogue => {
+          if let Some(x) = self.order_as_change_catalogue() {
             ds.field("order", &x)
           } else {
             ds.field("order", &"InvalidFlatbuffer: Union discriminant does not match value.")
@@ -3512,6 +4939,7 @@ impl<'a> Change<'a> {
   pub const VT_TORN: ::flatbuffers::VOffsetT = 40;
   pub const VT_LAYOUT: ::flatbuffers::VOffsetT = 42;
   pub const VT_ARRANGED: ::flatbuffers::VOffsetT = 44;
+  pub const VT_WORDS: ::flatbuffers::VOffsetT = 46;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3526,6 +4954,7 @@ impl<'a> Change<'a> {
     builder.add_node(args.node);
     builder.add_at(args.at);
     builder.add_epoch(args.epoch);
+    if let Some(x) = args.words { builder.add_words(x); }
     if let Some(x) = args.arranged { builder.add_arranged(x); }
     if let Some(x) = args.layout { builder.add_layout(x); }
     if let Some(x) = args.torn { builder.add_torn(x); }
@@ -3695,6 +5124,13 @@ impl<'a> Change<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Layout>>(Change::VT_ARRANGED, None)}
   }
+  #[inline]
+  pub fn words(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Change::VT_WORDS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Change<'_> {
@@ -3724,6 +5160,7 @@ impl ::flatbuffers::Verifiable for Change<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("torn", Self::VT_TORN, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("layout", Self::VT_LAYOUT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("arranged", Self::VT_ARRANGED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("words", Self::VT_WORDS, false)?
      .finish();
     Ok(())
   }
@@ -3750,6 +5187,7 @@ pub struct ChangeArgs<'a> {
     pub torn: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
     pub layout: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
     pub arranged: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
+    pub words: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for ChangeArgs<'a> {
   #[inline]
@@ -3776,6 +5214,7 @@ impl<'a> Default for ChangeArgs<'a> {
       torn: None,
       layout: None,
       arranged: None,
+      words: None,
     }
   }
 }
@@ -3870,6 +5309,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Layout>>(Change::VT_ARRANGED, arranged);
   }
   #[inline]
+  pub fn add_words(&mut self, words: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Change::VT_WORDS, words);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ChangeBuilder {
@@ -3908,6 +5351,318 @@ impl ::core::fmt::Debug for Change<'_> {
       ds.field("torn", &self.torn());
       ds.field("layout", &self.layout());
       ds.field("arranged", &self.arranged());
+      ds.field("words", &self.words());
+      ds.finish()
+  }
+}
+pub enum PolicyOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Policy<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Policy<'a> {
+  type Inner = Policy<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Policy<'a> {
+  pub const VT_CHOICES: ::flatbuffers::VOffsetT = 4;
+  pub const VT_FLAGS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_ZONES: ::flatbuffers::VOffsetT = 8;
+  pub const VT_AWAY: ::flatbuffers::VOffsetT = 10;
+  pub const VT_LOST: ::flatbuffers::VOffsetT = 12;
+  pub const VT_PINNED: ::flatbuffers::VOffsetT = 14;
+  pub const VT_HANDLED: ::flatbuffers::VOffsetT = 16;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Policy { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args PolicyArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Policy<'bldr>> {
+    let mut builder = PolicyBuilder::new(_fbb);
+    if let Some(x) = args.handled { builder.add_handled(x); }
+    if let Some(x) = args.pinned { builder.add_pinned(x); }
+    if let Some(x) = args.lost { builder.add_lost(x); }
+    if let Some(x) = args.away { builder.add_away(x); }
+    if let Some(x) = args.zones { builder.add_zones(x); }
+    if let Some(x) = args.flags { builder.add_flags(x); }
+    if let Some(x) = args.choices { builder.add_choices(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn choices(&self) -> Option<Choices<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Choices>>(Policy::VT_CHOICES, None)}
+  }
+  #[inline]
+  pub fn flags(&self) -> Option<Choices<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Choices>>(Policy::VT_FLAGS, None)}
+  }
+  #[inline]
+  pub fn zones(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Zone<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Zone>>>>(Policy::VT_ZONES, None)}
+  }
+  #[inline]
+  pub fn away(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(Policy::VT_AWAY, None)}
+  }
+  #[inline]
+  pub fn lost(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(Policy::VT_LOST, None)}
+  }
+  #[inline]
+  pub fn pinned(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(Policy::VT_PINNED, None)}
+  }
+  #[inline]
+  pub fn handled(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(Policy::VT_HANDLED, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Policy<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Choices>>("choices", Self::VT_CHOICES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Choices>>("flags", Self::VT_FLAGS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Zone>>>>("zones", Self::VT_ZONES, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("away", Self::VT_AWAY, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("lost", Self::VT_LOST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("pinned", Self::VT_PINNED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("handled", Self::VT_HANDLED, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct PolicyArgs<'a> {
+    pub choices: Option<::flatbuffers::WIPOffset<Choices<'a>>>,
+    pub flags: Option<::flatbuffers::WIPOffset<Choices<'a>>>,
+    pub zones: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Zone<'a>>>>>,
+    pub away: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub lost: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub pinned: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub handled: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+}
+impl<'a> Default for PolicyArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    PolicyArgs {
+      choices: None,
+      flags: None,
+      zones: None,
+      away: None,
+      lost: None,
+      pinned: None,
+      handled: None,
+    }
+  }
+}
+
+pub struct PolicyBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PolicyBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_choices(&mut self, choices: ::flatbuffers::WIPOffset<Choices<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Choices>>(Policy::VT_CHOICES, choices);
+  }
+  #[inline]
+  pub fn add_flags(&mut self, flags: ::flatbuffers::WIPOffset<Choices<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Choices>>(Policy::VT_FLAGS, flags);
+  }
+  #[inline]
+  pub fn add_zones(&mut self, zones: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Zone<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Policy::VT_ZONES, zones);
+  }
+  #[inline]
+  pub fn add_away(&mut self, away: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Policy::VT_AWAY, away);
+  }
+  #[inline]
+  pub fn add_lost(&mut self, lost: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Policy::VT_LOST, lost);
+  }
+  #[inline]
+  pub fn add_pinned(&mut self, pinned: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Policy::VT_PINNED, pinned);
+  }
+  #[inline]
+  pub fn add_handled(&mut self, handled: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Policy::VT_HANDLED, handled);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PolicyBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    PolicyBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Policy<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Policy<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Policy");
+      ds.field("choices", &self.choices());
+      ds.field("flags", &self.flags());
+      ds.field("zones", &self.zones());
+      ds.field("away", &self.away());
+      ds.field("lost", &self.lost());
+      ds.field("pinned", &self.pinned());
+      ds.field("handled", &self.handled());
+      ds.finish()
+  }
+}
+pub enum CatalogueOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Catalogue<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Catalogue<'a> {
+  type Inner = Catalogue<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Catalogue<'a> {
+  pub const VT_SCHEDULE: ::flatbuffers::VOffsetT = 4;
+  pub const VT_BACKUPS: ::flatbuffers::VOffsetT = 6;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Catalogue { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args CatalogueArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Catalogue<'bldr>> {
+    let mut builder = CatalogueBuilder::new(_fbb);
+    if let Some(x) = args.backups { builder.add_backups(x); }
+    if let Some(x) = args.schedule { builder.add_schedule(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn schedule(&self) -> Option<Schedule<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Schedule>>(Catalogue::VT_SCHEDULE, None)}
+  }
+  #[inline]
+  pub fn backups(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Backup<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Backup>>>>(Catalogue::VT_BACKUPS, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Catalogue<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Schedule>>("schedule", Self::VT_SCHEDULE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Backup>>>>("backups", Self::VT_BACKUPS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct CatalogueArgs<'a> {
+    pub schedule: Option<::flatbuffers::WIPOffset<Schedule<'a>>>,
+    pub backups: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Backup<'a>>>>>,
+}
+impl<'a> Default for CatalogueArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    CatalogueArgs {
+      schedule: None,
+      backups: None,
+    }
+  }
+}
+
+pub struct CatalogueBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> CatalogueBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_schedule(&mut self, schedule: ::flatbuffers::WIPOffset<Schedule<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Schedule>>(Catalogue::VT_SCHEDULE, schedule);
+  }
+  #[inline]
+  pub fn add_backups(&mut self, backups: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Backup<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Catalogue::VT_BACKUPS, backups);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> CatalogueBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    CatalogueBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Catalogue<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Catalogue<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Catalogue");
+      ds.field("schedule", &self.schedule());
+      ds.field("backups", &self.backups());
       ds.finish()
   }
 }
@@ -3933,6 +5688,8 @@ impl<'a> Master<'a> {
   pub const VT_USERS_VERSION: ::flatbuffers::VOffsetT = 10;
   pub const VT_USERS: ::flatbuffers::VOffsetT = 12;
   pub const VT_RECOVERED: ::flatbuffers::VOffsetT = 14;
+  pub const VT_POLICY: ::flatbuffers::VOffsetT = 16;
+  pub const VT_CATALOGUE: ::flatbuffers::VOffsetT = 18;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -3945,6 +5702,8 @@ impl<'a> Master<'a> {
   ) -> ::flatbuffers::WIPOffset<Master<'bldr>> {
     let mut builder = MasterBuilder::new(_fbb);
     builder.add_users_version(args.users_version);
+    if let Some(x) = args.catalogue { builder.add_catalogue(x); }
+    if let Some(x) = args.policy { builder.add_policy(x); }
     if let Some(x) = args.recovered { builder.add_recovered(x); }
     if let Some(x) = args.users { builder.add_users(x); }
     builder.add_next_group(args.next_group);
@@ -3996,6 +5755,20 @@ impl<'a> Master<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(Master::VT_RECOVERED, None)}
   }
+  #[inline]
+  pub fn policy(&self) -> Option<Policy<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Policy>>(Master::VT_POLICY, None)}
+  }
+  #[inline]
+  pub fn catalogue(&self) -> Option<Catalogue<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Catalogue>>(Master::VT_CATALOGUE, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Master<'_> {
@@ -4010,6 +5783,8 @@ impl ::flatbuffers::Verifiable for Master<'_> {
      .visit_field::<u64>("users_version", Self::VT_USERS_VERSION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("users", Self::VT_USERS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("recovered", Self::VT_RECOVERED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Policy>>("policy", Self::VT_POLICY, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Catalogue>>("catalogue", Self::VT_CATALOGUE, false)?
      .finish();
     Ok(())
   }
@@ -4021,6 +5796,8 @@ pub struct MasterArgs<'a> {
     pub users_version: u64,
     pub users: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub recovered: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub policy: Option<::flatbuffers::WIPOffset<Policy<'a>>>,
+    pub catalogue: Option<::flatbuffers::WIPOffset<Catalogue<'a>>>,
 }
 impl<'a> Default for MasterArgs<'a> {
   #[inline]
@@ -4032,6 +5809,8 @@ impl<'a> Default for MasterArgs<'a> {
       users_version: 0,
       users: None,
       recovered: None,
+      policy: None,
+      catalogue: None,
     }
   }
 }
@@ -4066,6 +5845,14 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MasterBuilder<'a, 'b, A> {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Master::VT_RECOVERED, recovered);
   }
   #[inline]
+  pub fn add_policy(&mut self, policy: ::flatbuffers::WIPOffset<Policy<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Policy>>(Master::VT_POLICY, policy);
+  }
+  #[inline]
+  pub fn add_catalogue(&mut self, catalogue: ::flatbuffers::WIPOffset<Catalogue<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Catalogue>>(Master::VT_CATALOGUE, catalogue);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> MasterBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     MasterBuilder {
@@ -4091,6 +5878,8 @@ impl ::core::fmt::Debug for Master<'_> {
       ds.field("users_version", &self.users_version());
       ds.field("users", &self.users());
       ds.field("recovered", &self.recovered());
+      ds.field("policy", &self.policy());
+      ds.field("catalogue", &self.catalogue());
       ds.finish()
   }
 }

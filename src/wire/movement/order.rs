@@ -109,6 +109,8 @@ pub enum Order<'a> {
     FoundMaster {
         /// The map of the first epoch: see `schema/map.fbs`.
         map: &'a [u8],
+        /// Whether later leaders are to give the new cluster a policy, and if so whether that balances.
+        balances: Option<bool>,
     },
     /// From the next entry on the group goes by the rules of this version, unless another epoch has begun. The
     /// only order of its entry.
@@ -264,7 +266,10 @@ impl Order<'_> {
             Order::SetUsers { version, table } => {
                 Fields { kind: Kind::SetUsers, next: version, data: table, ..none }
             }
-            Order::FoundMaster { map } => Fields { kind: Kind::FoundMaster, data: map, ..none },
+            Order::FoundMaster { map, balances } => {
+                let next = balances.map_or(0, |balances| 1 + u64::from(balances));
+                Fields { kind: Kind::FoundMaster, data: map, next, ..none }
+            }
             Order::Govern { command } => Fields { kind: Kind::Govern, data: command, ..none },
             Order::SetDate { ahead } => {
                 Fields { kind: Kind::SetDate, next: ahead.cast_unsigned(), ..none }
@@ -320,7 +325,9 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
         Kind::MembersSettled => Order::MembersSettled { epoch },
         Kind::Govern => Order::Govern { command: data },
         Kind::SetUsers => Order::SetUsers { version: step.next(), table: data },
-        Kind::FoundMaster => Order::FoundMaster { map: data },
+        Kind::FoundMaster => {
+            Order::FoundMaster { map: data, balances: step.next().checked_sub(1).map(|it| it > 0) }
+        }
         Kind::SetDate => Order::SetDate { ahead: step.next().cast_signed() },
         Kind::Evict => Order::Evict { victims: data },
         Kind::AddLane => Order::AddLane { lane: GroupId(step.group()) },

@@ -51,6 +51,9 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
             left: count_of(replicas),
             ..plain(Code::TooManyLanes)
         },
+        Refusal::Replicas { replicas, nodes } => {
+            AnswerArgs { count: count_of(replicas), left: count_of(nodes), ..plain(Code::Replicas) }
+        }
         Refusal::UnknownNode(node) => of_node(Code::UnknownNode, node),
         Refusal::TooManyNodes => plain(Code::TooManyNodes),
         Refusal::Recovering => plain(Code::Recovering),
@@ -89,6 +92,7 @@ fn refusal_of(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
         Code::LastGroup => Refusal::LastGroup,
         Code::TooManyGroups => Refusal::TooManyGroups,
         Code::TooManyLanes => Refusal::TooManyLanes { lanes: count, replicas: left },
+        Code::Replicas => Refusal::Replicas { replicas: count, nodes: left },
         Code::UnknownNode => Refusal::UnknownNode(node),
         Code::TooManyNodes => Refusal::TooManyNodes,
         Code::Recovering => Refusal::Recovering,

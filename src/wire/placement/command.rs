@@ -5,8 +5,9 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::layout::{layout_built, layout_of};
 use super::{
-    Body, Command, MapBytesError, SLOTS_MAX, aligned, finish, group_ids_built, group_ids_of,
-    identities_built, identities_of, node_built, node_ids_built, node_ids_of, node_of,
+    Body, Command, MapBytesError, Node, SLOTS_MAX, aligned, catalogue, finish, group_ids_built,
+    group_ids_of, identities_built, identities_of, node_built, node_ids_built, node_ids_of,
+    node_of, policy,
 };
 use crate::WireError;
 use crate::error::{check_count, verified_root};
@@ -59,10 +60,14 @@ fn order_built(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<
             let order = schema::Move::create(body, &schema::MoveArgs { slots, to: to.0 });
             (Order::Move, order.as_union_value())
         }
-        Command::AddNode(node) => {
-            let node = Some(node_built(node, body));
-            let order = schema::AddNode::create(body, &schema::AddNodeArgs { node });
-            (Order::AddNode, order.as_union_value())
+        Command::AddNode(node) => addition_built(node, None, body),
+        Command::AddNodeIn(node, zone) => addition_built(node, Some(zone), body),
+        Command::SetPolicy(it) => {
+            (Order::SetPolicy, policy::change_built(it, body).as_union_value())
+        }
+        Command::Take(step) => (Order::Step, policy::step_built(step, body).as_union_value()),
+        Command::Catalogue(it) => {
+            (Order::ChangeCatalogue, catalogue::change_built(it, body).as_union_value())
         }
         &Command::Drain(NodeId(node)) => {
             let order = schema::Drain::create(body, &schema::DrainArgs { node });
@@ -97,6 +102,16 @@ fn order_built(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<
     }
 }
 
+fn addition_built(
+    node: &Node,
+    zone: Option<&str>,
+    body: &mut Body,
+) -> (schema::Order, WIPOffset<UnionWIPOffset>) {
+    let (node, zone) = (Some(node_built(node, body)), zone.map(|zone| body.create_string(zone)));
+    let order = schema::AddNode::create(body, &schema::AddNodeArgs { node, zone });
+    (schema::Order::AddNode, order.as_union_value())
+}
+
 fn command_of(command: &schema::Command<'_>) -> Result<Command, WireError> {
     Ok(match command.order_type() {
         schema::Order::Join => {
@@ -113,8 +128,21 @@ fn command_of(command: &schema::Command<'_>) -> Result<Command, WireError> {
             Command::Move { slots: slots_of(order.slots())?, to: GroupId(order.to()) }
         }
         schema::Order::AddNode => {
-            Command::AddNode(node_of(&command.order_as_add_node().expect(THERE).node())?)
+            let order = command.order_as_add_node().expect(THERE);
+            match (node_of(&order.node())?, order.zone()) {
+                (node, None) => Command::AddNode(node),
+                (node, Some(zone)) => Command::AddNodeIn(node, zone.to_owned()),
+            }
         }
+        schema::Order::SetPolicy => {
+            Command::SetPolicy(policy::change_of(&command.order_as_set_policy().expect(THERE))?)
+        }
+        schema::Order::Step => {
+            Command::Take(policy::step_of(&command.order_as_step().expect(THERE))?)
+        }
+        schema::Order::ChangeCatalogue => Command::Catalogue(catalogue::change_of(
+            &command.order_as_change_catalogue().expect(THERE),
+        )),
         schema::Order::Drain => {
             Command::Drain(NodeId(command.order_as_drain().expect(THERE).node()))
         }

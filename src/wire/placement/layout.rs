@@ -18,6 +18,7 @@ pub(super) fn layout_built(
         Layout::Gathered => plain(Kind::Gathered),
         Layout::Pinned => plain(Kind::Pinned),
         Layout::Widened => plain(Kind::Widened),
+        Layout::Balanced => plain(Kind::Balanced),
         Layout::Spread => plain(Kind::Spread),
         Layout::Outgrown { busy_percent, throughput_percent } => {
             LayoutArgs { kind: Kind::Outgrown, busy_percent, throughput_percent }
@@ -34,6 +35,7 @@ pub(super) fn layout_of(layout: Option<schema::Layout<'_>>) -> Result<Layout, Wi
         Kind::Gathered => Layout::Gathered,
         Kind::Pinned => Layout::Pinned,
         Kind::Widened => Layout::Widened,
+        Kind::Balanced => Layout::Balanced,
         Kind::Spread => Layout::Spread,
         Kind::Outgrown => Layout::Outgrown {
             busy_percent: layout.busy_percent(),

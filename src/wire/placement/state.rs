@@ -3,9 +3,11 @@
 use flatbuffers::{Push, Vector, WIPOffset};
 use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
-use sunstar_placement::{Change, Former, Losses, Master, MasterParts, Reason};
+use sunstar_placement::{Catalogue, Change, Former, Losses, Master, MasterParts, Policy, Reason};
 
+use super::catalogue::{catalogue_built, catalogue_of};
 use super::layout::{layout_built, layout_of};
+use super::policy::{policy_built, policy_of};
 use super::{
     Body, Map, MapBytesError, aligned, finish, group_built, group_ids_built, group_ids_of,
     group_of, groups_built, groups_of, map_built, map_of, node_ids_built, node_ids_of, nodes_built,
@@ -23,6 +25,7 @@ pub fn encode_master(master: &Master) -> Vec<u8> {
         master.next_group(),
         master.users(),
         master.recovered(),
+        (master.policy(), master.catalogue()),
     )
 }
 
@@ -40,6 +43,7 @@ pub(super) fn encode_master_parts<'a>(
     GroupId(next_group): GroupId,
     users: &UserTable,
     recovered: Option<&[GroupId]>,
+    (policy, catalogue): (&Policy, &Catalogue),
 ) -> Vec<u8> {
     let mut body = Body::new();
     let map = Some(map_built(map, &mut body));
@@ -48,7 +52,18 @@ pub(super) fn encode_master_parts<'a>(
     let users_version = users.version;
     let users = (users_version > 0).then(|| body.create_vector(&users.bytes));
     let recovered = recovered.map(|groups| group_ids_built(groups, &mut body));
-    let args = schema::MasterArgs { map, history, next_group, users_version, users, recovered };
+    let (policy, catalogue) =
+        (policy_built(policy, &mut body), catalogue_built(catalogue, &mut body));
+    let args = schema::MasterArgs {
+        map,
+        history,
+        next_group,
+        users_version,
+        users,
+        recovered,
+        policy,
+        catalogue,
+    };
     let root = schema::Master::create(&mut body, &args);
     finish(body, root)
 }
@@ -62,6 +77,8 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
         history: master.history().iter().map(change_of).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
         recovered: master.recovered().map(|groups| group_ids_of(Some(groups))).transpose()?,
+        policy: policy_of(master.policy())?,
+        catalogue: catalogue_of(master.catalogue())?,
         users: UserTable {
             version: master.users_version(),
             bytes: master.users().map_or_else(Vec::new, |users| users.bytes().to_vec()),
@@ -137,6 +154,12 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
         Reason::Arrange(layout) => {
             ChangeArgs { arranged: layout_built(layout, body), ..plain(Code::Arrange) }
         }
+        Reason::Policy(ref words) => {
+            ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Policy) }
+        }
+        Reason::Step(ref words) => {
+            ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Step) }
+        }
         Reason::AddNode(node) => of_node(Code::AddNode, node),
         Reason::Drain(node) => of_node(Code::Drain, node),
         Reason::Undrain(node) => of_node(Code::Undrain, node),
@@ -162,6 +185,8 @@ fn reason_of(change: &schema::Change<'_>) -> Result<Reason, WireError> {
             torn: runs_of(change.torn())?,
         }),
         Code::Arrange => Reason::Arrange(layout_of(change.arranged())?),
+        Code::Policy => Reason::Policy(change.words().unwrap_or_default().to_owned()),
+        Code::Step => Reason::Step(change.words().unwrap_or_default().to_owned()),
         Code::AddNode => Reason::AddNode(node),
         Code::Drain => Reason::Drain(node),
         Code::Undrain => Reason::Undrain(node),

@@ -5,6 +5,9 @@ use sunstar_placement::Former;
 
 use super::state::{decode_master_parts, encode_master_parts};
 use super::*;
+use sunstar_placement::{
+    Action, BackupEntry, Catalogue, CatalogueChange, Choices, Policy, PolicyChange, Schedule, Step,
+};
 
 fn node(id: u64) -> Node {
     Node {
@@ -80,12 +83,82 @@ fn master() -> Master {
         next_group: GroupId(9),
         users: UserTable { version: 3, bytes: b"users".to_vec() },
         recovered: Some(vec![GroupId(4)]),
+        policy: Policy {
+            replicas: 5,
+            is_paused: true,
+            leader_zone: "b".to_owned(),
+            flags: Choices { replace_after_s: Some(0), ..Choices::default() },
+            zones: [(NodeId(2), "b".to_owned())].into(),
+            away: [NodeId(1)].into(),
+            lost: [NodeId(3)].into(),
+            pinned: [GroupId(0)].into(),
+            handled: [GroupId(4)].into(),
+            ..Policy::default()
+        },
+        catalogue: Catalogue {
+            schedule: Some(schedule()),
+            backups: vec![BackupEntry::default(), backup()],
+        },
+    }
+}
+
+fn schedule() -> Schedule {
+    Schedule { to: "/b".to_owned(), every_s: 1, keep: 2, keep_s: 3, since_ms: 4 }
+}
+
+fn backup() -> BackupEntry {
+    let (location, node) = ("/b/1".to_owned(), Some(NodeId(1)));
+    BackupEntry {
+        location,
+        node,
+        cut_ms: Some(0),
+        bytes: 3,
+        follows: true,
+        begun_ms: 4,
+        noted_ms: 5,
+    }
+}
+
+#[test]
+fn the_commands_of_a_cluster_that_looks_after_itself_are_read_back() {
+    let (g1, n1, nodes) = (GroupId(1), NodeId(1), vec![NodeId(1), NodeId(2)]);
+    let change = PolicyChange {
+        choices: Choices::of_new_cluster(false),
+        are_flags: true,
+        zones: vec![(n1, String::new())],
+        away: vec![(n1, true), (NodeId(2), false)],
+        pins: vec![(g1, true), (GroupId(2), false)],
+    };
+    let steps = [
+        Action::Place { groups: vec![(g1, nodes.clone())], lost: vec![NodeId(3)] },
+        Action::Welcome(n1),
+        Action::AddGroup { members: nodes, incarnations: vec![(n1, Incarnation(7))] },
+        Action::MoveSlots { from: g1, to: GroupId(2), runs: vec![(9, 12), (0, 3)] },
+        Action::Lead(g1, n1),
+    ];
+    let steps = steps.map(|action| Command::Take(Step { epoch: 5, why: "why".to_owned(), action }));
+    let backups = [
+        CatalogueChange::Schedule(None),
+        CatalogueChange::Schedule(Some(schedule())),
+        CatalogueChange::Note(backup()),
+        CatalogueChange::Forget("/b".to_owned()),
+    ];
+    let others = [Command::SetPolicy(change), Command::AddNodeIn(node(1), "a".to_owned())];
+    for command in steps.into_iter().chain(backups.map(Command::Catalogue)).chain(others) {
+        assert_eq!(decode_command(&encode_command(&command)), Ok(command));
     }
 }
 
 fn encoded(master: &Master) -> Vec<u8> {
-    let Master { map, history, next_group, users, recovered } = master;
-    encode_master_parts(map, history.iter(), *next_group, users, recovered.as_deref())
+    let Master { map, history, next_group, users, recovered, policy, catalogue } = master;
+    encode_master_parts(
+        map,
+        history.iter(),
+        *next_group,
+        users,
+        recovered.as_deref(),
+        (policy, catalogue),
+    )
 }
 
 fn commands() -> Vec<Command> {

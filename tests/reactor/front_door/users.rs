@@ -45,7 +45,7 @@ impl Door {
                         .step(at, Input::AskMaster { ticket: at.0 << 32 | attempt, request });
                 }
                 EditorOutput::Answer(ticket, answer) => {
-                    self.at(at).users_edited(ticket, answer, now)
+                    self.at(at).users_edited(ticket, answer, now);
                 }
             }
         }

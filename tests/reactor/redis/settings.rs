@@ -20,7 +20,9 @@ fn values(door: &mut Door, name: &str) -> [String; 3] {
 
 fn restart_all(door: &mut Door) {
     door.restart(true);
-    [2, 3].into_iter().for_each(|node| door.kill_gateway(NodeId(node), true));
+    for node in [2, 3] {
+        door.kill_gateway(NodeId(node), true);
+    }
     door.cluster.restart_all();
     door.pass(3_000);
     door.cluster.ids().into_iter().for_each(|node| door.start_gateway(node));

@@ -31,6 +31,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("migration", "Import from Redis, and export", migration),
     Step::new("disks", "Full and failing disks; needs root", disks),
     Step::new("power", "Power loss at 60 points; needs root", power),
+    Step::new("zones", "Six nodes in three zones repair and balance themselves; needs root", zones),
     Step::new("upgrades", "From each release, under load", upgrades),
     Step::new("old-client", "Transactions of the Rust client that locks whole slots", old_client),
     Step::new(
@@ -118,6 +119,12 @@ fn frameworks(context: &Context) -> Result<()> {
     }
     let failover = "tools/clients/frameworks/failover.py";
     Ok(cmd!(context.shell, "python3 {failover} {server} --libraries {libraries}").run()?)
+}
+
+fn zones(context: &Context) -> Result<()> {
+    programs::debian(context, &[("ip", "iproute2"), ("nft", "nftables")])?;
+    let server = server_for_scripts(context)?;
+    Ok(cmd!(context.shell, "python3 tools/limits/zones.py {server}").run()?)
 }
 
 fn eviction(context: &Context) -> Result<()> {

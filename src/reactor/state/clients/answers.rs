@@ -9,6 +9,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
+use super::heat::Heat;
 use super::locality::Locality;
 use super::replies::Replies;
 use super::waits::Waits;
@@ -38,6 +39,7 @@ pub(crate) struct Answers {
     pub skips: Skips,
     pub counters: Counters,
     pub locality: Locality,
+    pub heat: Heat,
     pub waits: Waits,
 }
 

@@ -151,8 +151,8 @@ impl Hosted<'_> {
                 self.shard_master.set_users(self.machine, version, table);
                 Ok(())
             }
-            Order::FoundMaster { map } if self.group == META => {
-                self.shard_master.found(self.machine, map);
+            Order::FoundMaster { map, balances } if self.group == META => {
+                self.shard_master.found(self.machine, map, balances);
                 Ok(())
             }
             Order::Raise { epoch, version } => self.raise(epoch, version),

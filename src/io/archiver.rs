@@ -1,0 +1,54 @@
+//! What a node needs in order to read its own cluster for a backup or an export. The code for that lies above this crate.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use sunstar_acl::Users;
+use sunstar_base::{NodeId, WallTime};
+use sunstar_client::Credentials;
+
+/// Functions that block. An error says why, and the remedy.
+#[derive(Clone, Copy, Debug)]
+pub struct Archiver {
+    /// A new location below this one.
+    pub name: fn(&str) -> String,
+    /// Takes a backup to a location.
+    pub take: fn(Source, &str) -> Result<Taken, String>,
+    /// Deletes the backup at a location, if there is one.
+    pub delete: fn(&str) -> Result<(), String>,
+}
+
+/// The moment of a backup's cut, and its bytes.
+type Taken = (WallTime, u64);
+
+/// A cluster, as one of its nodes reaches it.
+pub struct Source {
+    /// Each node's client address.
+    pub nodes: Vec<(NodeId, String)>,
+    /// Those of a node.
+    pub credentials: Credentials,
+    /// What the cluster holds besides its keys.
+    pub roster: Roster,
+}
+
+/// A cluster's users and settings: the answer to `GET /users`, and a record of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Roster {
+    /// The lines of `ACL LIST`.
+    pub users: Vec<String>,
+    /// Those that the cluster stores. None before cluster version 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<BTreeMap<String, String>>,
+}
+
+impl Roster {
+    pub(crate) fn of(users: &Users, has_settings: bool) -> Self {
+        let settings =
+            users.settings().iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        Self {
+            users: users.iter().map(|user| String::from_utf8_lossy(&user.line()).into()).collect(),
+            settings: has_settings.then(|| settings.collect()),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The sizes of slots and keys, for operators. A state that is lent to a long call has none.
+
+use sunstar_base::Slot;
+use sunstar_store::table::{Name, cost_of};
+
+use super::Machine;
+
+impl Machine {
+    /// Each slot that it has, with the bytes of its keys and values.
+    pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
+        self.tables_if_here().into_iter().flat_map(|tables| {
+            let owned = Slot::all().filter(|&slot| tables.owns(slot));
+            owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes))
+        })
+    }
+
+    /// Up to `count` keys of a slot, with their databases and bytes. Successive `round`s meet all of them.
+    pub fn some_keys(
+        &self,
+        slot: Slot,
+        round: usize,
+        count: usize,
+    ) -> impl Iterator<Item = (u8, &[u8], u64)> {
+        self.tables_if_here().into_iter().flat_map(move |tables| {
+            let rounds = tables.slot_sums(slot).1.div_ceil(count).max(1);
+            let entries = tables.slot_entries(slot, round % rounds * count).take(count);
+            entries
+                .filter(|it| !it.is_record())
+                .map(|it| (it.name().database, it.name().key, cost_of(it)))
+        })
+    }
+
+    /// The bytes of one key, if it is there.
+    pub fn key_bytes(&self, slot: Slot, database: u8, key: &[u8]) -> Option<u64> {
+        self.tables_if_here()?.live(slot, Name { database, ..Name::of_key(key) }).map(cost_of)
+    }
+}

@@ -1,0 +1,130 @@
+//! What a node tells the shard master of itself, and how the shard master's answer is put into words.
+
+use serde::Serialize;
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
+use sunstar_placement::{
+    BackupStatus, Exposure, GroupUsage, META, NodeState, Outlook, Policy, ShardMap, span,
+};
+use sunstar_reactor::{GroupMembers, GroupStatus};
+
+use crate::digest::Digest;
+use crate::report::NodeReport;
+use crate::rules::named;
+use crate::usage::GroupSlots;
+
+/// How the cluster looks after itself, for the page and `ctl`.
+#[derive(Debug, Default, Serialize)]
+pub struct SupervisionReport {
+    /// The policy in words.
+    pub policy: String,
+    /// The next step and what else is waited for, a sentence each.
+    pub plan: Vec<String>,
+    /// What the loss of each zone would stop, likewise.
+    pub zones: Vec<String>,
+    /// The schedule, and the age of the newest backup.
+    pub backups: String,
+}
+
+impl SupervisionReport {
+    /// By the shard master's `outlook`. `exposures`: by the map that is shown with it.
+    pub fn new(outlook: &Outlook, exposures: &[Exposure], now: WallTime) -> Self {
+        let next = match (&outlook.next, outlook.policy.is_paused) {
+            (Some(step), true) => format!("paused; next would be: {step}"),
+            (Some(step), false) => format!("next: {step}"),
+            (None, true) => "paused".to_owned(),
+            (None, false) if outlook.waits.is_empty() => "nothing is to be done".to_owned(),
+            (None, false) => "no step is due".to_owned(),
+        };
+        Self {
+            policy: policy_text(&outlook.policy),
+            plan: [next].into_iter().chain(outlook.waits.iter().cloned()).collect(),
+            zones: exposures.iter().map(exposure_text).collect(),
+            backups: backups_text(&outlook.backups, now),
+        }
+    }
+
+    pub(crate) fn of(outlook: &Outlook, map: &ShardMap, now: WallTime) -> Self {
+        Self::new(outlook, &outlook.policy.exposures(map), now)
+    }
+}
+
+fn policy_text(policy: &Policy) -> String {
+    let mut parts = vec![
+        format!(
+            "{} {}",
+            policy.replicas,
+            if policy.replicas == 1 { "replica" } else { "replicas" }
+        ),
+        match policy.replace_after_s {
+            0 => "nodes are never replaced".to_owned(),
+            seconds => format!("nodes are replaced after {}", span(seconds.into())),
+        },
+        format!("balancing is {}", if policy.balances { "on" } else { "off" }),
+    ];
+    parts.extend(
+        (!policy.leader_zone.is_empty()).then(|| format!("leaders in zone {}", policy.leader_zone)),
+    );
+    let away: Vec<&NodeId> = policy.away.iter().collect();
+    parts.extend((!away.is_empty()).then(|| format!("away: {}", named(&away))));
+    for (groups, what) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
+        let groups: Vec<&GroupId> = groups.iter().collect();
+        parts.extend((!groups.is_empty()).then(|| format!("{what}: {}", named(&groups))));
+    }
+    parts.join("; ")
+}
+
+/// What the loss of a zone would stop, in words.
+pub fn exposure_text(Exposure { zone, nodes, stops, slots }: &Exposure) -> String {
+    let groups: Vec<_> = stops.iter().filter(|&&group| group != META).collect();
+    let share = (slots * 100).div_ceil(SLOT_COUNT.into());
+    let mut parts = Vec::from_iter(stops.contains(&META).then(|| "the shard master".to_owned()));
+    parts.extend(
+        (!groups.is_empty()).then(|| format!("{} with {share}% of the slots", named(&groups))),
+    );
+    let stopped = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", and ") };
+    format!("the loss of zone {zone} ({}) would stop {stopped}", named(nodes))
+}
+
+fn backups_text(status: &BackupStatus, now: WallTime) -> String {
+    let schedule = status.schedule.as_ref().map_or("no schedule".to_owned(), |it| {
+        let kept = match it.keep_s {
+            0 => format!("the newest {}", it.keep),
+            seconds => format!("those of {}", span(seconds.into())),
+        };
+        format!("every {} to {}, keeping {kept}", span(it.every_s.into()), it.to)
+    });
+    match backup_age_s(status, now) {
+        Some(seconds) => format!("{schedule}; the newest is {} old", span(seconds)),
+        None => format!("{schedule}; none is known"),
+    }
+}
+
+pub(crate) fn backup_age_s(status: &BackupStatus, now: WallTime) -> Option<u64> {
+    status.newest_ms.map(|ms| (now.0 / 1_000).saturating_sub(ms) / 1_000)
+}
+
+/// What follows from a node's sample. The rest is in its settings.
+pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
+    let group = |(members, replica): (&GroupMembers, &GroupStatus)| {
+        let slots = digest.usage.of_group(members.group);
+        let rests = replica.arriving + replica.leaving == 0 && slots.is_some();
+        (members.group.lane() == 0).then(|| GroupUsage {
+            group: members.group,
+            epoch: if rests { replica.epoch } else { 0 },
+            reached: members.replicas.iter().filter(|it| it.up).map(|it| it.node).collect(),
+            parts: slots.map(GroupSlots::parts).unwrap_or_default(),
+        })
+    };
+    let refused = report.refused.iter().map(|it| it.node);
+    let is_alone = |node: &NodeId| report.refused.iter().filter(|it| it.node == *node).count() == 1;
+    NodeState {
+        program: report.version.to_owned(),
+        uptime_s: report.uptime_s,
+        memory: report.sum(|core| core.status.memory_max),
+        busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
+        down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.for_s)).collect(),
+        refused: refused.filter(is_alone).collect(),
+        groups: report.led().filter_map(group).collect(),
+        ..NodeState::default()
+    }
+}

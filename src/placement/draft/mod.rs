@@ -1,0 +1,368 @@
+//! What each command makes of the map. It works on a copy, so that a refusal half-way leaves no trace.
+
+mod steps;
+
+use sunstar_base::collections::ColdSort;
+use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
+use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
+
+use super::balance::{even_out, keep_meta, place_lanes, spread_leaders, spread_replicas};
+use super::{
+    Command, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, Policy, Reason, Refusal, ShardMap,
+};
+
+/// The next epoch, being made.
+pub(super) struct Draft {
+    pub(super) map: ShardMap,
+    pub(super) next_group: GroupId,
+    pub(super) policy: Policy,
+    /// The group that has the members already which the map gives it.
+    noted: Option<GroupId>,
+}
+
+impl Draft {
+    pub(super) const fn new(map: ShardMap, next_group: GroupId, policy: Policy) -> Self {
+        Self { map, next_group, policy, noted: None }
+    }
+
+    pub(super) fn apply(&mut self, command: &Command) -> Result<Reason, Refusal> {
+        self.note_hands(command);
+        match command {
+            Command::Join { groups, lanes, incarnations } => {
+                self.join(*groups, *lanes, incarnations)
+            }
+            Command::Leave { groups } => self.leave(groups),
+            Command::Move { slots, to } => self.move_slots(slots, *to),
+            Command::AddNode(node) => self.add_node(node, None),
+            Command::AddNodeIn(node, zone) => self.add_node(node, Some(zone)),
+            Command::Drain(node) => self.drain(*node),
+            Command::Undrain(node) => self.undrain(*node),
+            Command::RemoveNode(node) => self.remove_node(*node),
+            Command::Forget(group) => self.forget(*group),
+            Command::SetMembers { group, members, since } => {
+                self.set_members(*group, members, *since)
+            }
+            Command::SetLeader { group, leader } => self.set_leader(*group, *leader),
+            Command::Arrange(layout) => self.arrange(*layout),
+            Command::SetPolicy(change) => self.set_policy(change),
+            Command::Take(step) => self.take_step(step),
+            Command::Catalogue(_) => unreachable!("it concerns no map"),
+        }
+    }
+
+    /// Remembers which groups an operator has arranged, until a command arranges all anew. A cluster without a policy
+    /// stores none, as before cluster version 5.
+    fn note_hands(&mut self, command: &Command) {
+        let has_policy = self.policy != Policy::default();
+        let (map, handled) = (&self.map, &mut self.policy.handled);
+        match command {
+            _ if !has_policy => {}
+            Command::SetMembers { group, .. } | Command::SetLeader { group, .. } => {
+                handled.insert(*group);
+            }
+            Command::Move { slots, to } => {
+                handled.extend(slots.iter().map(|&slot| map.group_of(slot)).chain([*to]));
+            }
+            Command::AddNode(node) | Command::AddNodeIn(node, _) if map.node(node.id).is_some() => {
+            }
+            Command::AddNode(_)
+            | Command::AddNodeIn(..)
+            | Command::Drain(_)
+            | Command::Undrain(_)
+            | Command::Join { .. }
+            | Command::Forget(_) => handled.clear(),
+            _ => {}
+        }
+    }
+
+    /// Notes whose members are to be others than in the epoch before, and with whom new groups begin.
+    pub(super) fn date_members(&mut self, before: &ShardMap) {
+        let epoch = self.map.epoch;
+        let ShardMap { meta, groups, lanes, .. } = &mut self.map;
+        for info in std::iter::once(meta).chain(groups).chain(lanes) {
+            match before.group(info.id) {
+                Some(known)
+                    if known.members == info.members || self.noted == Some(info.id.base()) => {}
+                Some(_) => info.members_epoch = epoch,
+                None => {
+                    info.founders.clone_from(&info.members);
+                    info.incarnations.retain(|named| info.founders.contains(&named.0));
+                }
+            }
+        }
+    }
+
+    fn join(
+        &mut self,
+        groups: u32,
+        lanes: u16,
+        incarnations: &[(NodeId, Incarnation)],
+    ) -> Result<Reason, Refusal> {
+        if groups == 0 || lanes == 0 {
+            return Err(Refusal::NoChange);
+        }
+        let replicas = self.hosts().len().min(self.policy.replicas.into());
+        if usize::from(lanes) > replicas {
+            return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
+        }
+        let after = self.id_after(groups, lanes)?;
+        let born = self.map.epoch + 1;
+        let new = |id| {
+            // Its members are chosen below, its leader among them.
+            let info = GroupInfo::new(id, Vec::new(), NodeId(0), born);
+            GroupInfo { incarnations: incarnations.to_vec(), ..info }
+        };
+        for group in (self.next_group.0..after.0).map(GroupId) {
+            self.map.groups.push(new(group));
+            self.map.lanes.extend((1..lanes).map(|lane| new(group.with_lane(lane))));
+        }
+        self.map.lanes.cold_sort_by_key(|lane| lane.id);
+        self.next_group = after;
+        self.place_replicas();
+        self.even_slots();
+        Ok(Reason::Join { groups })
+    }
+
+    /// The next group's ID, once so many are added.
+    fn id_after(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
+        let listed = self.map.groups.len() + self.map.lanes.len();
+        let has_room = listed + groups as usize * usize::from(lanes) <= GROUPS_MAX;
+        let after = self.next_group.0.checked_add(groups).map(GroupId);
+        after.filter(|&after| has_room && after <= GroupId::END).ok_or(Refusal::TooManyGroups)
+    }
+
+    fn leave(&mut self, groups: &[GroupId]) -> Result<Reason, Refusal> {
+        let mut new = Vec::new();
+        for &group in groups {
+            if self.is_listed(group)? && self.map.leaving.insert(group) {
+                new.push(group);
+            }
+        }
+        if new.is_empty() {
+            return Err(Refusal::NoChange);
+        }
+        if self.map.leaving.len() == self.map.groups.len() {
+            return Err(Refusal::LastGroup);
+        }
+        self.even_slots();
+        Ok(Reason::Leave { groups: new })
+    }
+
+    fn move_slots(&mut self, slots: &[Slot], to: GroupId) -> Result<Reason, Refusal> {
+        if !self.is_listed(to)? {
+            return Err(Refusal::UnknownGroup(to));
+        }
+        if self.map.leaving.contains(&to) {
+            return Err(Refusal::Leaving(to));
+        }
+        self.map.layout = Layout::Manual;
+        let mut moved = 0;
+        for slot in slots {
+            let owner = &mut self.map.owners_mut()[slot.position()];
+            moved += u32::from(*owner != to);
+            *owner = to;
+        }
+        if moved == 0 { Err(Refusal::NoChange) } else { Ok(Reason::Move { slots: moved, to }) }
+    }
+
+    fn arrange(&mut self, layout: Layout) -> Result<Reason, Refusal> {
+        let owners = layout.owners_after(&self.map).ok_or(Refusal::NoChange)?;
+        if layout == self.map.layout && owners == self.map.owning_groups() {
+            return Err(Refusal::NoChange);
+        }
+        even_out(self.map.owners_mut(), &owners);
+        self.map.layout = layout;
+        Ok(Reason::Arrange(layout))
+    }
+
+    fn add_node(&mut self, node: &NodeInfo, zone: Option<&str>) -> Result<Reason, Refusal> {
+        self.check_node(node)?;
+        let nodes = &mut self.map.nodes;
+        match nodes.binary_search_by_key(&node.id, |known| known.id) {
+            Ok(place) if nodes[place] == *node => return Err(Refusal::NoChange),
+            Ok(place) => nodes[place] = node.clone(),
+            Err(_) if nodes.len() == NODES_MAX => return Err(Refusal::TooManyNodes),
+            Err(place) => {
+                nodes.insert(place, node.clone());
+                self.set_zone(node.id, zone.unwrap_or_default())?;
+                self.place_replicas();
+            }
+        }
+        Ok(Reason::AddNode(node.id))
+    }
+
+    /// That a node could be one, and that nobody else listens where it does.
+    fn check_node(&self, node: &NodeInfo) -> Result<(), Refusal> {
+        if node.id == NodeId(0) {
+            return Err(Refusal::ZeroNode);
+        }
+        for address in [&node.client_address, &node.peer_address] {
+            if address.len() > ADDRESS_MAX {
+                return Err(Refusal::LongAddress { length: address.len() });
+            }
+            let listens = |other: &&NodeInfo| {
+                other.id != node.id
+                    && [&other.client_address, &other.peer_address].contains(&address)
+            };
+            if let Some(other) = self.map.nodes.iter().find(listens) {
+                return Err(Refusal::AddressTaken { node: other.id, address: address.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    fn drain(&mut self, node: NodeId) -> Result<Reason, Refusal> {
+        self.map.node(node).ok_or(Refusal::UnknownNode(node))?;
+        if !self.map.draining.insert(node) {
+            return Err(Refusal::NoChange);
+        }
+        self.check_room()?;
+        self.place_replicas();
+        Ok(Reason::Drain(node))
+    }
+
+    /// That every group finds as many nodes as it has members.
+    fn check_room(&self) -> Result<(), Refusal> {
+        let left = self.hosts().len();
+        let mut groups = self.map.groups.iter().chain([&self.map.meta]);
+        groups.find(|group| group.members.len() > left).map_or(Ok(()), |group| {
+            Err(Refusal::TooFewNodes { group: group.id, replicas: group.members.len(), left })
+        })
+    }
+
+    fn undrain(&mut self, node: NodeId) -> Result<Reason, Refusal> {
+        self.map.node(node).ok_or(Refusal::UnknownNode(node))?;
+        if !self.map.draining.remove(&node) {
+            return Err(Refusal::NoChange);
+        }
+        self.place_replicas();
+        Ok(Reason::Undrain(node))
+    }
+
+    fn remove_node(&mut self, node: NodeId) -> Result<Reason, Refusal> {
+        if self.map.node(node).is_none() {
+            return Err(Refusal::NoChange);
+        }
+        if !self.map.draining.remove(&node) {
+            return Err(Refusal::NotDrained(node));
+        }
+        self.map.nodes.retain(|known| known.id != node);
+        self.policy.zones.remove(&node);
+        self.policy.away.remove(&node);
+        self.policy.lost.remove(&node);
+        Ok(Reason::RemoveNode(node))
+    }
+
+    fn forget(&mut self, group: GroupId) -> Result<Reason, Refusal> {
+        if !self.is_listed(group)? {
+            return Err(Refusal::NoChange);
+        }
+        if !self.map.leaving.remove(&group) {
+            return Err(Refusal::NotLeaving(group));
+        }
+        self.map.groups.retain(|known| known.id != group);
+        self.map.lanes.retain(|lane| lane.id.base() != group);
+        self.policy.pinned.remove(&group);
+        self.place_replicas();
+        Ok(Reason::Forget(group))
+    }
+
+    /// Groups leave and are forgotten at once: nothing is left of them that could be asked.
+    pub(super) fn abandon(&mut self, groups: &[GroupId]) -> Result<(), Refusal> {
+        let listed = self.map.groups.iter().map(|info| info.id);
+        let (lost, left): (Vec<_>, Vec<_>) = listed.partition(|id| groups.contains(id));
+        if left.is_empty() {
+            return Err(Refusal::LastGroup);
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        if left.iter().all(|id| self.map.leaving.contains(id)) {
+            self.map.leaving.clear();
+        }
+        self.map.leaving.extend(&lost);
+        self.even_slots();
+        lost.into_iter().try_for_each(|group| self.forget(group).map(|_| ()))
+    }
+
+    fn set_members(
+        &mut self,
+        group: GroupId,
+        members: &[NodeId],
+        since: u64,
+    ) -> Result<Reason, Refusal> {
+        if !self.is_listed(group)? {
+            return Err(Refusal::UnknownGroup(group));
+        }
+        // An operator may choose a node that was replaced.
+        let nodes = self.map.nodes.iter().map(|node| node.id);
+        let mut hosts: Vec<_> = nodes.filter(|node| !self.map.draining.contains(node)).collect();
+        let can_be = members.iter().all(|member| hosts.contains(member)) && !members.is_empty();
+        hosts.retain(|host| members.contains(host));
+        let epoch = self.map.epoch + 1;
+        let info = self.map.groups.iter_mut().find(|info| info.id == group).expect("it is listed");
+        if info.members_epoch != since || can_be && info.members == hosts {
+            return Err(Refusal::NoChange);
+        }
+        info.members = hosts;
+        if can_be {
+            spread_leaders(&mut self.map.groups, &self.policy);
+            place_lanes(&mut self.map.lanes, &self.map.groups);
+            self.noted = Some(group);
+        } else {
+            // It has others, so that it has to be told even if the map comes to those it named before.
+            info.members_epoch = epoch;
+            self.place_replicas();
+        }
+        Ok(Reason::SetMembers(group))
+    }
+
+    fn set_leader(&mut self, group: GroupId, leader: NodeId) -> Result<Reason, Refusal> {
+        let mut groups = std::iter::once(&mut self.map.meta).chain(&mut self.map.groups);
+        let info = groups.find(|info| info.id == group).ok_or(Refusal::UnknownGroup(group))?;
+        if !info.members.contains(&leader) {
+            return Err(Refusal::UnknownNode(leader));
+        }
+        if std::mem::replace(&mut info.preferred_leader, leader) == leader {
+            return Err(Refusal::NoChange);
+        }
+        place_lanes(&mut self.map.lanes, &self.map.groups);
+        Ok(Reason::SetLeader { group, leader })
+    }
+
+    /// Whether the group, which may own slots, is listed still: it was once.
+    fn is_listed(&self, group: GroupId) -> Result<bool, Refusal> {
+        if group == META {
+            return Err(Refusal::MetaGroup);
+        }
+        if group >= self.next_group {
+            return Err(Refusal::UnknownGroup(group));
+        }
+        Ok(self.map.group(group).is_some())
+    }
+
+    fn hosts(&self) -> Vec<NodeId> {
+        self.policy.hosts(&self.map)
+    }
+
+    /// Each group is to have its number of replicas, on nodes that may hold some, over zones and evenly.
+    fn place_replicas(&mut self) {
+        let hosts = self.hosts();
+        spread_replicas(&mut self.map.groups, &hosts, &self.policy);
+        self.place_leaders();
+    }
+
+    fn place_leaders(&mut self) {
+        let (hosts, map) = (self.hosts(), &mut self.map);
+        spread_leaders(&mut map.groups, &self.policy);
+        place_lanes(&mut map.lanes, &map.groups);
+        keep_meta(&mut map.meta, &map.groups, &hosts, &self.policy);
+    }
+
+    /// The slots are to be even over the groups that may own some.
+    fn even_slots(&mut self) {
+        let serving: Vec<GroupId> = self.map.staying().map(|group| group.id).collect();
+        self.map.layout = Layout::Manual;
+        even_out(self.map.owners_mut(), &serving);
+    }
+}

@@ -1,0 +1,114 @@
+//! What a node tells the shard master every two seconds, and what it is answered.
+//!
+//! Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
+
+use serde::{Deserialize, Serialize};
+use sunstar_base::{GroupId, NodeId};
+
+use crate::{BackupStatus, Choices, Policy};
+
+/// A node as it sees itself and others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeState {
+    /// Its `--zone`, or empty.
+    pub zone: String,
+    /// Its flags for the policy.
+    pub flags: Choices,
+    /// The version of its program.
+    pub program: String,
+    /// Seconds since it started.
+    pub uptime_s: u64,
+    /// Its `--memory`.
+    pub memory: u64,
+    /// That of its busiest core.
+    pub busy_percent: u64,
+    /// The nodes that it cannot reach, and for how many seconds.
+    pub down: Vec<(NodeId, u64)>,
+    /// Those that call with one other data directory than they had.
+    pub refused: Vec<NodeId>,
+    /// The groups that it leads.
+    pub groups: Vec<GroupUsage>,
+    /// Its part in the schedule of backups.
+    pub backup: BackupWork,
+}
+
+/// A group as its leader sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupUsage {
+    /// The group.
+    pub group: GroupId,
+    /// The epoch whose slots it has; 0 while some move.
+    pub epoch: u64,
+    /// The members that are up.
+    pub reached: Vec<NodeId>,
+    /// Its keys, in a few dozen runs of slots.
+    pub parts: Vec<Part>,
+}
+
+/// A group's slots from one to another.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    /// The first slot and the last.
+    pub run: (u16, u16),
+    /// Of their keys and values.
+    pub bytes: u64,
+    /// A second.
+    pub commands: u64,
+}
+
+/// What a node does for the schedule of backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupWork {
+    /// It is taking or deleting one.
+    pub is_busy: bool,
+    /// Why its last attempt failed, and how many seconds ago.
+    pub failure: Option<(String, u64)>,
+}
+
+/// What the shard master makes of all nodes' states.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outlook {
+    /// The rules in force.
+    pub policy: Policy,
+    /// The next step, and why.
+    pub next: Option<String>,
+    /// What else is to be done, and what it waits for.
+    pub waits: Vec<String>,
+    /// See [`BackupStatus`].
+    pub backups: BackupStatus,
+    /// What the node that is answered is to do.
+    #[serde(skip_serializing_if = "Chores::is_empty")]
+    pub chores: Chores,
+}
+
+/// Work that blocks, and so falls to a node's threads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Chores {
+    /// Let these nodes in with their new data directories.
+    pub readmit: Vec<NodeId>,
+    /// Take a backup below this location.
+    pub back_up: Option<String>,
+    /// Delete the backups at these.
+    pub delete: Vec<String>,
+}
+
+impl Chores {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl GroupUsage {
+    pub(super) fn bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    pub(super) fn commands(&self) -> u64 {
+        self.parts.iter().map(|part| part.commands).sum()
+    }
+}

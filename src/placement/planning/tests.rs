@@ -1,0 +1,432 @@
+//! The supervisor alone, before a cluster that does at once what the map says. Every step is checked: none may lower
+//! what a group survives, or give a replica to a node that is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::{GroupId, NodeId, Slot, Time, WallTime};
+
+use super::*;
+use crate::layout::tests::node;
+use crate::{
+    BackupEntry, CatalogueChange, Choices, Command, GroupInfo, Layout, META, Master, PolicyChange,
+    Refusal, Schedule, ShardMap,
+};
+
+const SLOT_BYTES: u64 = 64 << 10;
+
+struct World {
+    master: Master,
+    supervisor: Supervisor,
+    second: u64,
+    states: BTreeMap<NodeId, NodeState>,
+    /// Since which second.
+    down: BTreeMap<NodeId, u64>,
+    refused: Vec<NodeId>,
+    /// A slot's bytes and commands a second.
+    slot: fn(u16) -> (u64, u64),
+    steps: Vec<String>,
+    chores: Vec<(NodeId, Chores)>,
+}
+
+impl World {
+    /// The zones take turns in pairs of nodes, which is the worst for the first map.
+    fn new(nodes: u64, zones: u64) -> Self {
+        let map = ShardMap::initial((1..=nodes).map(node).collect(), nodes.try_into().unwrap());
+        let (supervisor, second, states, down, refused, steps, chores) = Default::default();
+        let (master, slot) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
+        let mut world =
+            Self { master, supervisor, second, states, down, refused, slot, steps, chores };
+        world.choose(Choices::of_new_cluster(true)).unwrap();
+        _ = world.apply(&Command::Arrange(Layout::New));
+        for id in 1..=nodes {
+            world.start(
+                id,
+                &((id - 1) / 2).checked_rem(zones).map_or(String::new(), |it| format!("z{it}")),
+            );
+        }
+        world
+    }
+
+    fn settled(nodes: u64, zones: u64) -> Self {
+        let mut world = Self::new(nodes, zones);
+        world.settle();
+        world
+    }
+
+    fn start(&mut self, id: u64, zone: &str) {
+        let state = NodeState { zone: zone.to_owned(), memory: 4 << 30, ..NodeState::default() };
+        self.states.insert(NodeId(id), state);
+    }
+
+    fn join(&mut self, id: u64, zone: &str) {
+        self.apply(&Command::AddNodeIn(node(id), zone.to_owned())).unwrap();
+        self.start(id, zone);
+    }
+
+    fn kill(&mut self, ids: impl IntoIterator<Item = u64>) {
+        self.down.extend(ids.into_iter().map(|id| (NodeId(id), self.second)));
+    }
+
+    fn choose(&mut self, choices: Choices) -> Result<u64, Refusal> {
+        self.apply(&Command::SetPolicy(PolicyChange { choices, ..PolicyChange::default() }))
+    }
+
+    fn apply(&mut self, command: &Command) -> Result<u64, Refusal> {
+        self.master.apply(command, WallTime(self.second * 1_000_000))
+    }
+
+    fn up(&self, group: &GroupInfo) -> Vec<NodeId> {
+        group.members.iter().copied().filter(|it| !self.down.contains_key(it)).collect()
+    }
+
+    /// Each group as its leader would report it, with that leader.
+    fn usages(&self) -> Vec<(NodeId, GroupUsage)> {
+        let (map, mut slots) = (self.master.latest(), BTreeMap::<GroupId, Vec<u16>>::new());
+        for (first, last, group) in map.ranges() {
+            slots.entry(group).or_default().extend(first..=last);
+        }
+        let part = |slots: &[u16]| {
+            let (bytes, commands) =
+                slots.iter().map(|&it| (self.slot)(it)).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+            Part { run: (slots[0], slots[slots.len() - 1]), bytes, commands }
+        };
+        let usage = |group: &GroupInfo| {
+            let (reached, slots) = (self.up(group), slots.get(&group.id).map_or(&[][..], |it| it));
+            let leader = reached.iter().copied().max_by_key(|&it| it == group.preferred_leader)?;
+            let parts = slots.chunks(slots.len().div_ceil(32).max(1)).map(part).collect();
+            (2 * reached.len() > group.members.len()).then_some((
+                leader,
+                GroupUsage { group: group.id, epoch: map.epoch, reached, parts },
+            ))
+        };
+        map.all_groups().filter_map(usage).collect()
+    }
+
+    /// Returns the steps of so many seconds.
+    fn run(&mut self, seconds: u64) -> Vec<String> {
+        for _ in 0..seconds / 2 {
+            self.second += 2;
+            let (now, usages) = (Time(self.second * 1_000_000), self.usages());
+            let Some(&(own, _)) = usages.iter().find(|it| it.1.group == META) else { continue };
+            let down: Vec<_> =
+                self.down.iter().map(|(&node, at)| (node, self.second - at)).collect();
+            let up: Vec<_> =
+                self.states.keys().copied().filter(|it| !self.down.contains_key(it)).collect();
+            for &node in &up {
+                let groups =
+                    usages.iter().filter(|it| it.0 == node).map(|it| it.1.clone()).collect();
+                let (down, refused) = (down.clone(), self.refused.clone());
+                self.supervisor.report(
+                    now,
+                    node,
+                    NodeState { down, refused, groups, ..self.states[&node].clone() },
+                );
+            }
+            let settled = self.master.latest().all_groups().map(|it| it.id).collect();
+            let command =
+                self.supervisor.review((now, WallTime(now.0)), (&self.master, own), &settled);
+            command.inspect(|command| self.take(command));
+            let chores =
+                up.into_iter().take(9).map(|node| (node, self.supervisor.answer(node, own).chores));
+            self.chores.extend(chores.filter(|it| it.1 != Chores::default()));
+        }
+        std::mem::take(&mut self.steps)
+    }
+
+    fn take(&mut self, command: &Command) {
+        let before = self.master.latest().clone();
+        self.apply(command).unwrap();
+        let Command::Take(step) = command else { return };
+        self.steps.push(step.why.clone());
+        let (after, zones) = (self.master.latest(), &self.master.policy().zones);
+        // The members that are up, and those left without the zone that has most of them.
+        let strength = |group: &GroupInfo| {
+            let up = self.up(group);
+            let beside = |node: &NodeId| {
+                up.iter()
+                    .filter(|it| {
+                        *it == node || zones.contains_key(it) && zones.get(it) == zones.get(node)
+                    })
+                    .count()
+            };
+            [group.members.len(), up.len(), up.len() - up.iter().map(beside).max().unwrap_or(0)]
+        };
+        let owners = Slot::all().map(|slot| (before.group_of(slot), after.group_of(slot)));
+        let pairs: BTreeSet<_> = owners.chain([(META, META)]).collect();
+        for (old, new) in pairs {
+            let [old, new] =
+                [(&before, old), (after, new)].map(|(map, id)| strength(map.group(id).unwrap()));
+            assert!(
+                old.iter().zip(new).all(|(old, new)| *old <= new),
+                "{old:?} to {new:?}: {}",
+                step.why
+            );
+        }
+    }
+
+    /// Runs until a minute passes without a step.
+    fn settle(&mut self) -> Vec<String> {
+        let mut steps = Vec::new();
+        while let more @ [_, ..] = &self.run(60)[..] {
+            steps.extend_from_slice(more);
+            assert!(steps.len() < 400, "no end: {:?}", &steps[390..]);
+        }
+        steps
+    }
+
+    fn waits(&mut self) -> String {
+        self.supervisor.answer(NodeId(0), NodeId(1)).waits.join("; ")
+    }
+
+    fn bytes(&self, node: NodeId) -> u64 {
+        let map = self.master.latest();
+        let held =
+            map.ranges().into_iter().filter(|it| map.group(it.2).unwrap().members.contains(&node));
+        held.flat_map(|(first, last, _)| first..=last).map(|slot| (self.slot)(slot).0).sum()
+    }
+
+    fn assert_even_and_spread(&self) {
+        let mut zones = BTreeMap::<&str, Vec<u64>>::new();
+        for (node, state) in self.states.iter().filter(|it| !self.down.contains_key(it.0)) {
+            zones.entry(&state.zone).or_default().push(self.bytes(*node));
+        }
+        for (zone, bytes) in &zones {
+            let (least, most) = (bytes.iter().min().unwrap(), bytes.iter().max().unwrap());
+            assert!(least * 5 > most * 4, "zone {zone}: {bytes:?}");
+        }
+        for exposure in self.master.policy().exposures(self.master.latest()) {
+            assert_eq!(exposure.stops, [], "{}", exposure.zone);
+        }
+    }
+}
+
+#[test]
+fn a_steady_load_a_partition_a_flapping_node_and_an_upgrade_cause_no_copying() {
+    for nodes in [6, 12, 200] {
+        let mut world = World::settled(nodes, 3);
+        world.assert_even_and_spread();
+        world.slot = |_| (SLOT_BYTES, 1);
+        world.settle();
+        assert_eq!(world.run(100), [""; 0], "a steady load on {nodes}");
+
+        world.kill((1..=nodes).filter(|id| (id - 1) / 2 % 3 == 1));
+        assert_eq!(world.run(if nodes < 100 { 7_200 } else { 400 }), [""; 0]);
+        assert!(world.waits().starts_with("zone z1 is down"), "{}", world.waits());
+        world.down.clear();
+        world.run(10);
+        world.kill([1, 4]);
+        assert_eq!(world.run(400), [""; 0], "two nodes together");
+
+        for _ in 0..3 {
+            world.down.clear();
+            assert_eq!(world.run(4), [""; 0]);
+            world.kill([5]);
+            assert_eq!(world.run(200), [""; 0], "a flapping node");
+        }
+        for id in (1..=nodes).take(6) {
+            world.down.clear();
+            world.states.get_mut(&NodeId(id)).unwrap().program = "next".to_owned();
+            world.kill([id % nodes + 1].into_iter().filter(|_| id < nodes));
+            assert_eq!(world.run(if id == 2 { 400 } else { 20 }), [""; 0], "an upgrade");
+        }
+    }
+}
+
+#[test]
+fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
+    for nodes in [6, 9, 200] {
+        let mut world = World::settled(nodes, 3);
+        world.kill([1]);
+        assert_eq!(world.run(290), [""; 0]);
+        assert!(world.waits().starts_with("n1 is down, and is replaced in"), "{}", world.waits());
+        assert!(world.settle()[0].starts_with("n1 stayed down: rebuild g"));
+        assert!(world.master.latest().all_groups().all(|it| !it.members.contains(&NodeId(1))));
+        world.assert_even_and_spread();
+
+        world.down.clear();
+        world.run(100);
+        assert_eq!(world.bytes(NodeId(1)), 0, "no step is undone at once");
+        assert_eq!(world.run(600)[0], "n1 has returned: give it its share");
+        world.settle();
+        world.assert_even_and_spread();
+    }
+}
+
+#[test]
+fn nodes_that_join_get_their_share_of_bytes_however_skewed() {
+    for zones in [0, 3] {
+        let mut world = World::new(6, zones);
+        world.slot = |slot| (if slot < 2_000 { 8 * SLOT_BYTES } else { SLOT_BYTES / 2 }, 0);
+        for id in 7..=10 {
+            // The best step may be one that undoes a recent one.
+            world.run(700);
+            world.settle();
+            world.assert_even_and_spread();
+            world.join(id, if zones == 0 { "" } else { "z0" });
+        }
+    }
+}
+
+#[test]
+fn six_nodes_in_three_zones_keep_their_keys_in_two_groups() {
+    assert_eq!(World::settled(6, 3).master.latest().owning_groups().len(), 2);
+}
+
+#[test]
+fn where_the_zones_rule_cannot_be_kept_a_replica_is_still_rebuilt() {
+    let mut world = World::settled(5, 3);
+    world.kill([5]);
+    world.run(400);
+    assert!(world.master.latest().all_groups().all(|it| world.up(it).len() == 3));
+    world.down.clear();
+    world.run(700);
+    world.assert_even_and_spread();
+
+    let mut world = World::settled(3, 0);
+    world.kill([3]);
+    assert_eq!(world.run(400), [""; 0]);
+    assert!(world.waits().ends_with("let one join"), "{}", world.waits());
+}
+
+#[test]
+fn an_operator_overrules_the_cluster() {
+    let change = |change| Command::SetPolicy(change);
+    let pause = Choices { is_paused: Some(true), ..Choices::default() };
+    let never = Choices { replace_after_s: Some(0), ..Choices::default() };
+    for command in [
+        change(PolicyChange { away: vec![(NodeId(6), true)], ..PolicyChange::default() }),
+        change(PolicyChange { choices: pause, ..PolicyChange::default() }),
+        change(PolicyChange { choices: never, ..PolicyChange::default() }),
+        change(PolicyChange {
+            pins: (0..=6).map(|it| (GroupId(it), true)).collect(),
+            ..PolicyChange::default()
+        }),
+    ] {
+        let mut world = World::settled(6, 3);
+        let epoch = world.master.latest().epoch;
+        assert_eq!(world.apply(&command), Ok(epoch), "it begins no epoch");
+        world.kill([6]);
+        world.refused = vec![NodeId(6)];
+        assert_eq!(world.run(2_000), [""; 0], "{command:?}");
+    }
+
+    let mut world = World::settled(6, 3);
+    let to = world.master.latest().owning_groups()[0];
+    world.apply(&Command::Move { slots: Slot::all().collect(), to }).unwrap();
+    assert_eq!(world.run(700), [""; 0], "what was moved by hand stays");
+    world
+        .apply(&change(PolicyChange { pins: vec![(to, false)], ..PolicyChange::default() }))
+        .unwrap();
+    world.settle();
+    world.assert_even_and_spread();
+}
+
+#[test]
+fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
+    let mut world = World::new(6, 0);
+    world.master = Master::new(world.master.latest().clone());
+    world.slot = |slot| (u64::from(slot) << 4, 0);
+    world.kill([6]);
+    for id in 1..=5 {
+        assert_eq!(world.run(400), [""; 0]);
+        world.states.get_mut(&NodeId(id)).unwrap().flags.replace_after_s = Some(60);
+    }
+    assert!(world.run(20)[0].starts_with("n6 stayed down"));
+    world.choose(Choices { replace_after_s: Some(7), ..Choices::default() }).unwrap();
+    world.run(20);
+    assert_eq!(world.master.policy().replace_after_s, 7, "flags that stay undo no command");
+}
+
+#[test]
+fn a_node_with_an_empty_disk_is_let_in_only_if_the_others_can_commit() {
+    let mut world = World::settled(3, 0);
+    world.kill([3]);
+    world.refused = vec![NodeId(3)];
+    world.run(290);
+    assert_eq!(world.chores, [], "its volume may only be unmounted");
+    assert_eq!(world.run(20), [""; 0]);
+    assert_eq!(world.chores[0].1.readmit, [NodeId(3)]);
+
+    let mut world = World::settled(6, 3);
+    let mut groups = world.master.latest().groups.iter();
+    let pair =
+        groups.find(|it| !it.members.contains(&world.master.latest().meta.members[2])).unwrap();
+    let pair = [pair.members[2].0, pair.members[1].0];
+    world.kill(pair);
+    world.refused = vec![NodeId(pair[0])];
+    world.run(400);
+    assert_eq!(world.chores, []);
+}
+
+#[test]
+fn replicas_and_the_leaders_zone_change_online() {
+    let mut world = World::settled(6, 3);
+    let replicas = |count| Choices { replicas: Some(count), ..Choices::default() };
+    for count in [7, 4] {
+        let refusal = Refusal::Replicas { replicas: count.into(), nodes: 6 };
+        assert_eq!(world.choose(replicas(count)), Err(refusal));
+    }
+    for count in [5, 1, 3] {
+        world.choose(replicas(count)).unwrap();
+        assert!(world.master.latest().all_groups().all(|it| it.members.len() == count.into()));
+    }
+    world.choose(Choices { leader_zone: Some("z2".to_owned()), ..Choices::default() }).unwrap();
+    world.kill([5]);
+    world.run(400);
+    assert!(world.master.latest().all_groups().all(|it| it.preferred_leader == NodeId(6)));
+    world.assert_even_and_spread();
+}
+
+#[test]
+fn lasting_load_moves_a_leader_or_hot_slots_and_then_rests() {
+    let mut world = World::settled(6, 3);
+    world.states.values_mut().for_each(|state| state.busy_percent = 90);
+    world.slot = |slot| (SLOT_BYTES, if slot < 1_024 { 40 } else { 0 });
+    assert_eq!(world.run(20), [""; 0], "a burst");
+    let steps = world.settle();
+    assert!(steps[0].contains("leads 40960 commands a second: give the slots"), "{steps:?}");
+    assert_eq!(world.run(2_000), [""; 0]);
+    world.assert_even_and_spread();
+
+    let mut world = World::new(3, 0);
+    world.apply(&Command::Arrange(Layout::Spread)).unwrap();
+    world.apply(&Command::SetLeader { group: GroupId(2), leader: NodeId(1) }).unwrap();
+    let release = PolicyChange { pins: vec![(GroupId(2), false)], ..PolicyChange::default() };
+    world.apply(&Command::SetPolicy(release)).unwrap();
+    world.slot = |_| (SLOT_BYTES, 1);
+    let steps = world.settle();
+    assert!(steps.len() == 1 && steps[0].contains("have n2 lead g"), "{steps:?}");
+}
+
+#[test]
+fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
+    let mut world = World::settled(3, 0);
+    let schedule = Schedule { to: "/b".to_owned(), every_s: 3_600, keep: 1, ..Schedule::default() };
+    world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
+    let takers = |world: &mut World, work: BackupWork| {
+        world.states.get_mut(&NodeId(1)).unwrap().backup = work;
+        world.run(2);
+        world
+            .chores
+            .drain(..)
+            .map(|(node, chores)| (node.0, chores.back_up.is_some()))
+            .collect::<Vec<_>>()
+    };
+    let failed =
+        |ago_s| BackupWork { is_busy: false, failure: Some(("no room".to_owned(), ago_s)) };
+    assert_eq!(takers(&mut world, BackupWork::default()), [(1, true)]);
+    assert_eq!(takers(&mut world, BackupWork { is_busy: true, failure: None }), []);
+    assert_eq!(takers(&mut world, failed(0)), []);
+    let troubles = world.supervisor.answer(NodeId(3), NodeId(1)).backups.troubles;
+    assert_eq!(troubles, ["the schedule of backups fails on n1: no room"]);
+    world.run(20);
+    assert_eq!(takers(&mut world, failed(20)), [(2, true)]);
+
+    for (location, node) in [("old", 3), ("new", 2)] {
+        let (location, node) = (location.to_owned(), Some(NodeId(node)));
+        let entry = BackupEntry { location, node, cut_ms: Some(1), ..BackupEntry::default() };
+        world.apply(&Command::Catalogue(CatalogueChange::Note(entry))).unwrap();
+    }
+    assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it deletes its own");
+    assert_eq!(world.supervisor.answer(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
+}

@@ -1,0 +1,40 @@
+//! Parts the replicas of a group that share a zone.
+
+use sunstar_base::{Micros, NodeId};
+
+use super::situation::{Batch, Proposal, Situation, named};
+use crate::Action;
+
+/// Moves replicas to zones that have fewer of their group.
+pub(super) fn spread(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, takers) = (situation.policy, situation.takers());
+    let unknown: Vec<_> = takers.iter().filter(|node| !policy.zones.contains_key(node)).collect();
+    if !unknown.is_empty() {
+        // While nodes get their zones one by one, those without may be in any.
+        let note = format!("replicas are spread over zones once {} has a --zone", named(unknown));
+        waits.extend((!policy.zones.is_empty()).then_some(note));
+        return None;
+    }
+    let mut batch = Batch::new(situation);
+    for group in situation.groups().filter(|group| !policy.is_fixed(group.id)) {
+        let (mut members, weight) = (group.members.clone(), situation.weight(group.id));
+        loop {
+            let crowd = |node: NodeId| policy.crowd(&members, node, node);
+            let cost = |&node: &NodeId| {
+                (crowd(node), batch.held[&node].felt_by(weight), node != group.preferred_leader)
+            };
+            let from = members.iter().copied().max_by_key(cost).filter(|&it| crowd(it) > 0);
+            let step = from.and_then(|from| {
+                let to = batch.taker((group.id, &members), from, &takers)?;
+                (policy.crowd(&members, to, from) < crowd(from)).then_some((from, to))
+            });
+            if !step.is_some_and(|(from, to)| batch.replace((group.id, &mut members), from, to)) {
+                break;
+            }
+        }
+    }
+    let why = format!("replicas share a zone: put {}", batch.text());
+    let has_any = !batch.groups.is_empty();
+    let action = Action::Place { groups: batch.groups, lost: Vec::new() };
+    has_any.then_some(Proposal { why, action, patience: Micros(0) })
+}

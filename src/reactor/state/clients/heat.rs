@@ -1,0 +1,75 @@
+//! Which slots and keys get most commands, by a sample of them.
+
+use sunstar_base::{SLOT_COUNT, Slot};
+
+/// Keys that are followed at once. One with more than this part of the commands is nearly sure to be among them.
+const KEYS: usize = 256;
+
+/// Bytes of a key that are kept.
+pub(crate) const SHOWN_MAX: usize = 128;
+
+/// Counts since they were last taken. Each sample stands for the commands since the one before.
+#[derive(Debug, Default)]
+pub(crate) struct Heat {
+    /// By slot; empty until the first sample.
+    pub(crate) slots: Vec<u32>,
+    keys: Vec<Candidate>,
+}
+
+/// The key that has a majority of the samples in its share of the slots, if any has (Boyer and Moore, "MJRTY", 1981).
+#[derive(Clone, Debug, Default)]
+struct Candidate {
+    key: Vec<u8>,
+    slot: Slot,
+    /// Its commands, less those of other keys, since it was chosen.
+    lead: u32,
+    /// Its samples and commands since then.
+    samples: u32,
+    commands: u32,
+}
+
+impl Heat {
+    /// `key`: empty if the command names only its slot.
+    pub(super) fn note(&mut self, slot: Slot, key: &[u8], commands: u32) {
+        if self.slots.is_empty() {
+            (self.slots, self.keys) =
+                (vec![0; SLOT_COUNT.into()], vec![Candidate::default(); KEYS]);
+        }
+        self.slots[slot.position()] = self.slots[slot.position()].saturating_add(commands);
+        let (known, key) =
+            (&mut self.keys[slot.position() % KEYS], &key[..key.len().min(SHOWN_MAX)]);
+        if known.slot != slot || known.key != key {
+            if key.is_empty() || known.lead > commands {
+                known.lead = known.lead.saturating_sub(commands);
+                return;
+            }
+            key.clone_into(&mut known.key);
+            (known.slot, known.lead, known.samples, known.commands) = (slot, 0, 0, 0);
+        }
+        known.samples = known.samples.saturating_add(1);
+        known.lead = known.lead.saturating_add(commands);
+        known.commands = known.commands.saturating_add(commands);
+    }
+
+    /// The keys that were sampled more than once, with their commands.
+    pub(crate) fn hot_keys(&self) -> impl Iterator<Item = (Slot, &[u8], u32)> {
+        let hot = self.keys.iter().filter(|it| it.samples > 1 && !it.key.is_empty());
+        hot.map(|it| (it.slot, &it.key[..], it.commands))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_with_a_fiftieth_of_the_commands_stands_out() {
+        let mut heat = Heat::default();
+        for number in 0..50_000 {
+            let key = if number % 50 == 0 { "hot".to_owned() } else { format!("key:{number}") };
+            heat.note(Slot::of_key(key.as_bytes()), key.as_bytes(), 16);
+        }
+        let found: Vec<_> = heat.hot_keys().collect();
+        assert!(matches!(found[..], [(_, b"hot", 15_900..=16_000)]), "{found:?}");
+    }
+}

@@ -1,0 +1,44 @@
+//! Spans as people write them: `5m`, `1h 30min`, `300`, `never`.
+
+use std::time::Duration;
+
+/// Reads whole seconds, rounded up. A bare number is seconds, and `never` or `off` is 0.
+///
+/// # Errors
+/// A text that says what was expected.
+pub(crate) fn parse(text: &str) -> Result<u32, String> {
+    let seconds = match text.trim().to_ascii_lowercase().as_str() {
+        "never" | "off" => Some(0),
+        // In lower case, `M` is minutes and not months.
+        text => text.parse().ok().or_else(|| {
+            let span = humantime::parse_duration(text).ok()?;
+            u32::try_from(span.as_nanos().div_ceil(1_000_000_000)).ok()
+        }),
+    };
+    seconds.ok_or_else(|| "not a span of time: write one such as 30s, 5m, 12h or 7d".to_owned())
+}
+
+/// What [`parse`] reads as the same.
+pub(crate) fn format(seconds: u32) -> String {
+    match seconds {
+        0 => "never".to_owned(),
+        // Longer ones would be printed in months, which are not whole days.
+        1..=2_592_000 => {
+            humantime::format_duration(Duration::from_secs(seconds.into())).to_string()
+        }
+        _ => format!("{seconds}s"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_are_read_as_people_write_them() {
+        let texts = ["5m", "5M", "5 min", "300", "1h30m", "500ms", "1.5h", "never", "0"];
+        assert_eq!(texts.map(|it| parse(it).unwrap()), [300, 300, 300, 300, 5_400, 1, 5_400, 0, 0]);
+        assert!(["", "soon", "-5m", "999years"].iter().all(|it| parse(it).is_err()));
+        assert!([0, 90, 86_400, u32::MAX].iter().all(|&it| parse(&format(it)) == Ok(it)));
+    }
+}

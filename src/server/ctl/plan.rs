@@ -1,0 +1,166 @@
+//! `sunstar ctl plan|policy|away|back|pin|unpin`: what the cluster does by itself, and overruling it.
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use serde_json::json;
+use sunstar_metrics::SupervisionReport;
+
+use super::watching::{Shown, interval, show, watch};
+use crate::base::{GroupId, NodeId, WallTime};
+use crate::io::{PlacementOperation, PlacementView};
+use crate::placement::{Exposure, Outlook};
+use crate::server::cli::{is_json, seconds};
+use crate::server::failure::Failure;
+use crate::server::remote::asking::Unanswered;
+use crate::server::remote::master::{Master, governing};
+
+const PLAN_HELP: &str = "\
+The cluster takes one step at a time: it repairs, spreads replicas over zones, and evens out bytes and
+then load. `sunstar ctl epochs` lists the steps that it has taken.";
+
+const POLICY_HELP: &str = "\
+Without flags it shows the policy. A change holds for the whole cluster and survives restarts.
+
+Examples:
+  sunstar ctl policy --replicas 5
+  sunstar ctl policy --replace-after 10m --balance on";
+
+pub(super) fn commands() -> [Command; 6] {
+    let flag = |name: &'static str, help: &'static str| {
+        Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+    };
+    let value = |name: &'static str, placeholder: &'static str, help: &'static str| {
+        Arg::new(name).long(name).value_name(placeholder).help(help)
+    };
+    let node = Arg::new("node").value_name("NODE").required(true).help("The node, such as n2");
+    let groups = Arg::new("groups")
+        .value_name("GROUP,…")
+        .value_delimiter(',')
+        .required(true)
+        .help("Such as g1,g4");
+    [
+        governing("plan", "Show what the cluster does next by itself, and why")
+            .arg(
+                flag("pause", "Have it take no further step; those under way finish")
+                    .conflicts_with("resume"),
+            )
+            .args([flag("resume", "Let it go on"), watch()])
+            .after_help(PLAN_HELP),
+        governing(
+            "policy",
+            "Show or change the number of replicas, repair, balancing and the leaders' zone",
+        )
+        .arg(
+            value("replicas", "COUNT", "Replicas of each group: 1, 3, 5 or 7")
+                .value_parser(value_parser!(u8)),
+        )
+        .arg(
+            value(
+                "replace-after",
+                "DURATION",
+                "Rebuild a node's replicas once it is down for so long, or never",
+            )
+            .value_parser(seconds::parse),
+        )
+        .arg(
+            value("balance", "on|off", "Even out the nodes' bytes and load")
+                .value_parser(clap::builder::BoolishValueParser::new()),
+        )
+        .arg(value("leader-zone", "ZONE", "Have leaders in this zone, or in any"))
+        .after_help(POLICY_HELP),
+        governing("away", "Mark a node as under maintenance, so that it is not replaced")
+            .arg(&node),
+        governing("back", "End a node's maintenance").arg(node),
+        governing("pin", "Keep the cluster from changing these groups, even to repair them")
+            .arg(&groups),
+        governing("unpin", "Let the cluster change these groups again, also those placed by hand")
+            .arg(groups),
+    ]
+}
+
+pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    let (master, as_json) = (Master::read(matches), is_json(matches));
+    let mut change = change_of(name, matches)?;
+    if let Some(PlacementOperation::Policy { leader_zone: Some(zone), .. }) = &change {
+        check_known(zone, &master)?;
+    }
+    Ok(show((name == "plan").then(|| interval(matches)).flatten(), || {
+        let view = change.take().map_or_else(|| master.view(), |it| master.ensure(&it));
+        match view.and_then(|view| {
+            Ok((Unanswered::need_version_5(view.outlook.as_deref())?.clone(), view))
+        }) {
+            Ok((outlook, view)) => {
+                Shown { text: text(&outlook, &view, as_json), ..Shown::default() }
+            }
+            Err(why) => Shown::unanswered(&why, as_json),
+        }
+    }))
+}
+
+fn change_of(name: &str, matches: &ArgMatches) -> Result<Option<PlacementOperation>, Failure> {
+    let texts = |id| matches.get_many::<String>(id).into_iter().flatten().map(|it| it.trim());
+    let policy = |(replicas, replace_after_s, balance, leader_zone), paused| {
+        PlacementOperation::Policy { replicas, replace_after_s, balance, paused, leader_zone }
+    };
+    let operation = match name {
+        "away" | "back" => {
+            let node =
+                texts("node").collect::<String>().parse::<NodeId>().map_err(Failure::usage)?;
+            PlacementOperation::Away { node, away: name == "away" }
+        }
+        "pin" | "unpin" => {
+            let groups: Result<_, _> = texts("groups").map(str::parse::<GroupId>).collect();
+            PlacementOperation::Pin {
+                groups: groups.map_err(Failure::usage)?,
+                pinned: name == "pin",
+            }
+        }
+        "plan" => {
+            let [pause, resume] = ["pause", "resume"].map(|it| matches.get_flag(it));
+            policy(Default::default(), (pause || resume).then_some(pause))
+        }
+        _ => {
+            let zone =
+                texts("leader-zone").next().map(|it| if it == "any" { "" } else { it }.to_owned());
+            let (replicas, after) =
+                (matches.get_one("replicas").copied(), matches.get_one("replace-after").copied());
+            policy((replicas, after, matches.get_one("balance").copied(), zone), None)
+        }
+    };
+    Ok(Some(operation).filter(|it| *it != policy(Default::default(), None)))
+}
+
+/// A mistyped zone would only seem to have no effect.
+fn check_known(zone: &str, master: &Master) -> Result<(), Failure> {
+    let view = master.view()?;
+    if zone.is_empty()
+        || view.outlook.is_none_or(|it| it.policy.zones.values().any(|it| it == zone))
+    {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "no node is in a zone {zone:?}; `sunstar ctl nodes` lists the zones"
+    )))
+}
+
+/// What the loss of each zone would stop.
+pub(super) fn exposures(outlook: &Outlook, view: &PlacementView) -> Vec<Exposure> {
+    let groups = [&view.meta].into_iter().chain(&view.groups);
+    let groups: Vec<_> = groups
+        .map(|it| (it.group, &it.members[..], it.slot_count.try_into().unwrap_or(u16::MAX)))
+        .collect();
+    outlook.policy.exposures_of(&groups)
+}
+
+fn text(outlook: &Outlook, view: &PlacementView, as_json: bool) -> String {
+    let zones = exposures(outlook, view);
+    if as_json {
+        let Outlook { policy, next, waits, .. } = outlook;
+        let all = json!({ "epoch": view.epoch, "policy": policy, "next": next, "waits": waits, "zones": zones });
+        return format!("{all}\n");
+    }
+    let report = SupervisionReport::new(outlook, &zones, WallTime(0));
+    let zones = report.zones.iter().map(|zone| format!("\n{zone}")).collect::<Vec<_>>().concat();
+    format!("policy: {}{zones}\n{}\n", report.policy, report.plan.join("\n  "))
+}

@@ -1,0 +1,111 @@
+//! `sunstar ctl usage`: bytes and commands by group and slot, and the keys that stand out.
+
+use std::cmp::Reverse;
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use sunstar_metrics::{Key, Usage};
+
+use super::views::head;
+use super::watching::{Shown, interval, show, watch};
+use crate::base::slot_runs::{self, Run};
+use crate::placement::mebibytes;
+use crate::server::cli::is_json;
+use crate::server::cli::table::aligned;
+use crate::server::remote::master::{Master, governing};
+
+/// Slots that a list of the top ones has.
+const TOP: usize = 5;
+
+const HELP: &str = "\
+Commands are sampled, and averaged over about ten seconds. Large keys are looked for in the largest
+slots. It takes the right to read every key, because it shows their names.";
+
+pub(super) fn command() -> Command {
+    let slots = Arg::new("slots")
+        .long("slots")
+        .value_name("SLOTS")
+        .value_parser(slot_runs::parse)
+        .help("List each of these slots that is in use, such as 0-99,200 or 0-16383");
+    governing(
+        "usage",
+        "Show bytes and commands by group and slot, and the hottest and largest keys",
+    )
+    .args([slots, watch()])
+    .after_help(HELP)
+}
+
+pub(super) fn run(matches: &ArgMatches) -> ExitCode {
+    let (master, as_json) = (Master::read(matches), is_json(matches));
+    let runs = matches.get_one::<Vec<Run>>("slots");
+    show(interval(matches), || {
+        let mut usage: Usage = match master.get("/usage") {
+            Ok(usage) => usage,
+            Err(why) => return Shown::unanswered(&why, as_json),
+        };
+        for (group, runs) in usage.groups.iter_mut().zip(runs.iter().cycle()) {
+            group
+                .slots
+                .retain(|it| runs.iter().any(|&(first, last)| (first..=last).contains(&it.0)));
+        }
+        let text = match runs {
+            _ if as_json => format!("{}\n", serde_json::to_string(&usage).expect("plain data")),
+            Some(_) => slots(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
+            None => summary(&usage),
+        };
+        Shown { text, ..Shown::default() }
+    })
+}
+
+fn summary(usage: &Usage) -> String {
+    let groups = usage.groups.iter().filter(|it| !it.slots.is_empty()).map(|group| {
+        let (bytes, commands) = group.totals();
+        vec![group.group.to_string(), mebibytes(bytes), commands.to_string()]
+    });
+    let hot =
+        |it: &Key| vec![per_second(it.amount), it.slot.to_string(), format!("\"{}\"", it.key)];
+    let large = |it: &Key| {
+        let database = it.database.unwrap_or(0).to_string();
+        vec![it.amount.to_string(), it.slot.to_string(), database, format!("\"{}\"", it.key)]
+    };
+    let tables = [
+        table(&["GROUP", "BYTES", "COMMANDS/S"], groups),
+        slots(usage, "HOTTEST SLOTS", |slot| Some(slot.2).filter(|&it| it > 0), TOP),
+        slots(usage, "LARGEST SLOTS", |slot| Some(slot.1).filter(|&it| it > 0), TOP),
+        table(&["COMMANDS/S", "SLOT", "HOTTEST KEYS"], usage.hottest.iter().map(hot)),
+        table(&["BYTES", "SLOT", "DB", "LARGEST KEYS"], usage.largest.iter().map(large)),
+    ];
+    let tables: Vec<_> = tables.into_iter().filter(|it| !it.is_empty()).collect();
+    if tables.is_empty() {
+        "no leader reports keys or commands\n".to_owned()
+    } else {
+        tables.join("\n")
+    }
+}
+
+/// Up to `count` slots, the highest `rank` first.
+fn slots(
+    usage: &Usage,
+    title: &str,
+    rank: fn(&(u16, u64, u64)) -> Option<u64>,
+    count: usize,
+) -> String {
+    let all = usage.groups.iter().flat_map(|it| it.slots.iter().map(move |slot| (it.group, slot)));
+    let mut ranked: Vec<_> =
+        all.filter_map(|(group, slot)| Some((Reverse(rank(slot)?), *slot, group))).collect();
+    ranked.sort_unstable();
+    let rows = ranked.into_iter().take(count).map(|(_, (slot, bytes, commands), group)| {
+        vec![slot.to_string(), group.to_string(), bytes.to_string(), per_second(commands)]
+    });
+    table(&[title, "GROUP", "BYTES", "COMMANDS/S"], rows)
+}
+
+/// Empty without rows.
+fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let rows: Vec<_> = [head(headings)].into_iter().chain(rows).collect();
+    if rows.len() > 1 { aligned(&rows) } else { String::new() }
+}
+
+fn per_second(per_minute: u64) -> String {
+    format!("{}.{}", per_minute / 60, per_minute % 60 / 6)
+}

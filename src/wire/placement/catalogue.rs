@@ -1,0 +1,86 @@
+//! The list of backups and their schedule, in commands and in the shard master's state.
+
+use flatbuffers::WIPOffset;
+use sunstar_base::NodeId;
+use sunstar_placement::{BACKUPS_MAX, BackupEntry, Catalogue, CatalogueChange, Schedule};
+
+use super::Body;
+use crate::WireError;
+use crate::error::check_count;
+use crate::generated::map as schema;
+
+/// An empty one is left out, so the bytes of earlier cluster versions stay as they were.
+pub(super) fn catalogue_built(
+    catalogue: &Catalogue,
+    body: &mut Body,
+) -> Option<WIPOffset<schema::Catalogue<'static>>> {
+    if *catalogue == Catalogue::default() {
+        return None;
+    }
+    let schedule = catalogue.schedule.as_ref().map(|it| schedule_built(it, body));
+    let backups: Vec<_> = catalogue.backups.iter().map(|it| entry_built(it, body)).collect();
+    let backups = Some(body.create_vector(&backups));
+    Some(schema::Catalogue::create(body, &schema::CatalogueArgs { schedule, backups }))
+}
+
+pub(super) fn catalogue_of(stored: Option<schema::Catalogue<'_>>) -> Result<Catalogue, WireError> {
+    let backups = stored.and_then(|it| it.backups());
+    check_count("backups", backups.map_or(0, |it| it.len()), BACKUPS_MAX)?;
+    Ok(Catalogue {
+        schedule: stored.and_then(|it| it.schedule()).map(schedule_of),
+        backups: backups.into_iter().flatten().map(entry_of).collect(),
+    })
+}
+
+pub(super) fn change_built(
+    change: &CatalogueChange,
+    body: &mut Body,
+) -> WIPOffset<schema::ChangeCatalogue<'static>> {
+    let mut args = schema::ChangeCatalogueArgs::default();
+    match change {
+        CatalogueChange::Schedule(it) => {
+            args.schedule = it.as_ref().map(|it| schedule_built(it, body));
+        }
+        CatalogueChange::Note(entry) => args.note = Some(entry_built(entry, body)),
+        CatalogueChange::Forget(location) => args.forget = Some(body.create_string(location)),
+    }
+    schema::ChangeCatalogue::create(body, &args)
+}
+
+pub(super) fn change_of(change: &schema::ChangeCatalogue<'_>) -> CatalogueChange {
+    match (change.note(), change.forget()) {
+        (Some(entry), _) => CatalogueChange::Note(entry_of(entry)),
+        (None, Some(location)) => CatalogueChange::Forget(location.to_owned()),
+        (None, None) => CatalogueChange::Schedule(change.schedule().map(schedule_of)),
+    }
+}
+
+fn schedule_built(schedule: &Schedule, body: &mut Body) -> WIPOffset<schema::Schedule<'static>> {
+    let Schedule { every_s, keep, keep_s, since_ms, .. } = *schedule;
+    let to = Some(body.create_string(&schedule.to));
+    schema::Schedule::create(body, &schema::ScheduleArgs { to, every_s, keep, keep_s, since_ms })
+}
+
+fn schedule_of(it: schema::Schedule<'_>) -> Schedule {
+    let (every_s, keep, keep_s, since_ms) = (it.every_s(), it.keep(), it.keep_s(), it.since_ms());
+    Schedule { to: it.to().to_owned(), every_s, keep, keep_s, since_ms }
+}
+
+fn entry_built(entry: &BackupEntry, body: &mut Body) -> WIPOffset<schema::Backup<'static>> {
+    let BackupEntry { cut_ms, bytes, follows, begun_ms, noted_ms, .. } = *entry;
+    let (location, node) = (Some(body.create_string(&entry.location)), entry.node.map(|it| it.0));
+    let args = schema::BackupArgs { location, node, cut_ms, bytes, follows, begun_ms, noted_ms };
+    schema::Backup::create(body, &args)
+}
+
+fn entry_of(it: schema::Backup<'_>) -> BackupEntry {
+    BackupEntry {
+        location: it.location().to_owned(),
+        node: it.node().map(NodeId),
+        cut_ms: it.cut_ms(),
+        bytes: it.bytes(),
+        follows: it.follows(),
+        begun_ms: it.begun_ms(),
+        noted_ms: it.noted_ms(),
+    }
+}

@@ -1,0 +1,244 @@
+//! A cluster that looks after itself: zones, repair, balance and scheduled backups, with real nodes.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use sunstar_test_appends::{append_during, assert_all_found};
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
+
+use crate::resp::{start, start_with};
+use crate::support::testbed;
+
+/// A node for each letter, which names its zone.
+fn in_zones(zones: &str, arguments: &[&str]) -> (Cluster, Connection) {
+    let mut cluster = testbed().prepare(Shape { nodes: zones.len(), smp: 1 });
+    let doors = cluster.serve_resp();
+    cluster.pass(&[&["--resp-forward"], arguments].concat());
+    for (position, zone) in zones.chars().enumerate() {
+        cluster.node(position).config_mut().set("zone", zone);
+    }
+    cluster.start_all();
+    (cluster, Connection::connect(doors[0]))
+}
+
+fn fill(redis: &mut Connection, keys: usize) {
+    for first in (0..keys).step_by(500) {
+        let lines: Vec<_> =
+            (first..first + 500).map(|key| format!("SETRANGE key:{key} 499 x")).collect();
+        assert!(redis.ask_all(&lines).expect("replies").iter().all(|it| it == ":500"));
+    }
+}
+
+/// Waits until the answer to a command satisfies `is_so`.
+fn await_answer(
+    cluster: &Cluster,
+    words: &[&str],
+    what: &str,
+    is_so: impl Fn(&Value) -> bool,
+) -> Value {
+    wait_for(what, || Some(cluster.ctl().json(words)).filter(|it| it.0 == 0 && is_so(&it.1))).1
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn members(view: &Value) -> Vec<Vec<u64>> {
+    let groups = items(&view["groups"]).chain([&view["meta"]]);
+    groups.map(|group| items(&group["members"]).filter_map(Value::as_u64).collect()).collect()
+}
+
+fn await_spread(cluster: &Cluster) {
+    await_answer(cluster, &["health"], "no zone's loss would stop anything", |it| {
+        items(&it["zones"]).filter(|zone| zone["stops"] == json!([])).count() == 3
+    });
+}
+
+fn state_bytes(cluster: &Cluster, position: usize) -> u64 {
+    let status: Value =
+        serde_json::from_str(&cluster.all()[position].get("/status").1).unwrap_or_default();
+    items(&status["cores"]).filter_map(|core| core["state_bytes"].as_u64()).sum()
+}
+
+fn await_even(cluster: &Cluster, positions: &[usize]) {
+    wait_until("the nodes of a zone hold about the same", || {
+        let bytes = positions.iter().map(|&it| state_bytes(cluster, it));
+        bytes.clone().min().map(|it| 5 * it) > bytes.max().map(|it| 4 * it)
+    });
+}
+
+#[test]
+fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_disk() {
+    let (mut cluster, mut redis) = in_zones("aabbcc", &["--replace-after=3s"]);
+    await_spread(&cluster);
+    fill(&mut redis, 6_000);
+    let targets = cluster.targets();
+    let ledgers = append_during(&targets, 2, |progress| {
+        cluster.node(5).kill();
+        await_answer(&cluster, &["groups"], "n6 holds nothing, and n5 all", |view| {
+            members(view).iter().all(|it| it.len() == 3 && it.contains(&5))
+        });
+        await_spread(&cluster);
+        progress.await_more("after the repair", 10);
+
+        fs::remove_dir_all(&cluster.node(5).config().data_dir).expect("it was there");
+        cluster.node(5).start();
+        await_even(&cluster, &[4, 5]);
+        progress.await_more("after the return", 10);
+    });
+    assert_all_found(&targets, &ledgers);
+    let epochs = cluster.ctl().done(&["epochs", "--last=99"]).to_string();
+    assert!(
+        epochs.contains("n6 stayed down: rebuild") && epochs.contains("n6 has returned"),
+        "{epochs}"
+    );
+}
+
+#[test]
+fn a_node_that_joins_a_zone_gets_its_share_of_the_bytes() {
+    let (mut cluster, mut redis) = in_zones("abc", &["--groups=1"]);
+    fill(&mut redis, 6_000);
+    let mut config = cluster.config_to_join(4);
+    config.set("zone", "c");
+    cluster.add(config).start();
+    await_even(&cluster, &[2, 3]);
+    await_spread(&cluster);
+    assert_eq!(redis.ask("DBSIZE"), ":6000");
+    let epochs = cluster.ctl().done(&["epochs"]).to_string();
+    assert!(epochs.contains("add a group on n1,n2,n4"), "{epochs}");
+}
+
+#[test]
+fn a_wiped_node_is_let_in_unless_it_is_away() {
+    let (mut cluster, doors) =
+        start_with(Shape { nodes: 3, smp: 1 }, &["--resp-forward", "--replace-after=2s"]);
+    fill(&mut Connection::connect(doors[0]), 500);
+    cluster.ctl().done(&["away", "n3"]);
+    cluster.node(2).kill();
+    fs::remove_dir_all(&cluster.node(2).config().data_dir).expect("it was there");
+    cluster.node(2).start();
+    await_answer(&cluster, &["plan"], "it is left out", |it| {
+        it["waits"].to_string().contains("is not let in yet: it is marked as away")
+    });
+    cluster.ctl().done(&["back", "n3"]);
+    cluster.ctl().await_health();
+    cluster.assert_replicas_agree();
+    assert!(state_bytes(&cluster, 2) > 250_000);
+}
+
+#[test]
+fn the_number_of_replicas_and_the_leaders_zone_change_online_and_last() {
+    let (mut cluster, mut redis) = in_zones("aabbc", &["--replicas=5"]);
+    fill(&mut redis, 500);
+    let has = |count| move |view: &Value| members(view).iter().all(|it| it.len() == count);
+    await_answer(&cluster, &["groups"], "the flag has effect", has(5));
+    let (code, refusal) = cluster.ctl().json(&["policy", "--replicas=7"]);
+    assert!(code == 1 && refusal["message"].to_string().contains("5 nodes"), "{refusal}");
+
+    cluster.ctl().done(&["policy", "--replicas=1"]);
+    let health = await_answer(&cluster, &["health"], "one replica is left", |_| true);
+    assert!(items(&health["zones"]).any(|it| it["slots"] != 0), "{health}");
+    cluster.ctl().done(&["policy", "--replicas=3", "--leader-zone=c"]);
+    await_spread(&cluster);
+    wait_until("n5 leads", || {
+        cluster.leaders().is_some_and(|it| it.values().all(|&node| node == 5))
+    });
+    assert_eq!(redis.ask("DBSIZE"), ":500");
+
+    cluster.kill_all();
+    cluster.start_all();
+    let plan =
+        await_answer(&cluster, &["plan"], "all have reported", |it| it["waits"] == json!([]));
+    assert_eq!(
+        (&plan["policy"]["replicas"], &plan["policy"]["leader_zone"]),
+        (&json!(3), &json!("c"))
+    );
+}
+
+#[test]
+fn only_a_new_cluster_replaces_nodes_without_being_told() {
+    for (version, seconds) in [(4, 0), (5, 300)] {
+        let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+        cluster.set("cluster-version-max", version);
+        cluster.start_all();
+        cluster.ctl().await_health();
+        cluster.kill_all();
+        cluster.set("cluster-version-max", 5);
+        cluster.start_all();
+        let plan =
+            await_answer(&cluster, &["plan"], "it has a plan", |it| it["waits"] == json!([]));
+        assert_eq!(
+            (&plan["policy"]["replace_after_s"], &plan["epoch"]),
+            (&json!(seconds), &json!(1))
+        );
+        assert_eq!(plan["policy"]["balances"], seconds > 0);
+    }
+}
+
+#[test]
+fn the_hottest_and_the_largest_key_show_to_those_who_may_read_keys() {
+    let (cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
+    let mut redis = Connection::connect(doors[0]);
+    fill(&mut redis, 2_000);
+    assert_eq!(redis.ask("SETRANGE large 99999 x"), ":100000");
+    let usage = wait_for("both are found", || {
+        redis.ask_all(&["HINCRBY hot field 1"; 200]).expect("replies");
+        let usage = cluster.ctl().done(&["usage"]);
+        (usage["hottest"][0]["key"] == "hot" && usage["largest"][0]["key"] == "large")
+            .then_some(usage)
+    });
+    let slots = items(&usage["groups"]).flat_map(|it| items(&it["slots"]));
+    assert_eq!(slots.max_by_key(|it| it[1].as_u64()).unwrap()[0], usage["largest"][0]["slot"]);
+
+    assert_eq!(redis.ask("ACL SETUSER default resetkeys ~app:*"), "+OK");
+    assert_eq!(cluster.all()[1].get("/usage").0, 403);
+    assert!(!cluster.all()[1].get("/overview").1.contains("large"));
+}
+
+fn files(directory: &Path) -> BTreeMap<String, u64> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let size = |it: &fs::DirEntry| it.metadata().map_or(0, |it| it.len());
+    entries.map(|it| (it.path().display().to_string(), size(&it))).collect()
+}
+
+#[test]
+fn a_schedule_keeps_compressed_backups_with_users_and_says_when_it_fails() {
+    let (mut cluster, doors) = start(Shape { nodes: 3, smp: 1 }, true);
+    let mut redis = Connection::connect(doors[0]);
+    fill(&mut redis, 2_000);
+    let changes = ["ACL SETUSER app on >secret ~key:* +get", "CONFIG SET maxmemory-samples 9"];
+    assert_eq!(redis.ask_all(&changes).unwrap(), ["+OK"; 2]);
+    let place = cluster.directory().join("backups");
+    fs::write(&place, "a file is in the way").unwrap();
+    cluster.ctl().done(&["backups", "schedule", place.to_str().unwrap(), "--every=2s", "--keep=2"]);
+    let alerts =
+        |cluster: &Cluster| cluster.all()[2].get("/health").1.contains("schedule of backups fails");
+    wait_until("every node warns", || alerts(&cluster));
+
+    fs::remove_file(&place).unwrap();
+    let newest = |list: &Value| {
+        let complete = items(&list["backups"]).filter(|it| it["cut_ms"].is_u64());
+        complete.last().and_then(|it| it["location"].as_str()).map(str::to_owned)
+    };
+    let first =
+        newest(&await_answer(&cluster, &["backups"], "one is complete", |it| newest(it).is_some()))
+            .unwrap();
+    wait_until("the first is deleted", || !Path::new(&first).exists() && !alerts(&cluster));
+    cluster.node(0).kill();
+    let before = newest(&cluster.ctl().done(&["backups"]));
+    await_answer(&cluster, &["backups"], "another node goes on", |it| newest(it) > before);
+    let last = newest(&cluster.ctl().done(&["backups", "unschedule"])).unwrap();
+    assert!(files(Path::new(&last)).values().sum::<u64>() < 2_000 * 500 / 4);
+    assert!(cluster.all()[1].get("/metrics").1.contains("\nsunstar_backup_age_seconds "));
+
+    let (target, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    let restored = target.ctl().done(&["restore", &last]);
+    assert_eq!([&restored["keys"], &restored["users"], &restored["settings"]], [2_000, 1, 1]);
+    let commands = ["CONFIG GET maxmemory-samples", "AUTH app secret", "GET key:none", "GET other"];
+    let replies = Connection::connect(doors[0]).ask_all(&commands).unwrap();
+    assert_eq!(replies[..3], ["maxmemory-samples 9", "+OK", "nil"]);
+    assert!(replies[3].starts_with("-NOPERM"), "{replies:?}");
+}
