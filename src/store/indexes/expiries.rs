@@ -58,9 +58,9 @@ impl Expiries {
         }
     }
 
-    /// The same of the first field that a hash is to lose.
+    /// The same of a record, or of the first field that a hash is to lose.
     #[inline]
-    pub(crate) fn replace_field(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64)) {
+    pub(crate) fn replace_uncounted(&mut self, slot: Slot, hash: u64, (old, new): (u64, u64)) {
         if old != new {
             self.replace_row(slot, hash, (old, new), 0);
         }
@@ -129,7 +129,7 @@ impl Expiries {
         self.slots.is_empty()
     }
 
-    /// How many keys and records have an expiry.
+    /// How many keys have an expiry.
     #[inline]
     pub(crate) const fn count(&self) -> usize {
         self.count

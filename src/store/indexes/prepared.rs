@@ -116,10 +116,4 @@ impl PreparedIndex {
     pub(crate) const fn has_any(&self) -> bool {
         self.count > 0
     }
-
-    /// How many records there are. None of them expires.
-    #[inline]
-    pub(crate) fn len(&self) -> usize {
-        self.records.len()
-    }
 }

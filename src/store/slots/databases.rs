@@ -60,8 +60,7 @@ impl SlotTables {
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
             let mut sizes = self.databases.sizes.get(&slot).copied().unwrap_or_default();
             let (order, others, records) = (self.order(slot), sum(&sizes), table.sums().records);
-            // Nearly all records but the order expire.
-            let expiring = (self.expiries.count_in(slot) + 1).saturating_sub(records + others.1);
+            let expiring = self.expiries.count_in(slot).saturating_sub(others.1);
             sizes[0] = (table.len() as u64 - records - others.0, expiring);
             for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {
                 *total = sum(&[*total, sizes[usize::from(stored)]]);

@@ -19,9 +19,7 @@ use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use super::uses::Uses;
 use crate::effects::{Changes, Recorder};
-use crate::indexes::{
-    ClaimIndex, Databases, Expiries, LockIndex, LockKind, Offsets, PreparedIndex,
-};
+use crate::indexes::{ClaimIndex, Databases, Expiries, LockIndex, Offsets, PreparedIndex};
 use crate::table::{Entry, Located, Name, Sums, Table, scan_rank};
 
 /// Slots, and keys of each, that an average goes by, at most.
@@ -311,8 +309,12 @@ impl SlotTables {
     ) {
         let expiries = [old.map(|it| it.key), new.map(|it| it.key)];
         let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
-        self.expiries.replace(slot, hash, (old.key, new.key));
-        self.expiries.replace_field(slot, hash, (old.field, new.field));
+        if name.is_record {
+            self.expiries.replace_uncounted(slot, hash, (old.key, new.key));
+        } else {
+            self.expiries.replace(slot, hash, (old.key, new.key));
+        }
+        self.expiries.replace_uncounted(slot, hash, (old.field, new.field));
         self.databases.replace(slot, name, expiries);
         if name.is_record {
             self.prepared.note(slot, name, expiries[1].is_some());
@@ -357,13 +359,10 @@ impl SlotTables {
         self.marks
     }
 
-    /// Keys that are to go by themselves, about.
+    /// Keys that are to go by themselves.
     #[inline]
-    pub fn expiring_keys(&self) -> u64 {
-        // Most records are to go, too.
-        let lasting = self.databases.orders
-            + (self.prepared.len() + self.locks.count(LockKind::Prepared)) as u64;
-        (self.expiries.count() as u64 + lasting).saturating_sub(self.records)
+    pub const fn expiring_keys(&self) -> u64 {
+        self.expiries.count() as u64
     }
 
     /// How long keys that expire have on average, in milliseconds, going by some of them: the same number of

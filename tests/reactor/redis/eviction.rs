@@ -93,6 +93,8 @@ fn keys_that_are_read_stay_also_under_a_new_leader() {
                 door.pass(3_000);
                 door.update_view();
             }
+            // Uses within one tick of 16 ms are equally recent.
+            door.pass(20);
             each(&mut door, client, 0..50, |it| format!("GET hot{it}"));
             fill(&mut door, client, "cold", 50 * round..50 * (round + 1), "");
         }
@@ -111,6 +113,18 @@ fn keys_that_expire_soonest_go_first() {
     fill(&mut door, client, "late", 0..100, "EX 9000");
     fill(&mut door, client, "soon", 0..1_000, "EX 1000");
     assert!(left(&mut door, client, "late", 0..100) >= 97);
+}
+
+#[test]
+fn the_last_key_with_a_lifetime_goes_before_a_write_is_refused() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 1), 0));
+    let client = limited(&mut door, "volatile-lru");
+    let library = r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() end)""##;
+    assert_eq!(door.call(client, library), "$1 l");
+    fill(&mut door, client, "cached", 0..1, "EX 1000");
+    let set = |it| format!("SET key{it} {}", "v".repeat(VALUE));
+    assert!(each(&mut door, client, 0..800, set) > 0);
+    assert_eq!(left(&mut door, client, "cached", 0..1), 0);
 }
 
 #[test]
