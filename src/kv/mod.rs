@@ -70,7 +70,7 @@ pub use self::api::command::{Answer, Command, Operation, Place, SessionError, St
 pub use self::api::limits::Limits;
 pub use self::api::lookups::Lookups;
 #[doc(hidden)]
-pub use self::calls::named_keys::{lock_of, named_keys};
+pub use self::calls::named_keys::{first_key, lock_of, named_keys};
 pub use self::commands::dispatch::only_shrinks;
 pub use self::commands::entry::draft::draft;
 pub use self::commands::rehearsal::{Rehearsal, Setting, Situation};

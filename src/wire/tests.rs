@@ -308,6 +308,11 @@ fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
             match request {
                 Request::Write(batch) => {
                     let operations: Vec<_> = batch.operations().collect();
+                    for at in [0, 1, batch.len() / 2, batch.len()] {
+                        assert!(
+                            batch.operations().skip(at).eq(operations.iter().copied().skip(at))
+                        );
+                    }
                     assert_eq!(operations.len(), batch.len());
                     format!("{batch:?} {operations:?}")
                 }

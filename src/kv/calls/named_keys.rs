@@ -1,11 +1,12 @@
 //! The keys that a call names, as far as that shows without running it.
 
-use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
+use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Located, Name};
+use sunstar_txn::{CROSS, EACH, READS, WITHIN};
 
 use super::arguments::Args;
 use super::number;
@@ -53,5 +54,60 @@ pub(crate) fn of_command(mut all: &[&[u8]], locks: &mut Vec<KeyLock>) -> bool {
             Id::CALL_ONCE => all = &all[4..],
             id => return id.is_keyed() && !matches!(id, Id::SORT | Id::SORT_RO),
         }
+    }
+}
+
+/// Shows the keys of the commands that a call has in it.
+pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
+    let calls = match unscoped(args) {
+        [] => return,
+        [EACH, calls @ ..] => calls,
+        [b"EXEC", watched, rest @ ..] => {
+            let watched = number::natural(watched).and_then(|it| usize::try_from(it).ok());
+            rest.get(watched.unwrap_or(0).saturating_mul(2)..).unwrap_or_default()
+        }
+        [READS, call @ ..]
+        | [b"ONCE", _, _, _, call @ ..]
+        | [CROSS, WITHIN, _, call @ ..]
+        | [CROSS, b"LOCAL" | b"PEEK" | b"AGE", call @ ..] => return visit_keys(call, visit),
+        all => {
+            let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
+            return command
+                .into_iter()
+                .flat_map(|command| Args { command, all }.keys())
+                .for_each(visit);
+        }
+    };
+    for call in calls {
+        visit_keys(&arguments_of(call).unwrap_or_default(), visit);
+    }
+}
+
+/// The first key of a slot that a call names.
+pub fn first_key(call: &[u8], slot: Slot) -> Option<Vec<u8>> {
+    let (call, mut first) = (sources::split(call).map_or(call, |(_, rest)| rest), None);
+    visit_keys(&arguments_of(call)?, &mut |key| {
+        if first.is_none() && Slot::of_key(key) == slot {
+            first = Some(key.to_vec());
+        }
+    });
+    first
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::call::call_of;
+
+    use super::*;
+
+    #[test]
+    fn a_key_is_found_in_scripts_transactions_and_steps_of_pipelines() {
+        let call = |line: &str| call_of(line.split(' ').map(str::as_bytes));
+        let queued = call_of([&b"EXEC"[..], b"0", &call("GET other"), &call("INCR hot")]);
+        let slot = Slot::of_key(b"hot");
+        for call in [call("RUN - - - source 1 hot"), call("CROSS IN claim SET hot 1"), queued] {
+            assert_eq!(first_key(&call, slot).as_deref(), Some(&b"hot"[..]));
+        }
+        assert_eq!(first_key(&call("SET other hot"), slot), None);
     }
 }

@@ -240,6 +240,20 @@ impl<'a> Iterator for Operations<'a> {
         })
     }
 
+    #[inline]
+    fn nth(&mut self, skipped: usize) -> Option<Operation<'a>> {
+        let size = |row: &Row| {
+            let row = schema::Operation(*row);
+            usize::from(row.key_length())
+                + row.value_length() as usize
+                + row.expected_length() as usize
+        };
+        let (before, rest) = self.rows.as_slice().split_at(skipped.min(self.rows.len()));
+        self.take(before.iter().map(size).sum());
+        self.rows = rest.iter();
+        self.next()
+    }
+
     fn size_hint(&self) -> (usize, Option<usize>) {
         (self.rows.len(), Some(self.rows.len()))
     }

@@ -64,7 +64,9 @@ pub(crate) fn execute_at(
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) = (tables.recorder().wants_keys(), tables.moment().value_max());
-    tables.touch(at, Name::of_key(operation.key()));
+    if tables.notes_use() {
+        tables.touch(at, Name::of_key(operation.key()));
+    }
     let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
     if is_wrong_type(operation, || cursor.entry()) {
         return (Status::WrongType, 0);

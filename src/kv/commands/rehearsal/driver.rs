@@ -5,14 +5,12 @@ use std::fmt;
 use std::rc::Rc;
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::scope::unscoped;
+use sunstar_base::limits::LONG_KEY_MAX;
 use sunstar_base::{Slot, sources};
-use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
 use sunstar_store::slots::Moment;
 use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
-use sunstar_txn::{EACH, READS};
 
 use super::dispatch::{Stage, dispatch};
 use super::groups::{Groups, Queries};
@@ -21,7 +19,8 @@ use super::listing::Listing;
 use super::run::{Run, empty_state, space_on};
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED, fixed_limit};
-use crate::calls::{Args, number, whole, work};
+use crate::calls::named_keys::visit_keys;
+use crate::calls::{whole, work};
 use crate::commands::cross::home::run_call;
 use crate::planted::{Mistake, makes};
 
@@ -110,7 +109,9 @@ fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
     let sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
     let mut script =
         Script { args: arguments_of(call).unwrap_or_default(), sources, keys: Vec::new() };
-    add_named_keys(&script.args, &mut script.keys);
+    visit_keys(&script.args, &mut |key| {
+        script.keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
+    });
     for number in 0..=RUNS_MAX {
         if number == RUNS_MAX && setting.ranges.is_none() {
             _ = link.wait(Cue::Ranges);
@@ -201,26 +202,5 @@ impl Script<'_> {
         run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;
         run.groups.choose_date();
         if self.args.is_empty() { Err(MALFORMED) } else { Ok(()) }
-    }
-}
-
-fn add_named_keys(args: &[&[u8]], keys: &mut Vec<Vec<u8>>) {
-    let calls = match unscoped(args) {
-        [] => return,
-        [EACH, calls @ ..] => calls,
-        [b"EXEC", watched, rest @ ..] => {
-            let watched = number::natural(watched).and_then(|it| usize::try_from(it).ok());
-            rest.get(watched.unwrap_or(0).saturating_mul(2)..).unwrap_or_default()
-        }
-        [READS, call @ ..] | [b"ONCE", _, _, _, call @ ..] => return add_named_keys(call, keys),
-        all => {
-            let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
-            let named = command.into_iter().flat_map(|command| Args { command, all }.keys());
-            let key_max = sunstar_base::limits::LONG_KEY_MAX;
-            return keys.extend(named.filter(|key| key.len() <= key_max).map(<[u8]>::to_vec));
-        }
-    };
-    for call in calls {
-        add_named_keys(&arguments_of(call).unwrap_or_default(), keys);
     }
 }

@@ -29,7 +29,7 @@ struct Candidate {
 }
 
 impl Heat {
-    /// `key`: empty if the command names only its slot.
+    /// `key`: empty if the command names none.
     pub(super) fn note(&mut self, slot: Slot, key: &[u8], commands: u32) {
         if self.slots.is_empty() {
             (self.slots, self.keys) =

@@ -1,12 +1,19 @@
 //! How a core's commands are distributed over slots, which decides whether more groups would serve them faster.
 
 use sunstar_base::Slot;
+use sunstar_kv::first_key;
 use sunstar_wire::client::{BY_SLOT, Operations};
 
 use super::heat::Heat;
 
 /// Commands between two samples, at least: a sample hashes a key.
 const SAMPLE_EVERY: usize = 16;
+
+/// Bytes of a call in which a sample looks for its key.
+const SEARCHED_MAX: usize = 16 << 10;
+
+/// Of 2⁶⁴: its multiples are spread evenly.
+const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Counts since the core started.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,17 +39,20 @@ impl Locality {
         }
     }
 
-    /// Each position takes its turn, because pipelines repeat a pattern.
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "any position will do, and a frame is short"
-    )]
+    /// Positions are scattered, because pipelines repeat a pattern.
+    #[expect(clippy::cast_possible_truncation, reason = "a frame is short")]
     fn sample(&mut self, mut operations: Operations<'_>, heat: &mut Heat) {
-        let operation = operations.nth(self.samples as usize % operations.len().max(1));
+        let position = self.samples.wrapping_mul(GOLDEN_RATIO) >> 32;
+        let operation = operations.nth((position % operations.len().max(1) as u64) as usize);
         let slot = operation.and_then(|operation| operation.slot());
         if let Some((slot, operation)) = slot.zip(operation) {
-            let key = if operation.flags & BY_SLOT == 0 { operation.key } else { &[] };
-            heat.note(slot, key, self.passed as u32);
+            if operation.flags & BY_SLOT == 0 {
+                heat.note(slot, operation.key, self.passed as u32);
+            } else {
+                let call = Some(operation.value).filter(|call| call.len() <= SEARCHED_MAX);
+                let key = call.and_then(|call| first_key(call, slot));
+                heat.note(slot, &key.unwrap_or_default(), self.passed as u32);
+            }
         }
         self.samples += 1;
         self.repeats += u64::from(slot == self.last);
