@@ -115,7 +115,9 @@ mod tests {
             Note::Ran { database: 9, call: &call },
         ];
         let mut bytes = call_of(["?of a later program"]);
-        notes.iter().for_each(|note| note.write(&mut bytes));
+        for note in &notes {
+            note.write(&mut bytes);
+        }
         assert!(Note::read_all(&bytes).eq(notes));
     }
 }

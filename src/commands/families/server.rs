@@ -145,7 +145,7 @@ family! {
         "Listens for all requests received by the server in real-time.") {}
     REPLCONF("replconf", -1, [ADMIN NOSCRIPT LOADING STALE ALLOW_BUSY UNAUDITED], Dangerous, "3.0.0",
         "Says what a following SYNC is to send.")
-        { synopsis: "[(option value) ...]", version: ClusterVersion::FIFTH }
+        { synopsis: "[data: option value] ...", version: ClusterVersion::FIFTH }
     ROLE("role", 1, [NOSCRIPT LOADING STALE FAST], Dangerous, "2.8.12", "Returns the replication role.")
         { topics: Categories::ADMIN }
     SAVE("save", 1, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "1.0.0", "Does nothing: every write is durable.")

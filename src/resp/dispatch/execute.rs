@@ -173,6 +173,8 @@ fn writes(state: &Connection, called: &'static Command) -> bool {
     let queued = || state.multi.queued.as_ref().is_some_and(|transaction| transaction.writes());
     called.has(Flags::WRITE)
         || called.publishes()
+        // Redis holds it too, because it may store its result there.
+        || called.id == Id::PFCOUNT
         || called.runs_script() && !called.reads()
         || called.id == Id::EXEC && queued()
 }

@@ -25,7 +25,10 @@ fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
     match called.id {
         Id::Transaction(_) => called.id != Id::UNWATCH,
         Id::CLIENT_REPLY => !args.is(2, "on"),
-        id => matches!(id, Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SWAPDB | Id::SYNC),
+        id => matches!(
+            id,
+            Id::FLUSHALL | Id::FLUSHDB | Id::MONITOR | Id::SAVE | Id::SWAPDB | Id::SYNC
+        ),
     }
 }
 
