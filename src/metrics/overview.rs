@@ -105,6 +105,8 @@ impl Survey {
     pub fn overview(&self) -> Overview {
         let (parts, at_ms) = (self.parts(), self.wall.0 / 1_000);
         let (mut problems, abridged) = self.problems(&parts);
+        let down: Vec<_> =
+            parts.iter().filter(|(_, part)| !part.up).map(|(&node, _)| node).collect();
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -121,10 +123,9 @@ impl Survey {
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
             keys: KeysReport::new(&self.map, self.own.forecast),
-            supervision: self
-                .outlook
-                .as_ref()
-                .map(|it| SupervisionReport::of(it, &self.map, self.wall)),
+            supervision: self.outlook.as_ref().map(|it| {
+                SupervisionReport::new(it, &it.policy.exposures(&self.map, &down), self.wall)
+            }),
             slots: self.map.ranges(),
             in_transit: in_transit(&parts),
             history: history(&parts, at_ms),

@@ -148,9 +148,9 @@ pub struct PeerReport {
     /// How long its last answer to a ping took.
     #[serde(skip)]
     pub round_trip: Option<Micros>,
-    /// For how many seconds it has been up, or down.
+    /// If it is down: for how many seconds.
     #[serde(skip)]
-    pub for_s: u64,
+    pub down_s: u64,
     /// How often it went down.
     #[serde(skip)]
     pub losses: u64,

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
 use sunstar_placement::{
-    BackupStatus, Exposure, GroupUsage, META, NodeState, Outlook, Policy, ShardMap, span,
+    BackupStatus, Exposure, GroupUsage, META, NodeState, Outlook, Policy, span,
 };
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
@@ -41,10 +41,6 @@ impl SupervisionReport {
             zones: exposures.iter().map(exposure_text).collect(),
             backups: backups_text(&outlook.backups, now),
         }
-    }
-
-    pub(crate) fn of(outlook: &Outlook, map: &ShardMap, now: WallTime) -> Self {
-        Self::new(outlook, &outlook.policy.exposures(map), now)
     }
 }
 
@@ -95,7 +91,7 @@ fn backups_text(status: &BackupStatus, now: WallTime) -> String {
     });
     match backup_age_s(status, now) {
         Some(seconds) => format!("{schedule}; the newest is {} old", span(seconds)),
-        None => format!("{schedule}; none is known"),
+        None => format!("{schedule}; no backup is known"),
     }
 }
 
@@ -122,7 +118,7 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
         uptime_s: report.uptime_s,
         memory: report.sum(|core| core.status.memory_max),
         busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
-        down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.for_s)).collect(),
+        down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
         refused: refused.filter(is_alone).collect(),
         groups: report.led().filter_map(group).collect(),
         ..NodeState::default()

@@ -62,6 +62,8 @@ pub struct PeerNode {
     pub dormant: bool,
     /// When it was last reached.
     pub since: Time,
+    /// When it was last lost, or entered the map.
+    pub lost_at: Time,
     /// Zero until it is first reached.
     pub incarnation: Incarnation,
     /// Its number of cores.
@@ -219,7 +221,10 @@ impl<S: Copy + Ord> Peering<S> {
             self.forget(now, node);
         }
         for node in map.nodes.iter().filter(|node| is_member && node.id != me) {
-            let peer = self.nodes.entry(node.id).or_default();
+            let peer = self
+                .nodes
+                .entry(node.id)
+                .or_insert_with(|| PeerNode { lost_at: now, ..PeerNode::default() });
             if self.settings.core == CoreId(0) && !peer.dormant {
                 self.detectors.entry(node.id).or_default();
             }

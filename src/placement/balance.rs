@@ -69,12 +69,29 @@ fn targets<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
 /// Has `nodes`, ascending, hold the policy's number of replicas of each of `groups`, or one on each if there are fewer
 /// nodes. What is elsewhere goes, what is missing is added where there is least, and then so many move that zones and
 /// nodes are even. Who is to lead may be no member any more: `spread_leaders` follows.
-pub(super) fn spread_replicas(groups: &mut [GroupInfo], nodes: &[NodeId], policy: &Policy) {
+///
+/// `slots`: of the groups that own some, in a cluster that balances by bytes. Counts must not undo that, so such a group
+/// moves only to a node that had nothing, and that then has fewer slots than the giver had.
+pub(super) fn spread_replicas(
+    groups: &mut [GroupInfo],
+    nodes: &[NodeId],
+    (policy, slots): (&Policy, &BTreeMap<GroupId, u16>),
+) {
     let mut counts = Counts::of(groups, nodes);
+    let newcomers: Vec<_> = counts.0.iter().filter(|it| *it.1 == 0).map(|it| *it.0).collect();
+    let may_move = |groups: &[GroupInfo], at: usize, from: NodeId, to: NodeId| {
+        let held = |node: NodeId| {
+            let own = groups.iter().filter(|it| it.members.contains(&node));
+            own.filter_map(|it| slots.get(&it.id)).sum::<u16>()
+        };
+        let gains = |own: &u16| newcomers.contains(&to) && held(to) + own < held(from);
+        policy.may_replace(&groups[at].members, from, to)
+            && slots.get(&groups[at].id).is_none_or(gains)
+    };
     for group in groups.iter_mut() {
         counts.complete(group, policy);
     }
-    while let Some((at, from, to)) = counts.widest_gap(groups, policy) {
+    while let Some((at, from, to)) = counts.widest_gap(groups, policy, may_move) {
         counts.replace(&mut groups[at], from, to);
     }
 }
@@ -142,7 +159,12 @@ impl Counts {
     }
 
     /// The fullest node that can give a replica to one with two fewer, the emptiest such one, and the first such group.
-    fn widest_gap(&self, groups: &[GroupInfo], policy: &Policy) -> Option<(usize, NodeId, NodeId)> {
+    fn widest_gap(
+        &self,
+        groups: &[GroupInfo],
+        policy: &Policy,
+        may_move: impl Fn(&[GroupInfo], usize, NodeId, NodeId) -> bool,
+    ) -> Option<(usize, NodeId, NodeId)> {
         let present = self.0.iter().filter(|(node, _)| !policy.away.contains(node));
         let mut emptiest: Vec<_> = present.map(|(&node, &count)| (count, node)).collect();
         emptiest.sort_unstable();
@@ -154,8 +176,7 @@ impl Counts {
             takers.peek()?;
             let there: Vec<_> = (0..groups.len()).filter(|&at| is_there(&groups[at])).collect();
             takers.find_map(|&(_, to)| {
-                let at =
-                    there.iter().find(|&&at| policy.may_replace(&groups[at].members, from, to))?;
+                let at = there.iter().find(|&&at| may_move(groups, at, from, to))?;
                 Some((*at, from, to))
             })
         })

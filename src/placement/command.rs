@@ -155,7 +155,7 @@ pub enum Refusal {
     Recovering,
     /// The number of replicas is none that may be chosen, or there are too few nodes for it.
     #[error(
-        "{replicas} replicas cannot be: {nodes} nodes may hold one each, and 1, 3, 5 or 7 can be chosen"
+        "a group can have 1, 3, 5 or 7 replicas, each on one of the {nodes} nodes, but not {replicas}"
     )]
     Replicas {
         /// How many were asked for.
@@ -185,7 +185,9 @@ impl Refusal {
             Self::LongAddress { .. } => "give the node a shorter name",
             Self::AddressTaken { .. } => "see which of the two is to listen there",
             Self::TooFewNodes { .. } => "let another node join first: `sunstar start --join`",
-            Self::Replicas { .. } => "choose fewer, or let more nodes join: `sunstar start --join`",
+            Self::Replicas { .. } => {
+                "choose another number, or let nodes join: `sunstar start --join`"
+            }
             Self::Recovering => "the log of the leader of g0 says which groups it waits for",
             Self::NotDrained(_) => {
                 "drain it first: `sunstar ctl drain`, or `decommission` for both"

@@ -187,24 +187,29 @@ impl Policy {
         self.pinned.contains(&group) || self.handled.contains(&group)
     }
 
-    /// What the loss of each zone would stop, by the members that `map` names.
-    pub fn exposures(&self, map: &ShardMap) -> Vec<Exposure> {
+    /// What the loss of each zone would stop, by the members that `map` names, while those in `down` are down.
+    pub fn exposures(&self, map: &ShardMap, down: &[NodeId]) -> Vec<Exposure> {
         let counts = if self.zones.is_empty() { BTreeMap::new() } else { map.slot_counts() };
         let groups = map.all_groups().filter(|it| it.id.lane() == 0);
         let groups =
             groups.map(|it| (it.id, &it.members[..], counts.get(&it.id).copied().unwrap_or(0)));
-        self.exposures_of(&groups.collect::<Vec<_>>())
+        self.exposures_of(&groups.collect::<Vec<_>>(), down)
     }
 
     /// The same for these groups, each with its members and its number of slots.
-    pub fn exposures_of(&self, groups: &[(GroupId, &[NodeId], u16)]) -> Vec<Exposure> {
+    pub fn exposures_of(
+        &self,
+        groups: &[(GroupId, &[NodeId], u16)],
+        down: &[NodeId],
+    ) -> Vec<Exposure> {
         let mut zones = BTreeMap::<&String, Vec<NodeId>>::new();
         for (&node, zone) in &self.zones {
             zones.entry(zone).or_default().push(node);
         }
         let exposure = |(zone, nodes): (&String, Vec<NodeId>)| {
             let stopped = groups.iter().filter(|(_, members, _)| {
-                2 * members.iter().filter(|it| nodes.contains(it)).count() >= members.len()
+                2 * members.iter().filter(|it| nodes.contains(it) || down.contains(it)).count()
+                    >= members.len()
             });
             let slots = stopped.clone().map(|it| u32::from(it.2)).sum();
             let stops = stopped.map(|it| it.0).collect();

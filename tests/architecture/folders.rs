@@ -64,7 +64,6 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
             "turn",
         ],
     ),
-    ("src/placement", &["draft", "planning"]),
     ("src/serial", &[]),
     ("src/txn", &["coordinator"]),
     (

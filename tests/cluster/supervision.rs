@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
+use sunstar_testbed::{Cluster, Ctl, Node, Shape, wait_for, wait_until};
 
 use crate::resp::{start, start_with};
 use crate::support::testbed;
@@ -39,7 +39,9 @@ fn await_answer(
     what: &str,
     is_so: impl Fn(&Value) -> bool,
 ) -> Value {
-    wait_for(what, || Some(cluster.ctl().json(words)).filter(|it| it.0 == 0 && is_so(&it.1))).1
+    let running = cluster.all().iter().filter(|node| node.is_started()).map(Node::config);
+    let ctl = Ctl::new(&cluster.all()[0].config().program, running.map(|it| it.admin));
+    wait_for(what, || Some(ctl.json(words)).filter(|it| it.0 == 0 && is_so(&it.1))).1
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -58,8 +60,9 @@ fn await_spread(cluster: &Cluster) {
 }
 
 fn state_bytes(cluster: &Cluster, position: usize) -> u64 {
-    let status: Value =
-        serde_json::from_str(&cluster.all()[position].get("/status").1).unwrap_or_default();
+    let node = &cluster.all()[position];
+    wait_until("the node answers", || node.status().is_some());
+    let status: Value = serde_json::from_str(&node.get("/status").1).unwrap_or_default();
     items(&status["cores"]).filter_map(|core| core["state_bytes"].as_u64()).sum()
 }
 
@@ -77,7 +80,12 @@ fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_
     fill(&mut redis, 6_000);
     let targets = cluster.targets();
     let ledgers = append_during(&targets, 2, |progress| {
+        cluster.ctl().done(&["away", "n6"]);
         cluster.node(5).kill();
+        await_answer(&cluster, &["plan"], "zones a and b are indispensable", |it| {
+            items(&it["zones"]).filter(|zone| zone["stops"] != json!([])).count() == 2
+        });
+        cluster.ctl().done(&["back", "n6"]);
         await_answer(&cluster, &["groups"], "n6 holds nothing, and n5 all", |view| {
             members(view).iter().all(|it| it.len() == 3 && it.contains(&5))
         });
@@ -95,6 +103,26 @@ fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_
         epochs.contains("n6 stayed down: rebuild") && epochs.contains("n6 has returned"),
         "{epochs}"
     );
+}
+
+#[test]
+fn the_time_of_a_dead_node_begins_with_its_death_also_for_a_new_shard_master() {
+    let (mut cluster, _) = start_with(Shape { nodes: 3, smp: 1 }, &["--replace-after=100s"]);
+    let uptime_s = |cluster: &Cluster| {
+        let node = cluster.all().iter().find(|node| node.is_started()).unwrap();
+        serde_json::from_str::<Value>(&node.get("/status").1).unwrap()["uptime_s"].as_u64().unwrap()
+    };
+    wait_until("the nodes have run for a while", || uptime_s(&cluster) > 15);
+    let leader = cluster.ctl().done(&["groups"])["meta"]["preferred_leader"].as_u64().unwrap();
+    cluster.node(usize::try_from(leader - 1).unwrap()).kill();
+    let left_s = |plan: &Value| {
+        let (_, rest) = plan["waits"][0].as_str()?.split_once("is replaced in ")?;
+        rest.strip_suffix(" s")?.parse::<u64>().ok()
+    };
+    let killed_s = uptime_s(&cluster);
+    let plan = await_answer(&cluster, &["plan"], "it is missed", |it| left_s(it).is_some());
+    let waited_s = uptime_s(&cluster) - killed_s;
+    assert!(left_s(&plan).unwrap() + waited_s >= 95, "after {waited_s} s: {plan}");
 }
 
 #[test]
@@ -184,11 +212,12 @@ fn the_hottest_and_the_largest_key_show_to_those_who_may_read_keys() {
     let mut redis = Connection::connect(doors[0]);
     fill(&mut redis, 2_000);
     assert_eq!(redis.ask("SETRANGE large 99999 x"), ":100000");
-    let usage = wait_for("both are found", || {
+    let usage = wait_for("all are found", || {
         redis.ask_all(&["HINCRBY hot field 1"; 200]).expect("replies");
+        redis.ask_all(&["EVAL return 1 scripted"; 80]).expect("replies");
         let usage = cluster.ctl().done(&["usage"]);
-        (usage["hottest"][0]["key"] == "hot" && usage["largest"][0]["key"] == "large")
-            .then_some(usage)
+        let hottest = items(&usage["hottest"]).take(2).map(|it| &it["key"]);
+        (hottest.eq(["hot", "scripted"]) && usage["largest"][0]["key"] == "large").then_some(usage)
     });
     let slots = items(&usage["groups"]).flat_map(|it| items(&it["slots"]));
     assert_eq!(slots.max_by_key(|it| it[1].as_u64()).unwrap()[0], usage["largest"][0]["slot"]);

@@ -299,7 +299,7 @@ groups:
           severity: warning
         annotations:
           summary: "A leader cannot reach a member of its group"
-          description: "Bring the node back, or drain it to restore redundancy. The status page of {{ $labels.instance }} has the details."
+          description: "Bring the node back. `sunstar ctl plan` says when it is replaced. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarReplicaLagging
         expr: sunstar_health_problems{rule="replica_lagging"} > 0
         for: 10m
@@ -314,7 +314,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A group has under three replicas although there are nodes for more"
+          summary: "A group has fewer replicas than are set, although there are nodes for more"
           description: "Add a replica. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarMoveStalled
         expr: sunstar_health_problems{rule="move_stalled"} > 0
@@ -332,6 +332,38 @@ groups:
         annotations:
           summary: "A group has slots in transit"
           description: "Follow the progress with `sunstar ctl shards`. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarZoneIndispensable
+        expr: sunstar_health_problems{rule="zone_indispensable"} > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "There are three zones or more, and a group of several replicas has no majority without one of them"
+          description: "See `sunstar ctl plan`. Give every zone a node that is up. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarBackupMissing
+        expr: sunstar_health_problems{rule="backup_missing"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A scheduled backup has failed, or is late by half of its period and a minute; or `backup --follow` has added no cut for 30 seconds"
+          description: "See `sunstar ctl backups`. Check the location, or start the command again. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarPlanPaused
+        expr: sunstar_health_problems{rule="plan_paused"} > 0
+        for: 1d
+        labels:
+          severity: notice
+        annotations:
+          summary: "The cluster's own steps are paused"
+          description: "Run `sunstar ctl plan --resume`. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarNodeAway
+        expr: sunstar_health_problems{rule="node_away"} > 0
+        for: 1d
+        labels:
+          severity: notice
+        annotations:
+          summary: "A node is marked as away, and would not be replaced"
+          description: "When its maintenance is over, run `sunstar ctl back`. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarSlotHeld
         expr: sunstar_health_problems{rule="slot_held"} > 0
         for: 2m

@@ -370,6 +370,14 @@ def removed(cluster):
     run(cluster.program, "ctl", "decommission", "n1", "--admin-addr", cluster[2].admin)
 
 
+@trouble("backup_missing", {"The share for backups is not mounted": ["backups schedule /dev/null/share --every 1h --keep 2"]})
+@trouble("plan_paused", {"A paused plan is forgotten": ["plan --pause"]})
+@trouble("node_away", {"A node's maintenance is never ended": ["away n2"]})
+def left_so(cluster, command):
+    cluster.start()
+    cluster.ctl(command)
+
+
 @trouble("elections_frequent", {"A script moves a leader back and forth": []})
 def leader_bounces(cluster):
     cluster.start()

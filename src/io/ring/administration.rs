@@ -199,7 +199,7 @@ impl Core {
             incarnation: peer.incarnation,
             clock: peer.clock,
             round_trip: peer.round_trip,
-            for_s: self.now.since(peer.since).0 / 1_000_000,
+            down_s: self.now.since(peer.lost_at).0 / 1_000_000,
             losses: peer.losses,
             serves_redis: peer.resp_address.is_some(),
         })

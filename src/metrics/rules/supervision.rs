@@ -66,9 +66,10 @@ fn of_outlook(facts: &Facts<'_>, check: fn(&Facts<'_>, &Outlook) -> Found) -> Fo
     facts.report.outlook.as_ref().map(|outlook| check(facts, outlook)).unwrap_or_default()
 }
 
-/// With fewer zones or one replica nothing can be done about it. `ctl health` and the page still say so.
+/// With fewer zones or one replica nothing can be done about it. `ctl health` and the page still say so. Nodes
+/// that are down have their own rule.
 fn indispensable_zones(facts: &Facts<'_>, outlook: &Outlook) -> Found {
-    let mut zones = outlook.policy.exposures(&facts.report.map);
+    let mut zones = outlook.policy.exposures(&facts.report.map, &[]);
     let can_be_mended = zones.len() >= 3 && outlook.policy.replicas > 1;
     zones.retain(|zone| can_be_mended && !zone.stops.is_empty());
     zones.iter().map(|zone| (zone.zone.clone(), exposure_text(zone))).collect()

@@ -25,6 +25,7 @@ impl<S: Copy + Ord> Peering<S> {
                     up: true,
                     dormant: false,
                     since: now,
+                    lost_at: now,
                     incarnation,
                     smp,
                     resp_address,
@@ -43,7 +44,7 @@ impl<S: Copy + Ord> Peering<S> {
             News::Down(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
                     (peer.up, peer.dormant, peer.round_trip) = (false, false, None);
-                    peer.losses += 1;
+                    (peer.lost_at, peer.losses) = (now, peer.losses + 1);
                 }
                 self.digests.cancel(node);
                 self.note_use(now, node);

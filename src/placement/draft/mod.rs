@@ -2,6 +2,8 @@
 
 mod steps;
 
+use std::collections::BTreeMap;
+
 use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
@@ -348,7 +350,8 @@ impl Draft {
     /// Each group is to have its number of replicas, on nodes that may hold some, over zones and evenly.
     fn place_replicas(&mut self) {
         let hosts = self.hosts();
-        spread_replicas(&mut self.map.groups, &hosts, &self.policy);
+        let slots = if self.policy.balances { self.map.slot_counts() } else { BTreeMap::new() };
+        spread_replicas(&mut self.map.groups, &hosts, (&self.policy, &slots));
         self.place_leaders();
     }
 

@@ -57,9 +57,13 @@ pub(super) fn next(situation: &Situation<'_>) -> Option<(NodeId, Chores)> {
     let expired = catalogue.expired(now_ms).into_iter();
     let expired: Vec<_> =
         expired.filter_map(|it| Some((keeper(it.node?)?, &it.location))).collect();
-    let back_up = catalogue.due(now_ms).map(str::to_owned);
-    // A node that always has a backup to take still deletes its own; the others' wait for a gap.
-    let node = if back_up.is_some() { first } else { expired.first()?.0 };
+    // Others delete theirs first, as backups may follow without a gap. One that fails at it delays only one backup.
+    let is_sound = |node: NodeId| {
+        workers.iter().any(|&(it, work)| it == node && failed_s(situation, work).is_none())
+    };
+    let other = expired.iter().map(|it| it.0).find(|&node| node != first && is_sound(node));
+    let back_up = catalogue.due(now_ms).filter(|_| other.is_none()).map(str::to_owned);
+    let node = if back_up.is_some() { first } else { other.or(expired.first().map(|it| it.0))? };
     let own = expired.into_iter().filter(|it| it.0 == node).take(DELETED_MAX);
     Some((
         node,

@@ -8,12 +8,12 @@ use super::situation::{Batch, Health, Proposal, Situation, named};
 use crate::{Action, GroupInfo, span};
 
 /// Nodes that were lost within so many seconds have the same cause.
-const TOGETHER_S: u64 = 4;
+pub(super) const TOGETHER_S: u64 = 4;
 
 /// Such nodes are waited for so many times longer: an hour, by default.
 const TOGETHER_FACTOR: u64 = 12;
 
-/// For so many seconds a node that has returned must stay up, at most.
+/// For so many seconds a node that has returned must stay up, and a new leader must miss one that has not, at most.
 const PROBATION_MAX_S: u64 = 60;
 
 /// The nodes that are to be let in with their new data directories.
@@ -102,6 +102,8 @@ fn overdue(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
         let factor =
             if together.len() > 1 { TOGETHER_FACTOR } else { 1 + 2 * u64::from(is_refused) };
         let left_s = (after_s * factor + 4 * u64::from(is_refused)).saturating_sub(down_s);
+        // A new leader may not have seen that others, which were lost with this node, have just returned.
+        let left_s = left_s.max(after_s.min(PROBATION_MAX_S).saturating_sub(situation.watched_s));
         let note = if after_s == 0 {
             format!("{node} is down, and replacing is off: `sunstar ctl policy --replace-after 5m`")
         } else if policy.away.contains(&node) {
@@ -112,6 +114,8 @@ fn overdue(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
             )
         } else if left_s == 0 || policy.lost.contains(&node) {
             nodes.push(node);
+            continue;
+        } else if is_refused {
             continue;
         } else if together.len() > 1 {
             let (nodes, after) = (named(&together), span(after_s * factor));

@@ -38,6 +38,8 @@ pub(super) struct Situation<'a> {
     pub(super) policy: &'a Policy,
     /// By the clock of the shard master's log.
     pub(super) now: WallTime,
+    /// For so many seconds this leader has had reports.
+    pub(super) watched_s: u64,
     /// Of every node of the map.
     pub(super) health: BTreeMap<NodeId, Health<'a>>,
     /// The nodes that call with a new data directory.

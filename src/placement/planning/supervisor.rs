@@ -6,6 +6,7 @@ use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
 use super::chores;
 use super::plan::Plan;
+use super::repair::TOGETHER_S;
 use super::report::{Chores, NodeState, Outlook};
 use super::situation::{Health, Situation};
 use crate::{Choices, Command, Master, PolicyChange, Step};
@@ -27,6 +28,10 @@ pub struct Supervisor {
     /// When the first report came.
     began: Option<Time>,
     review_at: Time,
+    /// The nodes that were down at the last review, and for how many seconds.
+    down: BTreeMap<NodeId, u64>,
+    /// When the time of such a node began anew.
+    reprieved: BTreeMap<NodeId, Time>,
     /// Since when every review has wanted a step with this patience.
     wanted: Option<(Micros, Time)>,
     /// When the last step was taken, and its patience.
@@ -76,6 +81,9 @@ impl Supervisor {
         self.review_at = now + REVIEW_INTERVAL;
         self.heard.retain(|node, _| master.latest().node(*node).is_some());
         let situation = self.situation((now, wall), (master, own), settled);
+        let down = situation.health.keys().filter_map(|&it| Some((it, situation.down_s(it)?)));
+        self.note_returns(now, down.collect());
+        let situation = self.situation((now, wall), (master, own), settled);
         let (plan, outlook) = Self::outlook_of(&situation);
         // A new leader has not heard yet who is taking a backup.
         let has_heard_all = self.began.is_some_and(|began| began + REPORT_LIFETIME <= now);
@@ -104,6 +112,17 @@ impl Supervisor {
             why: next.why,
             action: next.action,
         }))
+    }
+
+    /// A partition does not end for all nodes at once. So when one returns, those lost with it are waited for anew.
+    fn note_returns(&mut self, now: Time, down: BTreeMap<NodeId, u64>) {
+        let back = self.down.iter().filter(|(node, _)| !down.contains_key(node));
+        for (_, &back_s) in back {
+            let others = self.down.iter().filter(|it| it.1.abs_diff(back_s) <= TOGETHER_S);
+            self.reprieved.extend(others.map(|(&node, _)| (node, now)));
+        }
+        self.reprieved.retain(|node, _| down.contains_key(node));
+        self.down = down;
     }
 
     /// What a node is told of the last review. Only the leader's own node lets others in, so that no two do.
@@ -176,7 +195,8 @@ impl Supervisor {
                 Some(mut seconds) => {
                     seconds.sort_unstable();
                     let median = seconds[seconds.len() / 2];
-                    Health::Down(heard.map_or(median, |it| median.min(seconds_since(it.at))))
+                    let later = heard.map(|it| it.at).max(self.reprieved.get(&node).copied());
+                    Health::Down(later.map_or(median, |it| median.min(seconds_since(it))))
                 }
                 None => Health::Silent,
             }
@@ -187,6 +207,7 @@ impl Supervisor {
             map,
             policy,
             now: wall,
+            watched_s: self.began.map_or(0, seconds_since),
             health: map.nodes.iter().map(|node| (node.id, health(node.id))).collect(),
             refused: refused.filter(|&node| map.node(node).is_some()).collect(),
             usage,

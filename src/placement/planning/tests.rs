@@ -194,7 +194,7 @@ impl World {
             let (least, most) = (bytes.iter().min().unwrap(), bytes.iter().max().unwrap());
             assert!(least * 5 > most * 4, "zone {zone}: {bytes:?}");
         }
-        for exposure in self.master.policy().exposures(self.master.latest()) {
+        for exposure in self.master.policy().exposures(self.master.latest(), &[]) {
             assert_eq!(exposure.stops, [], "{}", exposure.zone);
         }
     }
@@ -233,6 +233,21 @@ fn a_steady_load_a_partition_a_flapping_node_and_an_upgrade_cause_no_copying() {
 }
 
 #[test]
+fn the_last_node_to_return_from_a_partition_is_not_replaced() {
+    for has_new_leader in [false, true] {
+        let mut world = World::settled(6, 3);
+        world.kill([3, 4]);
+        world.run(1_000);
+        world.down.remove(&NodeId(4));
+        if has_new_leader {
+            world.supervisor = Supervisor::default();
+        }
+        assert_eq!(world.run(if has_new_leader { 50 } else { 290 }), [""; 0]);
+        assert!(world.run(20)[0].starts_with("n3 stayed down"));
+    }
+}
+
+#[test]
 fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
     for nodes in [6, 9, 200] {
         let mut world = World::settled(nodes, 3);
@@ -264,6 +279,19 @@ fn nodes_that_join_get_their_share_of_bytes_however_skewed() {
             world.assert_even_and_spread();
             world.join(id, if zones == 0 { "" } else { "z0" });
         }
+    }
+}
+
+#[test]
+fn a_node_that_joins_takes_less_than_another_has_and_nothing_moves_elsewhere() {
+    let mut world = World::settled(6, 3);
+    for id in 7..=12 {
+        let before: Vec<_> = (1..id).map(|it| world.bytes(NodeId(it))).collect();
+        world.join(id, &format!("z{}", id % 3));
+        assert!((1..).zip(&before).all(|(it, &bytes)| world.bytes(NodeId(it)) <= bytes), "n{id}");
+        assert!(Some(&world.bytes(NodeId(id))) < before.iter().max(), "n{id}");
+        world.run(700);
+        world.settle();
     }
 }
 

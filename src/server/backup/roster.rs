@@ -40,6 +40,11 @@ pub(super) fn restore(
     // After that one, this command's password may be wrong.
     let own = connection::access().credentials.as_ref().map_or(&b"default"[..], |it| it.parts().0);
     users.sort_by_key(|(name, _)| name.as_bytes() == own);
+    if users.iter().any(|(name, _)| name == "default") {
+        note(
+            "the user `default` gets the backup's password and rights: log in with those from now on",
+        );
+    }
     let counts = (users.len(), settings.len());
     let settings = (!settings.is_empty()).then_some(UserOperation::Configure { settings });
     let users = users.into_iter().map(|(name, rules)| UserOperation::Set { name, rules });

@@ -120,12 +120,13 @@ impl HealthCommand {
             }
             Err(silent) => return Err(silent),
         };
+        let liveness = self.master.liveness()?;
         let mut findings = Findings {
             epoch: view.epoch,
             groups: view.groups.len(),
             nodes: view.nodes.len(),
-            zones: view.outlook.as_ref().map(|it| exposures(it, &view)).unwrap_or_default(),
-            troubles: troubles_of_nodes(&view, &self.master.liveness()?),
+            zones: exposures(&view, &liveness),
+            troubles: troubles_of_nodes(&view, &liveness),
             has_master: true,
             roster: Roster::of(&view),
             ..Findings::default()

@@ -87,12 +87,8 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
     }
     Ok(show((name == "plan").then(|| interval(matches)).flatten(), || {
         let view = change.take().map_or_else(|| master.view(), |it| master.ensure(&it));
-        match view.and_then(|view| {
-            Ok((Unanswered::need_version_5(view.outlook.as_deref())?.clone(), view))
-        }) {
-            Ok((outlook, view)) => {
-                Shown { text: text(&outlook, &view, as_json), ..Shown::default() }
-            }
+        match view.and_then(|view| text(&master, &view, as_json)) {
+            Ok(text) => Shown { text, ..Shown::default() },
             Err(why) => Shown::unanswered(&why, as_json),
         }
     }))
@@ -144,23 +140,26 @@ fn check_known(zone: &str, master: &Master) -> Result<(), Failure> {
     )))
 }
 
-/// What the loss of each zone would stop.
-pub(super) fn exposures(outlook: &Outlook, view: &PlacementView) -> Vec<Exposure> {
+/// What the loss of each zone would stop. `liveness`: see [`Master::liveness`].
+pub(super) fn exposures(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Exposure> {
+    let Some(outlook) = &view.outlook else { return Vec::new() };
+    let down: Vec<_> = liveness.iter().filter(|it| !it.1).map(|it| NodeId(it.0)).collect();
     let groups = [&view.meta].into_iter().chain(&view.groups);
     let groups: Vec<_> = groups
         .map(|it| (it.group, &it.members[..], it.slot_count.try_into().unwrap_or(u16::MAX)))
         .collect();
-    outlook.policy.exposures_of(&groups)
+    outlook.policy.exposures_of(&groups, &down)
 }
 
-fn text(outlook: &Outlook, view: &PlacementView, as_json: bool) -> String {
-    let zones = exposures(outlook, view);
+fn text(master: &Master, view: &PlacementView, as_json: bool) -> Result<String, Unanswered> {
+    let outlook = Unanswered::need_version_5(view.outlook.as_deref())?;
+    let zones = exposures(view, &master.liveness()?);
     if as_json {
         let Outlook { policy, next, waits, .. } = outlook;
         let all = json!({ "epoch": view.epoch, "policy": policy, "next": next, "waits": waits, "zones": zones });
-        return format!("{all}\n");
+        return Ok(format!("{all}\n"));
     }
     let report = SupervisionReport::new(outlook, &zones, WallTime(0));
     let zones = report.zones.iter().map(|zone| format!("\n{zone}")).collect::<Vec<_>>().concat();
-    format!("policy: {}{zones}\n{}\n", report.policy, report.plan.join("\n  "))
+    Ok(format!("policy: {}{zones}\n{}\n", report.policy, report.plan.join("\n  ")))
 }

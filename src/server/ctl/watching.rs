@@ -1,6 +1,6 @@
 //! Showing something once, or again and again.
 
-use std::io::{IsTerminal, Write as _};
+use std::io::{ErrorKind, IsTerminal, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -47,16 +47,20 @@ pub(crate) fn show(every: Option<Duration>, mut look: impl FnMut() -> Shown) -> 
     let is_screen = std::io::stdout().is_terminal();
     loop {
         let Shown { text, trouble, code } = look();
-        if every.is_some() && is_screen {
-            print!("{CLEAR}");
-        }
-        print!("{text}");
+        let (clear, mut out) =
+            (if every.is_some() && is_screen { CLEAR } else { "" }, std::io::stdout());
         // Whoever reads this through a pipe is to see it now. That nobody does is no trouble.
-        let _ = std::io::stdout().flush();
+        let is_read = match write!(out, "{clear}{text}").and_then(|()| out.flush()) {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+                eprintln!("sunstar: cannot write the answer: {error}");
+                return ExitCode::FAILURE;
+            }
+            written => written.is_ok(),
+        };
         if let Some(trouble) = trouble {
             eprintln!("sunstar: {trouble}");
         }
-        let Some(every) = every else { return ExitCode::from(code) };
+        let Some(every) = every.filter(|_| is_read) else { return ExitCode::from(code) };
         pause(every);
     }
 }

@@ -70,6 +70,7 @@ fn answers() -> Vec<Answer> {
         Refusal::AddressTaken { node, address },
         Refusal::TooFewNodes { group, replicas: 3, left: 2 },
         Refusal::NotDrained(node),
+        Refusal::Replicas { replicas: 7, nodes: 5 },
     ];
     let next = schema::Refusal(u8::try_from(refusals.len() + 1).expect("few"));
     assert_eq!(next.variant_name(), None, "a refusal of the schema is missing");
@@ -80,7 +81,8 @@ fn answers() -> Vec<Answer> {
 #[test]
 fn the_bytes_never_change() {
     let master = master();
-    let is_released = |answer: &&Answer| **answer != Err(Refusal::Recovering);
+    let is_released =
+        |answer: &&Answer| !matches!(answer, Err(Refusal::Recovering | Refusal::Replicas { .. }));
     let all = [
         encode_master(&master),
         encode_map(master.latest()),
