@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
-use sunstar_placement::{NodeInfo, NodeLoad, REPLICAS, ShardMap};
+use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
 use sunstar_reactor::{
     AdminOutcome, GroupReason, Input, MasterRequest, PlacementAnswer, PlacementOperation,
 };
@@ -22,6 +22,7 @@ use super::event::Event;
 use super::faults::Fault;
 use super::letter::Letter;
 use super::node::{Node, Standing};
+use super::process::Process;
 use super::shape::node_info;
 use super::swarm::span;
 use super::world::World;
@@ -139,12 +140,12 @@ impl World {
         self.governor_round();
     }
 
-    /// Every node that runs reports this load to the shard master. No intent awaits the answers.
-    pub(super) fn report_load(&mut self, load: &NodeLoad) {
+    /// Every node that runs reports to the shard master. No intent awaits the answers.
+    pub(super) fn report(&mut self, report_of: impl Fn(&Process) -> MasterRequest) {
         for node in self.nodes.values_mut() {
             node.answers.retain(|answer| answer.ticket != TICKET);
             let Some(process) = &mut node.process else { continue };
-            let request = Box::new(MasterRequest::Report { node: node.id, load: load.clone() });
+            let request = Box::new(report_of(process));
             process.give(
                 &mut self.out,
                 CoreId(0),

@@ -133,6 +133,12 @@ impl Plan {
         self.redis_habits = self.habits.for_redis(2, 2 * self.stormy.0 / PIPELINE_PAUSES);
     }
 
+    /// Gives it nodes to spare, and time for many steps.
+    pub(super) fn make_supervised(&mut self) {
+        self.shape.cores = self.shape.cores.iter().copied().cycle().take(6).collect();
+        (self.shape.groups, self.stormy) = (self.shape.groups.max(2), Micros::from_secs(60));
+    }
+
     /// Makes it long enough for so many changes of the shard map, and as large as they need it.
     pub(super) fn stretch(&mut self, changes: u64) {
         self.shape.groups = self.shape.groups.max(2);

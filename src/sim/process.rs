@@ -42,6 +42,8 @@ pub(super) struct Process {
     /// Too much waits between its cores: none is given a client's command for another.
     pub(super) mesh_full: bool,
     pub(super) sent: Sent,
+    /// The nodes that it has lost, and when, in true time.
+    pub(super) missed: VecMap<NodeId, Time>,
 }
 
 /// One core.
@@ -84,6 +86,7 @@ impl Process {
             leaving: false,
             mesh_full: false,
             sent: Sent::default(),
+            missed: VecMap::new(),
         }
     }
 

@@ -20,6 +20,7 @@ mod leaving;
 mod memory;
 mod redis;
 mod spreading;
+mod supervision;
 mod trials;
 
 use std::collections::BTreeMap;
@@ -30,12 +31,14 @@ use sunstar_client::Options;
 use sunstar_history::Outcome;
 
 use self::spreading::Spreading;
+use self::supervision::Supervision;
 use self::trials::{TAGS, Tester};
 use super::client::{Client, Records, owner};
 use super::faults::{Fault, Tally};
 use super::plan::Plan;
 use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Relay, Samplers, Scripts};
 use super::siege::{Besieger, Siege};
+use super::swarm::HARMS;
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
 use super::world::{Happened, World};
@@ -63,13 +66,21 @@ pub struct Watch<'a> {
 /// If what is simulated panics: its own asserts are part of what is checked. Whoever calls this catches it.
 pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     sunstar_lua::close_interpreters();
-    let limits = &Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
+    let mut limits = Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
+    if limits.supervised {
+        // As in any run in which members change.
+        limits.without.extend(HARMS.iter().map(|fault| fault.name().to_owned()));
+    }
+    let limits = &limits;
     let mut plan = limits.siege.map_or_else(|| Plan::of(seed), |kind| Plan::of_siege(seed, kind));
     if let Some(changes) = limits.map_changes {
         plan.stretch(changes);
     }
     if limits.spreading {
         plan.make_spreading();
+    }
+    if limits.supervised {
+        plan.make_supervised();
     }
     if limits.sparse {
         plan.shape.make_sparse();
@@ -93,6 +104,7 @@ struct Run<'a, 'b> {
     relay: Relay,
     samplers: Samplers,
     spreading: Spreading,
+    supervision: Supervision,
     /// The mean pause of tellers, while they alone are busy.
     tellers_pause_us: Option<u64>,
     tester: Tester,
@@ -156,6 +168,7 @@ impl<'a, 'b> Run<'a, 'b> {
             relay: Relay::default(),
             samplers: Samplers::default(),
             spreading: Spreading::default(),
+            supervision: Supervision::default(),
             tellers_pause_us: None,
             tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
             ledger: Ledger::default(),
@@ -294,6 +307,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let until = self.limits.commands_until.map_or(NEVER, |until| Time(until.0));
         self.busy &= now < until;
         self.look_after_spreading();
+        self.look_after_supervision();
         self.look_after_redis_clients();
         while self.busy && self.clients.len() < self.plan.habits.clients {
             let lifetime = self.random.u64(0..=2 * self.plan.lifetime.0);

@@ -71,7 +71,7 @@ const CALENDAR: &[(Fault, Micros)] = &[
 ];
 
 /// What takes away from a disk what was promised to be there.
-const HARMS: &[Fault] = &[
+pub(super) const HARMS: &[Fault] = &[
     Fault::BitRot,
     Fault::SectorUnreadable,
     Fault::WriteLost,

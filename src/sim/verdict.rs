@@ -28,6 +28,9 @@ pub struct Limits {
     /// The cluster gathers its slots and spreads them under load, while Redis clients pipeline without a pause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spreading: bool,
+    /// Six nodes in three zones repair and balance by themselves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub supervised: bool,
     /// Faults go on until so many changes of the shard map are made, and are those that matter to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
@@ -114,6 +117,9 @@ impl fmt::Display for Limits {
         }
         if self.sparse {
             parts.push("sparse".to_owned());
+        }
+        if self.supervised {
+            parts.push("supervised".to_owned());
         }
         if let Some(changes) = self.map_changes {
             parts.push(format!("{changes} changes of the shard map"));

@@ -2,6 +2,7 @@
 
 mod large;
 mod spreading;
+mod supervision;
 
 use std::collections::{BTreeMap, BTreeSet};
 

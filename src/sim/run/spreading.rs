@@ -4,6 +4,7 @@
 
 use sunstar_base::{Micros, Time};
 use sunstar_placement::{CoreLoad, FIRST_EPOCH, NodeLoad, ShardMap};
+use sunstar_reactor::MasterRequest;
 
 use super::Run;
 
@@ -36,7 +37,7 @@ impl Run<'_, '_> {
         let (now, map) = (self.world.now(), self.world.out.map.clone());
         if map.layout.is_automatic() && self.busy && self.spreading.report_at <= now {
             self.spreading.report_at = now + REPORT_EVERY;
-            self.world.report_load(&full_core(&map));
+            self.world.report(|it| MasterRequest::Report { node: it.node, load: full_core(&map) });
         }
     }
 }

@@ -1,0 +1,89 @@
+//! The part of a run in which the cluster looks after itself, while the faults go on.
+//!
+//! Nodes report whom they reach and what they lead. Their zones and the bytes of slots are made up, and they are impatient,
+//! so that a storm is long enough for many steps. All that follows from the reports is the real thing.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_placement::{Choices, GroupUsage, NodeState, Part, ShardMap};
+use sunstar_reactor::MasterRequest;
+
+use super::Run;
+use crate::process::Process;
+
+const REPORT_EVERY: Micros = Micros::from_secs(1);
+
+const ZONES: u64 = 3;
+
+/// Slots in one part of a report. Low slots are the heavy ones, so that nodes differ.
+const PART: u16 = 512;
+const HEAVY: u16 = 2_048;
+
+#[derive(Default)]
+pub(super) struct Supervision {
+    report_at: Time,
+}
+
+impl Run<'_, '_> {
+    pub(super) fn look_after_supervision(&mut self) {
+        let (now, map) = (self.world.now(), self.world.out.map.clone());
+        if !self.limits.supervised || !self.busy || now < self.supervision.report_at {
+            return;
+        }
+        self.supervision.report_at = now + REPORT_EVERY;
+        self.world.report(|process| MasterRequest::State {
+            node: process.node,
+            state: Box::new(state_of(process, &map, now)),
+        });
+        let zones = |members: &[NodeId]| {
+            members.iter().copied().map(zone_of).collect::<BTreeSet<_>>().len()
+        };
+        if map.all_groups().all(|group| zones(&group.members) == group.members.len()) {
+            self.ledger.count("report while spread over zones");
+        }
+        let holds = |node| map.all_groups().any(|group| group.members.contains(&node));
+        if map.nodes.iter().any(|node| !holds(node.id) && !map.draining.contains(&node.id)) {
+            self.ledger.count("report while a node holds nothing");
+        }
+    }
+}
+
+/// Neighbours share one, as they share the groups of a first map.
+fn zone_of(node: NodeId) -> String {
+    format!("z{}", (node.0 - 1) / 2 % ZONES)
+}
+
+fn state_of(process: &Process, map: &ShardMap, now: Time) -> NodeState {
+    let replicas = process.cores().flat_map(|core| core.reactor.replicas());
+    let usage = replicas.filter(|it| it.leads && it.group.lane() == 0).map(|replica| {
+        let members = map.group(replica.group).into_iter().flat_map(|it| &it.members);
+        GroupUsage {
+            group: replica.group,
+            epoch: if replica.arriving + replica.leaving == 0 { replica.epoch } else { 0 },
+            reached: members.copied().filter(|it| !process.missed.contains_key(it)).collect(),
+            parts: parts_of(replica.group, map),
+        }
+    });
+    let down = process.missed.iter().map(|(&node, &since)| (node, now.since(since).0 / 1_000_000));
+    NodeState {
+        zone: zone_of(process.node),
+        flags: Choices { replace_after_s: Some(1), balances: Some(true), ..Choices::default() },
+        memory: u64::MAX,
+        down: down.collect(),
+        groups: usage.collect(),
+        ..NodeState::default()
+    }
+}
+
+fn parts_of(group: GroupId, map: &ShardMap) -> Vec<Part> {
+    let part = |(first, last): (u16, u16)| {
+        let weight = if first < HEAVY { 1_024 } else { 128 };
+        Part { run: (first, last), bytes: u64::from(last - first + 1) * weight, commands: 0 }
+    };
+    let owned = map.ranges().into_iter().filter(|range| range.2 == group);
+    let runs = owned.flat_map(|(first, last, _)| {
+        (first..=last).step_by(PART.into()).map(move |at| (at, last.min(at + PART - 1)))
+    });
+    runs.map(part).collect()
+}

@@ -1,0 +1,19 @@
+//! A cluster spreads over zones, replaces nodes and evens out bytes by itself, while faults go on and histories are checked.
+
+use sunstar::base::Micros;
+use sunstar::sim::{Limits, Watch, run};
+
+#[test]
+fn the_steps_that_a_cluster_takes_in_a_storm_lose_nothing() {
+    let by_hand = ["join", "leave", "move", "add-node", "drain", "reconfigure", "transfer"];
+    let without = by_hand.map(str::to_owned).into();
+    // Bytes are evened out only in a calm.
+    let faults_until = Some(Micros::from_secs(35));
+    let limits = Limits { supervised: true, without, faults_until, ..Limits::default() };
+    let report = run(0, &limits, &mut Watch { lines: false, see: &mut |_| {} });
+    assert_eq!(report.failure, None);
+    let has = |event| report.redis.contains_key(event);
+    assert!(has("report while spread over zones"), "{report:?}");
+    assert!(has("report while a node holds nothing"), "{report:?}");
+    assert!(report.slots_moved > 0, "{report:?}");
+}
