@@ -142,9 +142,9 @@ fn a_restricted_user_cannot_enter_anothers_session() {
 #[test]
 fn every_route_takes_the_right_that_the_manual_names() {
     let site = Site::start(ONE, LOCKED);
-    let rights = ["-@all", "+info", "+@admin", "+acl|list", "+acl|setuser"];
-    for right in rights {
-        site.ctl("user set", &format!("u{right} on >pw {right}"));
+    let rights = ["-@all", "+info", "+@admin", "+@admin %R~*", "%R~*", "+acl|list", "+acl|setuser"];
+    for (user, right) in rights.iter().enumerate() {
+        site.ctl("user set", &format!("u{user} on >pw {right}"));
     }
     let (page, admin) =
         (read("docs/security.md").replace("\\|", "¦"), site.cluster.all()[0].config().admin);
@@ -156,10 +156,15 @@ fn every_route_takes_the_right_that_the_manual_names() {
             documented.insert(without_parameter(route));
             let status = |login: &str| site.http(admin, login, route, body).unwrap();
             assert_eq!(status("") == 401, needed.is_some(), "{request}");
-            for right in rights {
-                let is_enough = right == "+@admin" || needed.as_ref().is_none_or(|it| it == right);
+            for (user, right) in rights.into_iter().enumerate() {
+                let has = |rule: &str| {
+                    right
+                        .split(' ')
+                        .any(|it| it == rule || it == "+@admin" && rule.starts_with('+'))
+                };
+                let is_enough = needed.as_ref().is_none_or(|it| it.split(' ').all(has));
                 assert_eq!(
-                    status(&format!("u{right}:pw")) != 403,
+                    status(&format!("u{user}:pw")) != 403,
                     is_enough,
                     "{request} with {right}"
                 );
