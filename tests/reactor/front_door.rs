@@ -92,7 +92,8 @@ impl Door {
             cluster.step(node, Input::HoldVersion { newest });
         }
         cluster.run_until(ROUNDS, |cluster| {
-            let is_newest = |status: &GroupStatus| status.version == newest.0;
+            // A further lane has no state, and so no version.
+            let is_newest = |it: &GroupStatus| it.version == newest.0 || it.group.lane() > 0;
             cluster.map().groups.iter().all(|group| cluster.leader(group.id).is_some())
                 && cluster.groups().iter().all(|(_, status)| is_newest(status))
                 && cluster.is_settled()

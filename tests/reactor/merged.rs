@@ -10,6 +10,7 @@ use sunstar::wire::client::{Answer, OperationKind, Outcome, Status};
 use super::birth::map_told;
 use super::client::Client;
 use super::cluster::{Cluster, Faults};
+use super::front_door::Door;
 use super::governance::add_node;
 
 const G1: GroupId = GroupId(1);
@@ -214,6 +215,30 @@ fn all_of_it_comes_back_from_snapshots_and_logs() {
     }
     let covered = |node: NodeId| status(&cluster, node, G2).expect("here").snapshot_index.0 > 0;
     assert!(NODES.into_iter().all(covered), "no snapshot was taken");
+}
+
+/// The state is too large for its snapshot to pay, and a lane's would seem to cost nothing.
+#[test]
+fn a_log_that_is_long_to_replay_takes_no_lanes_snapshot_back() {
+    let cluster = started(128 << 10, 7);
+    let key = key(&cluster, "k");
+    let mut door = Door::on_every_node(cluster, 0);
+    let clients = [1, 2, 3].map(|node| door.connect_to(node));
+    let append = format!("APPEND {key} {}", "x".repeat(20_000));
+    let costly = format!(
+        r#"EVAL "for i = 1, 4e5 do end return redis.call('append', KEYS[1], 'x')" 1 {key}"#
+    );
+    for &client in clients.iter().cycle().take(150) {
+        assert!(door.call(client, &append).starts_with(':'));
+    }
+    for _ in 0..10 {
+        assert!(door.call(clients[0], &costly).starts_with(':'));
+        door.pass(50);
+        door.cluster.crash(NODES[2]);
+        door.cluster.start(NODES[2]);
+        door.pass(1_000);
+    }
+    door.cluster.assert_replicas_agree();
 }
 
 /// It lacks entries of every lane that nobody has any more.

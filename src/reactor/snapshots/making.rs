@@ -51,9 +51,10 @@ impl Core {
     /// Begins a snapshot of a replica, so that log segments can be freed.
     pub(crate) fn make_trim(&mut self, replica: &mut Replica, effects: &mut Effects) {
         replica.durable.replay_work = 0;
-        let place = match replica.place_covered() {
-            Some(covered) => (covered.clone(), None),
-            None => replica.place(&self.map),
+        let place = if replica.lanes.is_stateless() {
+            (replica.place_covered().expect("a lane is covered only up to its state").clone(), None)
+        } else {
+            replica.place(&self.map)
         };
         let stream = self.snapshot_of(replica, place);
         self.make(replica.group, Purpose::Trim, stream, effects);
