@@ -2,15 +2,18 @@
 //! that was always blank.
 
 use sunstar::base::{GroupId, NodeId};
+use sunstar::reactor::{GroupOperation, PlacementOperation};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
+use super::governance::add_node;
 
 const G1: GroupId = GroupId(1);
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const N3: NodeId = NodeId(3);
+const N4: NodeId = NodeId(4);
 const SEGMENT_BYTES: usize = 128 << 10;
 
 /// Three nodes that have not met yet: none of them runs.
@@ -116,6 +119,56 @@ fn a_wiped_node_does_not_vote_with_one_that_has_not_met_its_old_life() {
     assert_eq!(client.get(&mut cluster, &key), Some(b"kept".repeat(20)));
     // All others have spoken: n2 is repaired.
     forms(&mut cluster, 2_000);
+    cluster.assert_replicas_agree();
+}
+
+/// A group of n1 and n2 whose map has given n4 the place of n3, which is dead. n4 has never run.
+fn a_member_that_is_to_come(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
+    forms(&mut cluster, 1_000);
+    cluster.crash(N3);
+    cluster.governed(N1, &add_node(4));
+    cluster.governed(N1, &PlacementOperation::Drain { node: N3 });
+    cluster.run_until(1_000, |cluster| {
+        cluster.map_of(N1).group(G1).is_some_and(|it| it.members.contains(&N4))
+    });
+    cluster
+}
+
+fn joins(cluster: &mut Cluster) {
+    cluster.join(N4, N1);
+    cluster.run_until(5_000, |cluster| {
+        let members = cluster.administer(N1, G1, GroupOperation::Members {});
+        matches!(members, Some(Ok(it)) if it.voters == [N1, N2, N4] && it.outgoing.is_empty())
+    });
+    cluster.run_until(2_000, |cluster| cluster.is_settled());
+}
+
+#[test]
+fn a_new_member_does_not_wait_for_the_dead_one_whose_place_it_takes() {
+    joins(&mut a_member_that_is_to_come(5));
+}
+
+#[test]
+fn a_wiped_member_that_was_no_founder_does_not_vote_either() {
+    let mut cluster = a_member_that_is_to_come(6);
+    joins(&mut cluster);
+    let mut client = Client::open(&mut cluster, 1, G1);
+    let key = key_of(&cluster, G1, "k");
+    cluster.crash(N2);
+    client.write(&mut cluster, OperationKind::Append, &key, b"kept");
+    cluster.crash(N4);
+    // Only its core's files are gone: it has its name and the map.
+    cluster.join(N4, N1);
+    cluster.run_until(1_000, |cluster| !cluster.brief(N4).is_empty());
+    cluster.crash(N1);
+    cluster.start(N2);
+    nobody_leads(&mut cluster, &[]);
+    cluster.start(N1);
+    assert_eq!(client.get(&mut cluster, &key), Some(b"kept".to_vec()));
+    cluster.run_until(2_000, |cluster| {
+        cluster.brief(N4).first().is_some_and(|it| it.doubt.is_none() && it.keys == 1)
+    });
     cluster.assert_replicas_agree();
 }
 

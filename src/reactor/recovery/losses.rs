@@ -3,8 +3,8 @@
 //! Found once by recovery, noted in the log before anything else is written, and found there at every
 //! start until the replica's peers have repaired it (`raft::Doubt`).
 //!
-//! A disk that knows nothing of a group to which its node has belonged since the first start is in doubt
-//! too: this is the first start, or all was lost, and nothing here tells which.
+//! A disk that knows nothing of a group to which its node belongs is in doubt too: this is the replica's
+//! first start, or all was lost, and nothing here tells which.
 
 use sunstar_base::Index;
 use sunstar_raft::Doubt;
@@ -66,6 +66,13 @@ fn is_complete(log: &RecoveredGroup) -> bool {
     let begun = log.reset.is_none_or(|mark| mark.index == Index::ZERO);
     let noted = log.doubt.is_some() && log.entries.is_empty();
     begun && log.entries.first().map_or(noted, |first| first.index == Index::ZERO.next())
+}
+
+/// What an empty disk is taken to say of a group that its node joined after the founding, and what is to be noted
+/// of it: the replica begins when a leader writes to it, but there may have been one before.
+pub(super) fn of_an_emptied_disk() -> (RecoveredGroup, Option<DoubtRecord>) {
+    let doubt = Losses::of_a_blank_disk().record(Index::ZERO);
+    (RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() }, doubt)
 }
 
 /// What a replica may have forgotten that left its group, if it is taken in again: what the log says of

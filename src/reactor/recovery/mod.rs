@@ -56,6 +56,14 @@ pub(crate) fn recover(
     let (mut replicas, mut resets, mut removals) = (Vec::new(), Vec::new(), Vec::new());
     let (mut found, mut retired) = (Vec::new(), Vec::new());
     let map = config.shard_map.clone();
+    if newest.is_empty() && logs.is_empty() && !lost_any {
+        for group in joined_later(&config) {
+            let (log, record) = losses::of_an_emptied_disk();
+            logs.insert(group, log);
+            retired.push(group);
+            found.extend(record.map(|record| (group, record)));
+        }
+    }
     // A group is on the disk only if a map that was kept before named it: it was forgotten since.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
     for group in forgotten.collect::<VecSet<_>>() {
@@ -143,6 +151,16 @@ fn groups_of<'a>(
         home && (known || lost_any || info.founders.contains(&config.node))
     };
     config.shard_map.all_groups().filter(ours).collect()
+}
+
+/// The groups at home on this core of which the map makes its node a member, but no founder.
+fn joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
+    let ours = |info: &&GroupInfo| {
+        ShardMap::home_core(info.id, config.smp) == config.core
+            && info.members.contains(&config.node)
+            && !info.founders.contains(&config.node)
+    };
+    config.shard_map.all_groups().filter(ours).map(|info| info.id)
 }
 
 /// Whether there is a replica, as opposed to a memory of one.
