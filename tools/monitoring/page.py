@@ -47,8 +47,9 @@ def check_page(options):
         check_keyboard(tab)
         check_made_up(tab, look, cluster[1].json("/overview"))
         check_failures(tab, look, cluster)
-        check(not errors, errors)
         check(requests == {home, f"{home}overview"}, requests)
+        check_usage(tab, look, cluster)
+        check(not errors, errors)
     print("the page works")
 
 
@@ -128,3 +129,13 @@ def check_failures(tab, look, cluster):
     look("warning")
     is_cut = "table => table.closest('.scroll').scrollWidth > table.closest('.scroll').clientWidth"
     check(not tab.locator("#groups").evaluate(is_cut), "the ranges of slots wrap on a tablet")
+
+
+def check_usage(tab, look, cluster):
+    shows(tab, "#supervision", "3 replicas")
+    # Those that do not lead the key's group redirect.
+    wait_for("a large key", lambda: any(cluster[it].redis(f"SETRANGE {MARKUP} 1000000 x").startswith(b":") for it in (1, 2, 3)))
+    tab.locator("#usage-details summary").click()
+    shows(tab, "#usage [aria-label='Largest keys']", MARKUP)
+    check(tab.locator("img").count() == 0, "a key's name stays text")
+    look("usage")
