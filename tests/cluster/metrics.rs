@@ -1,5 +1,8 @@
 //! Metrics, the overview behind the status page, and the health rules, on real nodes.
 
+use std::io::Write;
+use std::net::TcpStream;
+
 use serde_json::Value;
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Node, Shape, wait_for, wait_until};
@@ -37,6 +40,21 @@ fn metrics_count_the_commands_of_both_protocols() {
     assert!(!text.contains("command=\"put\""), "the gateway's own frames do not count again");
     assert!(!text.contains("sunstar_group_"));
     assert!(node.get("/metrics?groups=1").1.contains("sunstar_group_is_leader{group=\"g1\"} 1"));
+}
+
+#[test]
+fn a_redis_client_that_is_closed_for_its_replies_is_counted() {
+    let (cluster, addresses) = resp::start(Shape { nodes: 1, smp: 1 }, false);
+    let mut redis = Connection::connect(addresses[0]);
+    redis
+        .call(&["CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0"])
+        .expect("a reply");
+    assert_eq!(redis.ask("SETRANGE key 999999 x"), ":1000000");
+    let mut deaf = TcpStream::connect(addresses[0]).expect("it listens");
+    deaf.write_all(&b"GET key\r\n".repeat(50)).expect("sent");
+    wait_until("it is counted", || {
+        cluster.all()[0].get("/metrics").1.lines().any(|it| it == "sunstar_dropped_clients_total 1")
+    });
 }
 
 #[test]

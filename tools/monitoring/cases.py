@@ -297,7 +297,7 @@ def disk_read_only(cluster):
     check(cluster[2].await_exit() != 0, "n2 must refuse to start")
 
 
-@trouble("memory_high", {"Memory is nearly full": [31]}, size=1, memory="32MiB")
+@trouble("memory_high", {"Memory is nearly full": [118]}, size=1, memory="128MiB")
 @trouble("memory_full", {"Memory is full": [40]}, size=1, memory="32MiB")
 @trouble("memory_full", {"One hash tag fills the memory of all cores": [72]}, size=1, smp=2, groups=2, memory="64MiB")
 def memory_fills(cluster, megabytes):
@@ -350,11 +350,12 @@ def move_without_partner(cluster, move):
     cluster.ctl(f"move {move}")
 
 
-@trouble("move_stalled", {"Slots move to a core without memory": []}, size=1, smp=2, groups=2, memory="64MiB")
+@trouble("move_stalled", {"Slots move on a node without memory": []}, size=1, smp=2, groups=2, memory="64MiB")
 def move_without_room(cluster):
-    memory_fills(cluster, 40)
-    # The tag's slot belongs to g2, and this key's to g1.
-    cluster[1].redis("SETRANGE b 999999 x")
+    cluster.start()
+    # The slot of this tag belongs to g1. It is on the node twice while it moves.
+    for number in range(45):
+        cluster[1].redis(f"SETRANGE {{b}}{number} 999999 x")
     cluster.ctl("move 3300 --to g2")
 
 
@@ -416,9 +417,9 @@ def sessions_leak(cluster):
 @trouble("commands_failing", {"An application uses an unknown command": ["JSON.GET key"],
                               "An application increments text": ["SET key text", "INCR key"],
                               "An application passes too few arguments": ["SET key"],
-                              "An application stores values that are too large": ["SETRANGE key 9999999 x"],
+                              "An application stores values that are too large": ["SETRANGE key 999999999 x"],
                               "An application sets an invalid expiry": ["SET key 1 EX 0"],
-                              "An application uses keys that are too long": [f"GET {'k' * 17_000}"]}, size=1)
+                              "An application uses keys that are too long": [f"GET {'k' * 62_000}"]}, size=1)
 @trouble("commands_failing", {"An application mixes slots in a transaction": ["MULTI", "SET b 1", "SET f 1", "EXEC"]})
 def application_errs(cluster, *commands):
     cluster.start()

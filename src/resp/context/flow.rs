@@ -28,7 +28,7 @@ const WANT_LASTS: Micros = Micros::from_secs(2);
 /// Bytes behind a command that waits for an element which are read, more or less.
 const BEHIND_WAIT_MAX: usize = 4 << 20;
 
-const PIPELINE_TOO_LONG: &str = "it takes no replies, and its pipeline exceeds client-query-buffer-limit: \
+pub(super) const PIPELINE_TOO_LONG: &str = "it takes no replies, and its pipeline exceeds client-query-buffer-limit: \
     send shorter pipelines, or read while writing";
 pub(crate) const NO_ROOM_FOR_CLIENT: &str = "it takes no replies, and what is held for such clients has reached half of \
     --memory: send shorter pipelines, read while writing, or raise --memory";

@@ -6,7 +6,7 @@
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
-use super::flow::HOLDS_ROOM;
+use super::flow::{HOLDS_ROOM, NO_ROOM_FOR_CLIENT, PIPELINE_TOO_LONG};
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
@@ -126,6 +126,12 @@ impl Context {
         }
         true
     }
+}
+
+/// Whether the reason of an [`Output::Cut`] is the size of the client's buffers.
+#[must_use]
+pub fn is_cut_for_buffers(reason: &str) -> bool {
+    [UNTAKEN, HOLDS_ROOM, NO_ROOM_FOR_CLIENT, PIPELINE_TOO_LONG].contains(&reason)
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {

@@ -17,6 +17,7 @@ mod submit;
 
 pub(crate) use flow::NO_ROOM_FOR_CLIENT;
 pub(crate) use limits::UNTAKEN;
+pub use limits::is_cut_for_buffers;
 pub use loading::Loading;
 pub use messages::Message;
 pub(crate) use messages::{Content, Part, Pause, Question, sum_of};
