@@ -206,6 +206,11 @@ pub enum CoreMessage {
         /// Which.
         version: ClusterVersion,
     },
+    /// The same, and the sender has found that its version is no mere leftover of the start.
+    VersionTrusted {
+        /// Which.
+        version: ClusterVersion,
+    },
     /// From a lane to the state of its group, or back.
     Lane {
         /// The lane.

@@ -1,7 +1,7 @@
 //! Clusters whose nodes are given a newer program one after the other, and perhaps the older one again.
 
-use sunstar::base::{ClusterVersion, GroupId, NodeId};
-use sunstar::reactor::{GroupRefusal, Input, PlacementOperation};
+use sunstar::base::{ClusterVersion, CoreId, GroupId, NodeId};
+use sunstar::reactor::{Effects, GroupRefusal, Input, PlacementOperation, Recovered};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
@@ -151,4 +151,46 @@ fn the_first_version_keeps_the_epochs_it_needs_and_may_end_in_the_middle_of_a_mo
     cluster.run_until(500, |cluster| versions(cluster) == [ClusterVersion::NEWEST.0]);
     assert!(cluster.groups().iter().any(|(_, status)| status.arriving > 0), "nothing moves");
     await_newest_map(&mut cluster);
+}
+
+/// No other node writes to such a core, and no entry raises a version that a snapshot has.
+#[test]
+fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbour() {
+    let (node, informed, idle) = (NodeId(1), CoreId(1), CoreId(2));
+    let mut cluster = Cluster::new(3, 1, 128 << 10, 8);
+    await_version(&mut cluster, ClusterVersion::NEWEST);
+    let (mut client, key) = (Client::open(&mut cluster, 1, G1), key_of(&cluster, G1, "k"));
+    for _ in 0..50 {
+        client.write(&mut cluster, OperationKind::Put, &key, &vec![7; 20_000]);
+    }
+    cluster.crash(node);
+    let (now, mut effects) = (cluster.now, Effects::default());
+    let mut reactor = cluster.start_core(node, idle, Recovered::default());
+    reactor.finish_turn(now, &mut Effects::default());
+    assert_eq!(reactor.can_commit_across(now), None);
+    let found = cluster.found(node).expect("undamaged");
+    cluster.start_core(node, informed, found).finish_turn(now, &mut effects);
+    for sent in effects.core_sends.into_iter().filter(|it| it.to == idle) {
+        reactor.step(now, Input::CoreMessage { from: informed, message: sent.message });
+    }
+    assert_eq!(reactor.cluster_version(), ClusterVersion::NEWEST);
+    assert_eq!(reactor.can_commit_across(now), Some(true));
+}
+
+#[test]
+fn a_node_without_replicas_splits_only_once_it_has_met_an_older_program() {
+    for is_older in [true, false] {
+        let (mut cluster, spare) = (Cluster::new(4, 1, 8 << 20, 9), NodeId(4));
+        cluster.before_the_first_start();
+        cluster.older.extend(is_older.then_some(NodeId(1)));
+        (1..=4).for_each(|id| cluster.start(NodeId(id)));
+        let advice = |cluster: &Cluster| cluster.reactor(spare).can_commit_across(cluster.now);
+        cluster.run_until(ROUNDS, |cluster| cluster.leader(G1).is_some() && cluster.is_settled());
+        assert!(cluster.replicas(spare).is_empty());
+        cluster.crash(spare);
+        cluster.start(spare);
+        assert_eq!(advice(&cluster), None);
+        cluster.run_until(ROUNDS, |cluster| advice(cluster).is_some());
+        assert_eq!(advice(&cluster), Some(!is_older));
+    }
 }

@@ -27,6 +27,7 @@ use super::map::say_map_again;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
+use crate::replica::Replica;
 
 /// So soon after the last node has come a version is in force, unless something is wrong.
 const RAISED_WITHIN: Micros = Micros::from_secs(2);
@@ -95,7 +96,7 @@ impl Placement {
 
 /// Another node's core says what it knows of versions.
 pub(crate) fn versions_told(host: &mut Host, from: NodeId, told: Versions) {
-    if host.core.peers.knows(from, told.knows)
+    if host.core.peers.knows(from, Some(told.knows))
         && let Some(i) = host.position(META)
     {
         // Perhaps it was the last one that somebody waited for.
@@ -139,13 +140,40 @@ pub(crate) fn version_in_force(host: &mut Host, version: ClusterVersion, is_news
     }
     *known = version;
     if is_news {
-        let here = host.core.config.core;
-        for to in (0..host.core.config.smp).map(CoreId).filter(|core| *core != here) {
-            let message = CoreMessage::VersionInForce { version };
-            host.core.forwards.push(CoreSend { to, message });
-        }
+        tell_other_cores(&mut host.core, || CoreMessage::VersionInForce { version });
     }
     spread_versions(host);
+}
+
+/// After a start the version may be too low, until a log has been applied or another node heard. A core without replicas
+/// has neither logs nor callers, so the first core that can trust its version tells the others.
+pub(crate) fn review_trust(host: &mut Host) {
+    if host.core.peers.trusts_version {
+        return;
+    }
+    let is_current = |replica: &Replica| {
+        replica.raft.leader().is_some() && replica.log_applied().1 == replica.raft.term()
+    };
+    let version = host.core.cluster_version();
+    if version.has_holds()
+        || !host.core.peers.version_max().has_holds()
+        || host.replicas.iter().any(|it| it.is_here() && is_current(it))
+    {
+        host.core.peers.trusts_version = true;
+        tell_other_cores(&mut host.core, || CoreMessage::VersionTrusted { version });
+    }
+}
+
+/// Another core trusts its version.
+pub(crate) fn version_trusted(host: &mut Host, version: ClusterVersion) {
+    // One that knows a newer version has yet to tell of it.
+    host.core.peers.trusts_version |= version >= host.core.cluster_version();
+    version_in_force(host, version, false);
+}
+
+fn tell_other_cores(core: &mut Core, message: impl Fn() -> CoreMessage) {
+    let others = (0..core.config.smp).map(CoreId).filter(|to| *to != core.config.core);
+    core.forwards.extend(others.map(|to| CoreSend { to, message: message() }));
 }
 
 /// What this core says of versions has changed. Idle groups send nothing and take no turns, so nobody would notice.

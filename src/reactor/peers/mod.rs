@@ -30,8 +30,8 @@ struct Peer {
     smp: u16,
     /// Since when it is up as this process.
     since: Time,
-    /// The newest version that its program knows, as far as it said.
-    knows: ClusterVersion,
+    /// The newest version that its program knows, once it has said so.
+    knows: Option<ClusterVersion>,
 }
 
 /// Another node's clocks.
@@ -55,6 +55,8 @@ pub(crate) struct Peers {
     pub versions: Versions,
     /// The same of the table of users.
     pub users_version: u64,
+    /// The version in force is no mere leftover of the start (`master/versions`).
+    pub trusts_version: bool,
     /// What is known of the clocks of nodes that are up.
     clocks: VecMap<NodeId, NodeClock>,
     batches: VecMap<PeerCore, Outgoing>,
@@ -91,20 +93,24 @@ impl Peers {
         if self.up.get(&node).is_some_and(same) {
             return false;
         }
-        let knows = ClusterVersion::FIRST;
-        self.up.insert(node, Peer { incarnation, smp, since: now, knows });
+        self.up.insert(node, Peer { incarnation, smp, since: now, knows: None });
         true
     }
 
-    /// A node's program knows versions up to `newest`. Returns whether that is news.
-    pub(crate) fn knows(&mut self, node: NodeId, newest: ClusterVersion) -> bool {
+    /// A node's program knows versions up to `newest`, if it has said anything. Returns whether that is news.
+    pub(crate) fn knows(&mut self, node: NodeId, newest: Option<ClusterVersion>) -> bool {
         let peer = self.up.get_mut(&node);
         peer.is_some_and(|peer| std::mem::replace(&mut peer.knows, newest) != newest)
     }
 
     /// The newest version that a node's program is known to know: the first one of a node that is down.
     pub(crate) fn known_by(&self, node: NodeId) -> ClusterVersion {
-        self.up.get(&node).map_or(ClusterVersion::FIRST, |peer| peer.knows)
+        self.up.get(&node).and_then(|peer| peer.knows).unwrap_or(ClusterVersion::FIRST)
+    }
+
+    /// The version that the cluster cannot be beyond, by what this program and the others have said.
+    pub(crate) fn version_max(&self) -> ClusterVersion {
+        self.up.values().filter_map(|peer| peer.knows).fold(self.versions.knows, Ord::min)
     }
 
     /// A node is reached as this incarnation.

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{ClusterVersion, GroupId, NodeId};
+use sunstar_base::{GroupId, NodeId};
 use sunstar_placement::{META, ShardMap};
 use sunstar_raft::Raft;
 
@@ -84,7 +84,7 @@ impl Peers {
         behind.retain(|node| becomes_hub || before.contains(node));
         for &node in behind.iter().filter(|node| before.contains(node)) {
             // It may have stopped unnoticed, to run an older program.
-            self.knows(node, ClusterVersion::FIRST);
+            self.knows(node, None);
         }
         behind
     }

@@ -13,7 +13,7 @@ use crate::clients::routing::forwarded_frame;
 use crate::convert::{self, Incoming};
 use crate::effects::CoreMessage;
 use crate::master::map::map_overdue;
-use crate::master::versions::{version_in_force, versions_told};
+use crate::master::versions::{version_in_force, version_trusted, versions_told};
 use crate::members::operations::operate;
 use crate::members::presence::{claimed, says_who_leads};
 use crate::members::replacement::counts;
@@ -168,6 +168,7 @@ impl Reactor {
             CoreMessage::VersionInForce { version } => {
                 version_in_force(&mut self.host, version, false);
             }
+            CoreMessage::VersionTrusted { version } => version_trusted(&mut self.host, version),
             CoreMessage::Lane { lane, word } => lane_word(&mut self.host, now, lane, *word),
             CoreMessage::Movement { group, bytes } => {
                 self.movement.told(&mut self.host.core, group, None, &bytes);

@@ -26,7 +26,7 @@ use crate::leadership::Handovers;
 use crate::master::Placement;
 use crate::master::arranging::gather_new_cluster;
 use crate::master::supervising::supervise_new_cluster;
-use crate::master::versions::hold_version;
+use crate::master::versions::{hold_version, review_trust};
 use crate::members::Reviews;
 use crate::members::presence::snapshots_removed;
 use crate::members::whereabouts::ask_whereabouts;
@@ -179,6 +179,7 @@ impl Reactor {
         {
             self.map_written(now, epoch);
         }
+        review_trust(&mut self.host);
         self.review_strangers(effects);
         self.users.review(&mut self.host, &mut self.administration, now, effects);
         let core = &mut self.host.core;

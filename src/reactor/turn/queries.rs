@@ -228,20 +228,7 @@ impl Reactor {
     /// gateway splits nothing: work that waits for the version fails with an error, and splitting would be silent.
     pub fn can_commit_across(&self, now: Time) -> Option<bool> {
         let has_holds = self.cluster_version().has_holds() || self.version_at_hand(now).has_holds();
-        (has_holds || self.knows_version()).then_some(has_holds)
-    }
-
-    /// Whether [`Self::cluster_version`] can be trusted. After a start it is too low until a leader has been heard, and the
-    /// log has been applied.
-    fn knows_version(&self) -> bool {
-        let is_current = |replica: &Replica| {
-            replica.raft.leader().is_some() && replica.log_applied().1 == replica.raft.term()
-        };
-        let mut here = self.host.replicas.iter().filter(|replica| replica.is_here()).peekable();
-        if here.peek().is_some() {
-            return here.any(is_current);
-        }
-        self.host.core.map.groups.iter().any(|group| self.leader_of(group.id).is_some())
+        (has_holds || self.host.core.peers.trusts_version).then_some(has_holds)
     }
 
     /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
