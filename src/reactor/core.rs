@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, Time, WallTime};
+use sunstar_base::{ClusterVersion, CoreId, GroupId, Micros, NodeId, Time, WallTime};
 use sunstar_kv::Remains;
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::peer::PeerBody;
 
 use crate::config::ReactorConfig;
-use crate::effects::CoreSend;
+use crate::effects::{CoreMessage, CoreSend};
 use crate::messages::whereabouts::Whereabouts;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
@@ -140,6 +140,12 @@ impl Core {
     /// The version that groups which are led here are to go by.
     pub(crate) fn version_wanted(&self) -> ClusterVersion {
         self.cluster_version().min(self.peers.versions.knows)
+    }
+
+    /// Sends a message to every other core of this node.
+    pub(crate) fn tell_other_cores(&mut self, message: impl Fn() -> CoreMessage) {
+        let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
+        self.forwards.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
     /// Asks all nodes but strangers where a group is, by telling them what is known here.

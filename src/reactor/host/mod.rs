@@ -126,9 +126,11 @@ impl Host {
         self.replicas[i].log_time(&self.core, now)
     }
 
-    /// Whether a snapshot of a state may take the place of what is in its logs.
+    /// Whether a snapshot of a state may take the place of what is in its logs. A further lane has no state.
     pub(crate) fn may_cover(&self, i: usize) -> bool {
         let replica = &self.replicas[i];
-        !replica.is_quarantined() && !replica.keeps_logs(self.core.config.node)
+        !replica.lanes.is_stateless()
+            && !replica.is_quarantined()
+            && !replica.keeps_logs(self.core.config.node)
     }
 }

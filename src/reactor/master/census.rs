@@ -138,7 +138,7 @@ impl Placement {
     fn census_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
         let leads = self.leader.leads == Some(replica.raft.term()) && replica.governs();
-        let is_current = replica.log_applied().1 == replica.raft.term();
+        let is_current = replica.has_applied_own_term();
         let master = replica.shard_master.master.as_deref();
         master.filter(|_| leads && is_current && replica.machine.version().reconciles())
     }

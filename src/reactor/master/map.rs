@@ -28,7 +28,7 @@ use sunstar_wire::peer::PeerBody;
 use super::Placement;
 use crate::convert::map::{decode_map, encode_map};
 use crate::core::Core;
-use crate::effects::{CoreMessage, CoreSend, MapWrite};
+use crate::effects::{CoreMessage, MapWrite};
 use crate::host::Host;
 use crate::movement::Movement;
 
@@ -77,10 +77,7 @@ impl Placement {
         else {
             return;
         };
-        for to in (1..host.core.config.smp).map(CoreId) {
-            let message = CoreMessage::MapOverdue { bytes: bytes.clone() };
-            host.core.forwards.push(CoreSend { to, message });
-        }
+        host.core.tell_other_cores(|| CoreMessage::MapOverdue { bytes: bytes.clone() });
         map_overdue(host, movement, &bytes);
     }
 
@@ -140,10 +137,7 @@ pub(super) fn say_progress_again(host: &mut Host, movement: &mut Movement) {
 }
 
 pub(crate) fn pass_map_on(core: &mut Core, bytes: &[u8]) {
-    for to in (1..core.config.smp).map(CoreId) {
-        let message = CoreMessage::Map { bytes: bytes.to_vec() };
-        core.forwards.push(CoreSend { to, message });
-    }
+    core.tell_other_cores(|| CoreMessage::Map { bytes: bytes.to_vec() });
 }
 
 /// A node came up, or may have missed what it was told: it hears which epoch this one has.

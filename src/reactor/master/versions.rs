@@ -17,7 +17,7 @@
 //! again. From there on that program can neither start on the disk (the entry lies in a record of a kind that it
 //! refuses by name) nor take the entry from a leader (likewise), nor a snapshot behind it.
 
-use sunstar_base::{ClusterVersion, CoreId, Micros, NodeId, Time};
+use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
 use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::Versions;
@@ -25,7 +25,7 @@ use sunstar_wire::peer::Versions;
 use super::Placement;
 use super::map::say_map_again;
 use crate::core::Core;
-use crate::effects::{CoreMessage, CoreSend};
+use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::replica::Replica;
 
@@ -62,8 +62,8 @@ impl Placement {
     /// stands against it.
     fn raise_wanted(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let replica = &host.replicas[i];
-        let (applied, term) = replica.log_applied();
-        let decides = replica.governs() && replica.is_here() && term == replica.raft.term();
+        let (applied, _) = replica.log_applied();
+        let decides = replica.governs() && replica.is_here() && replica.has_applied_own_term();
         // A lane that is not its group's first has no state.
         if !decides || replica.group.lane() > 0 || replica.raised_at.0 > applied {
             return None;
@@ -140,7 +140,7 @@ pub(crate) fn version_in_force(host: &mut Host, version: ClusterVersion, is_news
     }
     *known = version;
     if is_news {
-        tell_other_cores(&mut host.core, || CoreMessage::VersionInForce { version });
+        host.core.tell_other_cores(|| CoreMessage::VersionInForce { version });
     }
     spread_versions(host);
 }
@@ -151,16 +151,14 @@ pub(crate) fn review_trust(host: &mut Host) {
     if host.core.peers.trusts_version {
         return;
     }
-    let is_current = |replica: &Replica| {
-        replica.raft.leader().is_some() && replica.log_applied().1 == replica.raft.term()
-    };
+    let is_current = |it: &Replica| it.raft.leader().is_some() && it.has_applied_own_term();
     let version = host.core.cluster_version();
     if version.has_holds()
         || !host.core.peers.version_max().has_holds()
         || host.replicas.iter().any(|it| it.is_here() && is_current(it))
     {
         host.core.peers.trusts_version = true;
-        tell_other_cores(&mut host.core, || CoreMessage::VersionTrusted { version });
+        host.core.tell_other_cores(|| CoreMessage::VersionTrusted { version });
     }
 }
 
@@ -169,11 +167,6 @@ pub(crate) fn version_trusted(host: &mut Host, version: ClusterVersion) {
     // One that knows a newer version has yet to tell of it.
     host.core.peers.trusts_version |= version >= host.core.cluster_version();
     version_in_force(host, version, false);
-}
-
-fn tell_other_cores(core: &mut Core, message: impl Fn() -> CoreMessage) {
-    let others = (0..core.config.smp).map(CoreId).filter(|to| *to != core.config.core);
-    core.forwards.extend(others.map(|to| CoreSend { to, message: message() }));
 }
 
 /// What this core says of versions has changed. Idle groups send nothing and take no turns, so nobody would notice.

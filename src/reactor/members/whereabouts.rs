@@ -1,12 +1,12 @@
 //! Keeps the `directory` of every core current: announces where the groups here are, and asks for others.
 
-use sunstar_base::{CoreId, GroupId, NodeId, Time};
+use sunstar_base::{GroupId, NodeId, Time};
 use sunstar_placement::{META, ShardMap};
 use sunstar_raft::RoleKind;
 
 use super::Reviews;
 use crate::core::Core;
-use crate::effects::{CoreMessage, CoreSend};
+use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::whereabouts::Whereabouts;
 use crate::movement::Movement;
@@ -140,11 +140,7 @@ fn tell_node(core: &mut Core, node: NodeId, group: GroupId, told: &Whereabouts) 
 }
 
 fn tell_cores(core: &mut Core, group: GroupId, told: &Whereabouts) {
-    let config = &core.config;
-    for to in (0..config.smp).map(CoreId).filter(|&core| core != config.core) {
-        let message = CoreMessage::Whereabouts { group, told: told.clone() };
-        core.forwards.push(CoreSend { to, message });
-    }
+    core.tell_other_cores(|| CoreMessage::Whereabouts { group, told: told.clone() });
 }
 
 /// Who leads a group tells all nodes once, and those that do not know the group yet pass over it.

@@ -16,7 +16,7 @@ impl Replica {
         let leads = self.governs() && self.is_here();
         let has_slots = self.group != META && self.group.lane() == 0;
         // Before that there may be more of its predecessors' in its log than in its state.
-        leads && has_slots && self.log_applied().1 == self.raft.term()
+        leads && has_slots && self.has_applied_own_term()
     }
 
     /// Whether its group is not where the map of epoch `newest` has it, or not everybody was told so.

@@ -68,11 +68,11 @@ fn is_complete(log: &RecoveredGroup) -> bool {
     begun && log.entries.first().map_or(noted, |first| first.index == Index::ZERO.next())
 }
 
-/// What an empty disk is taken to say of a group that its node joined after the founding, and what is to be noted
-/// of it: the replica begins when a leader writes to it, but there may have been one before.
-pub(super) fn of_an_emptied_disk() -> (RecoveredGroup, Option<DoubtRecord>) {
+/// What an empty disk is taken to say of a group that its node joined after the founding: the replica begins
+/// when a leader writes to it, but there may have been one before.
+pub(super) fn of_an_emptied_disk() -> RecoveredGroup {
     let doubt = Losses::of_a_blank_disk().record(Index::ZERO);
-    (RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() }, doubt)
+    RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() }
 }
 
 /// What a replica may have forgotten that left its group, if it is taken in again: what the log says of

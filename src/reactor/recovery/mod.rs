@@ -58,10 +58,10 @@ pub(crate) fn recover(
     let map = config.shard_map.clone();
     if newest.is_empty() && logs.is_empty() && !lost_any {
         for group in joined_later(&config) {
-            let (log, record) = losses::of_an_emptied_disk();
-            logs.insert(group, log);
+            let log = losses::of_an_emptied_disk();
             retired.push(group);
-            found.extend(record.map(|record| (group, record)));
+            found.extend(log.doubt.map(|record| (group, record)));
+            logs.insert(group, log);
         }
     }
     // A group is on the disk only if a map that was kept before named it: it was forgotten since.

@@ -25,6 +25,11 @@ impl Replica {
         own.map_or((index, term), |point| (point.index, point.term))
     }
 
+    /// Whether it has applied an entry of its current term, and so all that earlier terms have committed.
+    pub(crate) fn has_applied_own_term(&self) -> bool {
+        self.log_applied().1 == self.raft.term()
+    }
+
     /// Up to where the log of `lane` is in this group's state.
     pub(crate) fn covers(&self, lane: GroupId) -> Index {
         match &self.lanes.merging {

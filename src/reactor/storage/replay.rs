@@ -25,8 +25,7 @@ pub(super) fn cover_costly(host: &mut Host, effects: &mut Effects) {
     }
     let is_long = host.replicas.iter().map(|it| it.durable.replay_work).sum::<u64>() > work_max;
     let gain = |i: usize| {
-        // What a further lane's entries cost counts for the replica that has the state.
-        let replica = Some(&host.replicas[i]).filter(|it| !it.lanes.is_stateless())?;
+        let replica = &host.replicas[i];
         let is_behind = replica.durable.snapshot_index() < replica.covers(replica.group);
         let cost = WORK_PER_STATE_BYTE * replica.machine.bytes();
         let gain = replica.durable.replay_work.checked_sub(cost)?;

@@ -22,9 +22,7 @@ pub(super) fn cover_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
 /// Returns whether the entry is withheld.
 fn maybe_cover(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
     let (group, index) = (id.entry.group, id.entry.index);
-    let has_state =
-        |&i: &usize| host.replicas[i].is_here() && !host.replicas[i].lanes.is_stateless();
-    let Some(i) = host.position(group).filter(has_state) else {
+    let Some(i) = host.position(group).filter(|&i| host.replicas[i].is_here()) else {
         return false;
     };
     let replica = &host.replicas[i];

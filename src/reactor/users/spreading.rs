@@ -138,7 +138,7 @@ impl Users {
         let replica =
             host.position(META).map(|i| &host.replicas[i]).filter(|_| self.table.version == 0);
         replica.is_some_and(|it| {
-            let has_replayed = it.is_leader() && it.log_applied().1 == it.raft.term();
+            let has_replayed = it.is_leader() && it.has_applied_own_term();
             it.raft.configuration().voters == [host.core.config.node] && !has_replayed
         })
     }
@@ -200,10 +200,7 @@ fn tell_first_core(core: &mut Core, word: UsersWord) {
 }
 
 fn tell_other_cores(core: &mut Core, word: &UsersWord) {
-    for to in (1..core.config.smp).map(CoreId) {
-        let message = CoreMessage::Users(Box::new(word.clone()));
-        core.forwards.push(CoreSend { to, message });
-    }
+    core.tell_other_cores(|| CoreMessage::Users(Box::new(word.clone())));
 }
 
 /// Whether the nodes that `count` are a majority, of both halves in a joint configuration.
