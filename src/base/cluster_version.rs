@@ -25,8 +25,11 @@ impl ClusterVersion {
     /// Commits that cannot fail, and calls that pay for all their memory and work.
     pub const FIFTH: Self = Self(5);
 
+    /// Founding, eviction and the retention of backups act on facts that the cluster stores.
+    pub const SIXTH: Self = Self(6);
+
     /// The highest one that this program knows.
-    pub const NEWEST: Self = Self::FIFTH;
+    pub const NEWEST: Self = Self::SIXTH;
 
     /// Whether a call that meets a limit of Sunstar's own is undone.
     pub const fn undoes_calls(self) -> bool {
@@ -167,6 +170,31 @@ impl ClusterVersion {
     /// Whether a group runs no command that follows one which it cannot run now.
     pub const fn stops_chains(self) -> bool {
         self.0 >= Self::FIFTH.0
+    }
+
+    /// Whether the shard master keeps a random identity of the cluster.
+    pub const fn has_identity(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether the shard master lets a scheduled backup be deleted only behind a newer one that was verified.
+    pub const fn guards_backups(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether `maxmemory` limits only data, and a call's working memory counts only against `--memory`.
+    pub const fn separates_working_memory(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether a command pays once for the memory of an argument that it repeats.
+    pub const fn bounds_repeated_arguments(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether the shard master refuses a setting that is out of range.
+    pub const fn checks_settings(self) -> bool {
+        self.0 >= Self::SIXTH.0
     }
 }
 
