@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use sunstar_acl::Users;
 use sunstar_base::{NodeId, WallTime};
 use sunstar_client::Credentials;
+use sunstar_tls::ClientTls;
 
 /// Functions that block. An error says why, and the remedy.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +28,8 @@ pub struct Source {
     pub nodes: Vec<(NodeId, String)>,
     /// Those of a node.
     pub credentials: Credentials,
+    /// The TLS of its connections to other nodes, as of its last reload.
+    pub tls: Option<ClientTls>,
     /// What the cluster holds besides its keys.
     pub roster: Roster,
 }

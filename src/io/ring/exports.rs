@@ -52,7 +52,8 @@ impl Core {
         let guard = self.auth.guard.borrow();
         let (name, key) = guard.node_credentials();
         let roster = Roster::of(guard.users(), self.reactor.cluster_version().has_settings());
-        Source { nodes, credentials: Credentials::new(name, key), roster }
+        let tls = self.auth.security.outgoing().cloned();
+        Source { nodes, credentials: Credentials::new(name, key), tls, roster }
     }
 
     /// At each tick.

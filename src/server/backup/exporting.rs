@@ -97,10 +97,10 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// The file for a node's answer to `SYNC`. It has no name.
-pub(crate) fn export_for_sync(Source { nodes, credentials, .. }: Source) -> Result<File, String> {
+pub(crate) fn export_for_sync(source: Source) -> Result<File, String> {
     let make = || {
         let (directory, location) = temporary_location()?;
-        let links = Links::to(nodes.into_iter().collect(), Some(credentials));
+        let links = Links::of_node(&source);
         take_by(links, &location, Job::plain(0, SYNC_TIMEOUT))?;
         let store = Store::open(&location, &Retries::within(SYNC_TIMEOUT))?;
         let mut backup = Unpacked::read(&store, Choice::Newest)?;

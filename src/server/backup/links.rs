@@ -12,7 +12,9 @@ use sunstar_backup::{Question, Replica, Response};
 
 use crate::base::limits::CLIENT_FRAME_BODY_MAX;
 use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, NodeId};
-use crate::client::{Credentials, Options, blocking::Client};
+use crate::client::{Access, Credentials, Options, blocking::Client};
+use crate::io::Source;
+use crate::load::ports;
 use crate::placement::ShardMap;
 use crate::server::failure::Failure;
 use crate::server::remote::connection;
@@ -50,19 +52,20 @@ pub(super) struct Links {
     open: BTreeMap<(NodeId, CoreId), Link>,
     /// The position of the node that is asked for the map.
     informant: usize,
-    credentials: Option<Credentials>,
+    access: Access,
 }
 
 impl Links {
     pub(super) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
-        Ok(Self::to(client_addresses(matches)?, connection::access().credentials.clone()))
+        let (addresses, access) = (client_addresses(matches)?, connection::access().clone());
+        Ok(Self { addresses, access, ..Self::default() })
     }
 
-    pub(super) fn to(
-        addresses: BTreeMap<NodeId, String>,
-        credentials: Option<Credentials>,
-    ) -> Self {
-        Self { addresses, credentials, ..Self::default() }
+    /// The links of a node to its own cluster. What the process was started with may have been reloaded since.
+    pub(super) fn of_node(source: &Source) -> Self {
+        let mut access = Access::default();
+        (access.credentials, access.tls) = (Some(source.credentials.clone()), source.tls.clone());
+        Self { addresses: source.nodes.iter().cloned().collect(), access, ..Self::default() }
     }
 
     /// Asks another node for the next map: this one may be cut off from the others.
@@ -138,7 +141,7 @@ impl Links {
             return Ok(self.open.get_mut(&key).expect("looked at above"));
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
-        let (link, hello) = Link::open(address, self.credentials.as_ref(), self.cluster, group)?;
+        let (link, hello) = Link::open(address, &self.access, self.cluster, group)?;
         self.cores.insert(node, hello.smp.max(1));
         Ok(self.open.entry((node, hello.core)).or_insert(link))
     }
@@ -168,12 +171,12 @@ impl Link {
     /// Connects to the core that has `group`.
     fn open(
         address: &str,
-        credentials: Option<&Credentials>,
+        access: &Access,
         cluster: ClusterId,
         group: GroupId,
     ) -> io::Result<(Self, ClientHelloReply)> {
-        let stream = connection::connect(address, TIMEOUT)?;
-        let credentials = credentials.map(Credentials::parts);
+        let stream = ports::connect(address, access, TIMEOUT)?;
+        let credentials = access.credentials.as_ref().map(Credentials::parts);
         let mut link = Self { stream, unsent: Vec::new(), awaited: 0 };
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials, &mut link.unsent);

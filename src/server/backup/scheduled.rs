@@ -22,11 +22,8 @@ fn name(below: &str) -> String {
     format!("{}/{}Z", below.trim_end_matches('/'), &time[..time.len() - "000Z".len()])
 }
 
-fn take(
-    Source { nodes, credentials, roster }: Source,
-    location: &str,
-) -> Result<(WallTime, u64), String> {
-    let links = Links::to(nodes.into_iter().collect(), Some(credentials));
+fn take(source: Source, location: &str) -> Result<(WallTime, u64), String> {
+    let (links, roster) = (Links::of_node(&source), source.roster);
     let job = Job { rate: RATE, timeout: TIMEOUT, roster, follower: None };
     let (cut, bytes) = take_by(links, location, job).map_err(|failure| failure.text)?;
     Ok((cut.time, bytes))
