@@ -6,13 +6,14 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Freshness, Micros, Time, UserTable};
 
 use crate::audit::audit;
 use crate::guard::Guard;
 use crate::selector::Catalogue;
 use crate::user::DEFAULT_USER;
-use crate::users::Edit;
+use crate::users::{Edit, Users};
 
 /// How long an edit is tried, and how long one attempt may take.
 const PATIENCE: Micros = Micros::from_secs(4);
@@ -34,11 +35,13 @@ pub struct Editor<A> {
     queue: VecDeque<Job<A>>,
     /// Numbers the proposals.
     attempt: u64,
+    /// No settings are offered earlier, so that a table that cannot take them is not tried at every tick.
+    offer_at: Time,
 }
 
 #[derive(Debug)]
 struct Job<A> {
-    /// Nobody waits for the first password.
+    /// `None` for an offer, which only fills a gap: the first password, or settings from before an upgrade.
     asker: Option<A>,
     author: String,
     edit: Edit,
@@ -72,12 +75,22 @@ pub enum EditorOutput<A> {
 impl<A> Editor<A> {
     /// `random`: bytes that nobody can guess.
     pub const fn new(catalogue: Catalogue, random: [u8; 32]) -> Self {
-        Self { catalogue, random, queue: VecDeque::new(), attempt: 0 }
+        Self { catalogue, random, queue: VecDeque::new(), attempt: 0, offer_at: Time(0) }
     }
 
     /// Queues an edit.
     pub fn request(&mut self, asker: A, author: String, edit: Edit, now: Time) {
         self.push(Some(asker), author, edit, now);
+    }
+
+    /// Has settings stored that are in force without being stored, unless the table that they would join has any of them.
+    /// To be repeated for as long as that is so.
+    pub fn offer(&mut self, settings: ClusterSettings, guard: &Guard, now: Time) {
+        if self.queue.is_empty() && now >= self.offer_at && guard.freshness() == Freshness::Current
+        {
+            self.offer_at = now + PATIENCE;
+            self.push(None, "the upgrade".to_owned(), Edit::Configure(settings), now);
+        }
     }
 
     /// The shard master has put a proposal in force, or says why it has not and will not.
@@ -105,7 +118,7 @@ impl<A> Editor<A> {
                 Stage::Waiting { ref obstacle, .. } if now >= job.deadline => {
                     Err(format!("TRYAGAIN the {} were not changed: {obstacle}", job.edit.subject()))
                 }
-                Stage::Waiting { .. } if job.asker.is_none() && guard.users().is_stored => Ok(0),
+                Stage::Waiting { .. } if job.is_overtaken(guard.users()) => Ok(0),
                 Stage::Waiting { not_before, .. }
                     if now >= not_before && guard.freshness() == Freshness::Current =>
                 {
@@ -150,6 +163,17 @@ impl<A> Editor<A> {
 }
 
 impl<A> Job<A> {
+    /// Whether it is an offer, and somebody else has filled the gap.
+    fn is_overtaken(&self, users: &Users) -> bool {
+        match &self.edit {
+            _ if self.asker.is_some() => false,
+            Edit::Configure(offered) => {
+                offered.iter().any(|(name, _)| users.settings().get(name).is_some())
+            }
+            _ => users.is_stored,
+        }
+    }
+
     fn audited(&self, outcome: &str, answer: EditAnswer) -> EditAnswer {
         audit(&self.author, &self.edit.without_passwords(), outcome);
         answer

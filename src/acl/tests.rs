@@ -168,6 +168,32 @@ fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
 }
 
 #[test]
+fn offered_settings_give_way_to_those_that_were_stored_meanwhile() {
+    let setting = |value| {
+        let mut settings = sunstar_base::settings::ClusterSettings::default();
+        settings.set("hz", value);
+        settings
+    };
+    let (mut guard, mut editor) = (guard_with(&[]), Editor::<()>::new(CATALOGUE, [7; 32]));
+    editor.offer(setting("1"), &guard, NOW);
+    assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
+    editor.answered(1, Err("too late".to_owned()), NOW);
+    edit(&mut guard, &Edit::Configure(setting("2")));
+    assert_eq!(editor.poll(&guard, NOW + Micros::from_secs(1)), None);
+}
+
+#[test]
+fn unlocking_removes_a_password_and_stores_no_users_without_one() {
+    let unlock = Edit::Unlock(sunstar_base::settings::ClusterSettings::default());
+    let (mut open, mut locked) = (guard_with(&[]), guard_with(&["default >secret"]));
+    assert!(!locked.is_open());
+    edit(&mut open, &unlock);
+    edit(&mut locked, &unlock);
+    assert!(locked.is_open() && locked.users().default_user().passwords().is_empty());
+    assert_eq!((open.users().version(), open.users().is_stored()), (1, false));
+}
+
+#[test]
 fn limits_are_named_and_passwords_are_not() {
     let error = |line: &str| Users::first(None).edited(&set(line), CATALOGUE, [0; 32]).unwrap_err();
     assert!(error(&"n".repeat(1_025)).contains("1024 bytes"));

@@ -40,8 +40,10 @@ pub enum Edit {
     Set(Vec<u8>, Vec<Vec<u8>>),
     /// `ACL DELUSER`, with names.
     Delete(Vec<Vec<u8>>),
-    /// `CONFIG SET`, with the settings that change.
+    /// `CONFIG SET`, with the settings that it names.
     Configure(ClusterSettings),
+    /// `CONFIG SET requirepass ""`, with further settings. Unlike `Set`, it stores no users unless it removes a password.
+    Unlock(ClusterSettings),
 }
 
 impl Users {
@@ -159,7 +161,12 @@ impl Users {
         random: [u8; 32],
     ) -> Result<(Vec<u8>, usize), String> {
         let mut next = Self { version: self.version + 1, ..self.clone() };
-        if !self.is_stored && !matches!(edit, Edit::Configure(_)) {
+        let changes_users = match edit {
+            Edit::Set(..) | Edit::Delete(_) => true,
+            Edit::Configure(_) => false,
+            Edit::Unlock(_) => !self.default_user().needs_no_password(),
+        };
+        if !self.is_stored && changes_users {
             (next.is_stored, next.node_key) = (true, Digest(random));
         }
         let deleted = match edit {
@@ -170,11 +177,18 @@ impl Users {
             Edit::Delete(names) => {
                 names.iter().filter_map(|name| next.by_name.remove(name)).count()
             }
-            Edit::Configure(changes) => {
+            Edit::Configure(changes) | Edit::Unlock(changes) => {
                 changes.iter().for_each(|(name, value)| next.settings.set(name, value));
+                if changes_users {
+                    next.set(DEFAULT_USER, &[b"nopass".to_vec()], catalogue)?;
+                }
                 0
             }
         };
+        // The format has no empty table. This setting is without effect, and has its default.
+        if !next.is_stored && next.settings.is_empty() {
+            next.settings.set("save", "");
+        }
         let bytes = next.encode();
         if bytes.len() > USER_TABLE_MAX {
             return Err(format!(
@@ -248,6 +262,10 @@ impl Edit {
             Some(&sign @ (b'>' | b'<' | b'#' | b'!')) => format!(" {}(redacted)", char::from(sign)),
             _ => format!(" {}", rule.escape_ascii()),
         };
+        let config_set = |start: &str, changes: &ClusterSettings| {
+            let add = |text, (name, value): (&str, &str)| format!("{text} {name} {value:?}");
+            changes.iter().fold(start.to_owned(), add)
+        };
         match self {
             Self::Set(name, rules) => {
                 format!(
@@ -257,17 +275,14 @@ impl Edit {
                 )
             }
             Self::Delete(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
-            Self::Configure(changes) => {
-                changes.iter().fold("config set".to_owned(), |text, (name, value)| {
-                    format!("{text} {name} {value:?}")
-                })
-            }
+            Self::Configure(changes) => config_set("config set", changes),
+            Self::Unlock(changes) => config_set("config set requirepass \"\"", changes),
         }
     }
 
     /// What it changes, for people.
     pub(crate) const fn subject(&self) -> &'static str {
-        if matches!(self, Self::Configure(_)) { "settings" } else { "users" }
+        if matches!(self, Self::Configure(_) | Self::Unlock(_)) { "settings" } else { "users" }
     }
 }
 
@@ -276,7 +291,7 @@ impl fmt::Debug for Edit {
         f.write_str(match self {
             Self::Set(..) => "acl setuser",
             Self::Delete(_) => "acl deluser",
-            Self::Configure(_) => "config set",
+            Self::Configure(_) | Self::Unlock(_) => "config set",
         })
     }
 }

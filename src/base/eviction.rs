@@ -1,6 +1,6 @@
 //! Which keys give way when memory is full: Redis' `maxmemory` and the settings around it.
 
-use std::str::FromStr;
+use std::ops::RangeInclusive;
 
 use crate::settings::ClusterSettings;
 
@@ -66,24 +66,32 @@ impl Eviction {
     pub const LOG_FACTOR: u32 = 10;
     /// The default of [`Self::decay_minutes`].
     pub const DECAY_MINUTES: u32 = 1;
+    /// The highest value of [`Self::samples`].
+    pub const SAMPLES_MAX: u32 = 64;
 
-    /// `None` with `noeviction`.
+    /// `None` with `noeviction`. A number that `CONFIG SET` would refuse gives way to its default.
     pub fn of(settings: &ClusterSettings) -> Option<Self> {
         let name = settings.get("maxmemory-policy")?;
+        let count = |name, min: u32, max: u32| {
+            u32::try_from(number(settings, name, min.into()..=max.into())?).ok()
+        };
+        let int_max = i32::MAX.unsigned_abs();
         Some(Self {
             policy: POLICIES.iter().find(|(known, _)| *known == name)?.1?,
-            samples: number(settings, "maxmemory-samples").unwrap_or(Self::SAMPLES).max(1),
-            log_factor: number(settings, "lfu-log-factor").unwrap_or(Self::LOG_FACTOR),
-            decay_minutes: number(settings, "lfu-decay-time").unwrap_or(Self::DECAY_MINUTES),
+            samples: count("maxmemory-samples", 1, Self::SAMPLES_MAX).unwrap_or(Self::SAMPLES),
+            log_factor: count("lfu-log-factor", 0, int_max).unwrap_or(Self::LOG_FACTOR),
+            decay_minutes: count("lfu-decay-time", 0, int_max).unwrap_or(Self::DECAY_MINUTES),
         })
     }
 }
 
 /// The bytes of state that each node is to hold at most, if the cluster limits them.
 pub fn maxmemory(settings: &ClusterSettings) -> Option<u64> {
-    number(settings, "maxmemory").filter(|&bytes| bytes > 0)
+    number(settings, "maxmemory", 1..=i64::MAX.unsigned_abs())
 }
 
-fn number<N: FromStr>(settings: &ClusterSettings, name: &str) -> Option<N> {
-    settings.get(name)?.parse().ok()
+/// A stored number, if it is in range and written as `CONFIG GET` shows it.
+fn number(settings: &ClusterSettings, name: &str, range: RangeInclusive<u64>) -> Option<u64> {
+    let text = settings.get(name)?;
+    text.parse().ok().filter(|number: &u64| range.contains(number) && number.to_string() == text)
 }

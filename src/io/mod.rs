@@ -45,6 +45,7 @@ pub use node::{
 pub use reloading::{Reload, Reloader, Unchanged};
 pub use security::{Port, Security, TlsMode};
 pub use sunstar_reactor::{CommandId, NotACommandId};
+pub use sunstar_resp::checked_setting;
 
 // What is said on the administration port.
 pub use sunstar_reactor::{

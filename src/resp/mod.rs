@@ -68,6 +68,7 @@ mod tracking;
 mod transport;
 
 pub use access::{NativeClient, Screened, catalogue};
+pub use commands::{checked_setting, unusable_settings};
 pub use connection::{AHEAD_MAX, REPLIES_MAX};
 pub use context::{Loading, Message, Output, is_cut_for_buffers};
 pub use gateway::Gateway;

@@ -8,6 +8,7 @@ use serde_json::json;
 use sunstar_acl::Edit;
 use sunstar_base::settings::ClusterSettings;
 use sunstar_reactor::{GroupReason, GroupRefusal};
+use sunstar_resp::checked_setting;
 
 use super::call::Call;
 use super::http::{Answer, SILENT, json, respond, text};
@@ -30,7 +31,7 @@ pub enum UserOperation {
         /// The user.
         name: String,
     },
-    /// Stores settings of the cluster as they are, for a restore. A node takes the default for one that it cannot use.
+    /// Stores settings for the whole cluster, all or none. They are checked as by `CONFIG SET`.
     Configure {
         /// By name.
         settings: BTreeMap<String, String>,
@@ -58,7 +59,13 @@ pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
             }
             let mut changes = ClusterSettings::default();
             for (name, value) in &settings {
-                changes.set(name, value);
+                match checked_setting(name, value) {
+                    Ok((name, value)) => changes.set(name, &value),
+                    Err(why) => {
+                        let remedy = "nothing was changed; the values are those of CONFIG SET";
+                        return refuse(GroupReason::Invalid, &format!("{name}: {why}"), remedy);
+                    }
+                }
             }
             Edit::Configure(changes)
         }

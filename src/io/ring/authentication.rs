@@ -31,6 +31,8 @@ pub(super) struct Authentication {
     pub(super) authors: VecMap<u64, (GroupId, String)>,
     /// The log has said that anybody can connect.
     pub(super) has_warned: bool,
+    /// The version of the table whose unusable settings the log has named.
+    pub(super) reviewed_version: u64,
 }
 
 /// Who waits for an edit of the users.
@@ -66,6 +68,7 @@ impl Authentication {
             parked: Vec::new(),
             authors: VecMap::new(),
             has_warned: false,
+            reviewed_version: 0,
         }
     }
 }

@@ -6,6 +6,7 @@ use sunstar_acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reas
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
+use sunstar_resp::{Gateway, unusable_settings};
 
 use super::authentication::EditAsker;
 use super::core::Core;
@@ -37,6 +38,7 @@ impl Core {
         }
         if self.id == CoreId(0) {
             self.warn_if_exposed();
+            self.warn_of_settings();
             for query in std::mem::take(&mut self.auth.parked) {
                 self.take_query(query);
             }
@@ -60,6 +62,22 @@ impl Core {
             tracing::warn!(
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
                  --password-file, or serve only this host with --protected-mode"
+            );
+        }
+    }
+
+    /// Earlier releases stored what `POST /users` was given.
+    fn warn_of_settings(&mut self) {
+        let guard = self.auth.guard.borrow();
+        let users = guard.users();
+        if std::mem::replace(&mut self.auth.reviewed_version, users.version()) == users.version() {
+            return;
+        }
+        for (setting, cause) in unusable_settings(users.settings()) {
+            tracing::warn!(
+                setting,
+                cause,
+                "a stored setting cannot be used, so its default holds: correct it with CONFIG SET, and CONFIG REWRITE if it is a node's"
             );
         }
     }
@@ -119,6 +137,10 @@ impl Core {
 
     /// On core 0.
     pub(super) fn pump_editor(&mut self) {
+        let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
+        if let Some(settings) = gateway.and_then(Gateway::unstored_settings) {
+            self.auth.editor.offer(settings, &self.auth.guard.borrow(), self.now);
+        }
         loop {
             let output = self.auth.editor.poll(&self.auth.guard.borrow(), self.now);
             match output {

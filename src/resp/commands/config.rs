@@ -1,16 +1,19 @@
 //! `CONFIG`. The cluster's settings are edited like its users, and a node's own are sent to its cores.
+//!
+//! This node's copy of the cluster's settings may be old. So every value that a client names goes to the shard master,
+//! also one that seems to be in force.
 
 use sunstar_acl::{DEFAULT_USER, Edit};
 use sunstar_base::Time;
-use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
+use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS};
 use sunstar_wire::pubsub::Notifications;
 
 use super::acl::edit_users;
-use super::config_table::{Changes, names, settings, value_of};
+use super::config_table::{Changes, Setting, names, settings, unusable_settings, value_of};
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::node::{Assignment, Listener, Stamp};
+use crate::node::{Assignment, Listener, Parameter, Stamp};
 use crate::protocol::{Args, Verdict, patterns};
 use crate::pubsub::letters_of;
 
@@ -37,46 +40,68 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if !args.len().is_multiple_of(2) {
         return state.fail("ERR syntax error");
     }
-    let changes_password = |at: usize| {
-        let stays_open = args.at(at + 1).is_empty()
-            && gateway.access.guard().users().default_user().needs_no_password();
-        args.is(at, "requirepass") && !stays_open
-    };
-    if (2..args.len()).step_by(2).any(changes_password) {
+    let password = (2..args.len()).step_by(2).find(|&at| args.is(at, "requirepass"));
+    let is_open = gateway.access.guard().users().default_user().needs_no_password();
+    if password.is_some_and(|at| !is_open || !args.at(at + 1).is_empty()) {
         return set_password(gateway, state, args);
     }
-    match read_changes(gateway, state.client.listener, args) {
-        Ok(changes) => apply(gateway, state, changes),
-        Err(error) => state.fail(&error),
+    let Changes { parameters, stored } = match read_changes(gateway, state.client.listener, args) {
+        Ok(changes) => changes,
+        Err(error) => return state.fail(&error),
+    };
+    let question = assignments(gateway, parameters, true);
+    if !can_store(gateway) {
+        set_without_storing(gateway, state, &stored, question)
+    } else if password.is_some() {
+        store(gateway, state, Edit::Unlock(stored), question)
+    } else if stored.is_empty() {
+        gateway.broadcast(state, question)
+    } else {
+        store(gateway, state, Edit::Configure(stored), question)
     }
 }
 
-fn apply(
+/// A node may have the stored settings before it has learnt the cluster's version.
+fn can_store(gateway: &Gateway) -> bool {
+    gateway.cx.version.has_settings() || !gateway.cx.stored.is_empty()
+}
+
+/// Has the cluster store an edit, and then this node's cores take `question`.
+fn store(gateway: &mut Gateway, state: &mut Connection, edit: Edit, question: Question) -> Verdict {
+    let verdict = edit_users(gateway, state, edit);
+    if verdict == Verdict::Begun {
+        gateway.inquiries.asked.back_mut().expect("it was just asked").then = Some(question);
+    }
+    verdict
+}
+
+/// Before cluster version 5, the classes of keyspace events pass from node to node, and the cluster's other settings have
+/// their defaults.
+fn set_without_storing(
     gateway: &mut Gateway,
     state: &mut Connection,
-    Changes { parameters, stored }: Changes,
+    named: &ClusterSettings,
+    question: Question,
 ) -> Verdict {
-    let stamp = stamp(gateway);
-    let assign = |(parameter, value)| Assignment { parameter, value, stamp };
-    let question = Question::Change(parameters.into_iter().map(assign).collect());
-    if stored.is_empty() {
-        return gateway.broadcast(state, question);
-    }
-    if gateway.cx.version.has_settings() {
-        let verdict = edit_users(gateway, state, Edit::Configure(stored));
-        if verdict == Verdict::Begun {
-            gateway.inquiries.asked.back_mut().expect("it was just asked").then = Some(question);
-        }
-        return verdict;
-    }
-    // Earlier versions only pass the classes of keyspace events from node to node.
-    if !stored.iter().all(|(name, _)| [KEYSPACE_EVENTS, SPREAD_EVENTS].contains(&name)) {
+    let differs = |setting @ (name, _): Setting| {
+        let present = || value_of(gateway, state.client.listener, setting);
+        *name != KEYSPACE_EVENTS && named.get(name).is_some_and(|value| value != present())
+    };
+    if settings().any(differs) {
         return state.fail(TOO_OLD);
     }
-    let letters = letters_of(stored.get(KEYSPACE_EVENTS).unwrap_or_default()).expect("it was read");
     let verdict = gateway.broadcast(state, question);
-    gateway.pubsub.set_notifications(&mut gateway.cx, &mut gateway.inquiries, letters);
+    if let Some(text) = named.get(KEYSPACE_EVENTS) {
+        let letters = letters_of(text).expect("it was read");
+        gateway.pubsub.set_notifications(&mut gateway.cx, &mut gateway.inquiries, letters);
+    }
     verdict
+}
+
+fn assignments(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_own: bool) -> Question {
+    let stamp = stamp(gateway);
+    let assign = |(parameter, value)| Assignment { parameter, value, stamp, is_own };
+    Question::Change(parameters.into_iter().map(assign).collect())
 }
 
 /// Later than that of the values which the node starts with.
@@ -126,35 +151,53 @@ pub(super) fn reset_statistics(
     gateway.broadcast(state, Question::ForgetStatistics)
 }
 
-/// Has the cluster store what was set on this node.
+/// Has the cluster store what was set on this node. What the node has only taken from the cluster may be outdated.
 pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let mut changes = Changes::default();
-    for setting @ (name, _) in settings().filter(|(_, kind)| kind.is_set_here(gateway)) {
+    let Changes { mut parameters, mut stored } = Changes::default();
+    for setting @ (name, kind) in settings().filter(|(_, kind)| kind.is_set_here(gateway)) {
         let value = value_of(gateway, state.client.listener, setting);
-        if gateway.cx.stored.get(name) != Some(&value) {
-            changes.stored.set(name, &value);
-        }
+        parameters.extend(kind.parameters(&value).unwrap_or_default());
+        stored.set(name, &value);
     }
-    // They may have been set before the upgrade to version 5.
-    if gateway.cx.stored.get(KEYSPACE_EVENTS).is_none() {
-        changes.add_events(gateway, gateway.pubsub.notifications.letters);
-    }
-    if !changes.stored.is_empty() && !gateway.cx.version.has_settings() {
+    if !can_store(gateway) && (!stored.is_empty() || gateway.pubsub.notifications.letters != 0) {
         return state.fail(TOO_OLD);
     }
-    apply(gateway, state, changes)
+    if stored.is_empty() {
+        return state.ok();
+    }
+    let question = assignments(gateway, parameters, false);
+    store(gateway, state, Edit::Configure(stored), question)
 }
 
 /// Goes by this version of the cluster's settings. A node's own value gives way only to one that is new.
 pub(crate) fn follow_settings(gateway: &mut Gateway, version: u64, stored: &ClusterSettings) {
+    let (unusable, mut usable) =
+        (unusable_settings(stored).collect::<Vec<_>>(), ClusterSettings::default());
+    for (name, value) in stored.iter().filter(|(name, _)| unusable.iter().all(|it| it.0 != *name)) {
+        usable.set(name, value);
+    }
     let (before, stamp) =
-        (std::mem::replace(&mut gateway.cx.stored, stored.clone()), stamp(gateway));
+        (std::mem::replace(&mut gateway.cx.stored, usable.clone()), stamp(gateway));
     for (name, kind) in settings() {
-        let text = stored.get(name).filter(|&text| before.get(name) != Some(text));
+        let text = usable.get(name).filter(|&text| before.get(name) != Some(text));
         for (parameter, value) in text.and_then(|it| kind.parameters(it).ok()).unwrap_or_default() {
-            gateway.cx.change_parameter(Assignment { parameter, value, stamp });
+            gateway.cx.change_parameter(Assignment { parameter, value, stamp, is_own: false });
         }
     }
     let events = &mut gateway.pubsub.notifications;
     *events = Notifications::stored(version, stored).unwrap_or_default().max(*events);
+}
+
+impl Gateway {
+    /// The settings that were made before the cluster could store them, if it now can and has not.
+    pub fn unstored_settings(&self) -> Option<ClusterSettings> {
+        let Notifications { letters, spread, .. } = self.pubsub.notifications;
+        (letters != 0 && can_store(self) && self.cx.stored.get(KEYSPACE_EVENTS).is_none()).then(
+            || {
+                let mut changes = Changes::default();
+                changes.add_events(letters, spread);
+                changes.stored
+            },
+        )
+    }
 }

@@ -50,7 +50,7 @@ pub(super) enum Form {
     Names,
 }
 
-/// What `CONFIG SET` is to change.
+/// What `CONFIG SET` is to assign. This node may lag, so a value is not left out for being the one that it knows.
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) parameters: Vec<(Parameter, i64)>,
@@ -80,7 +80,7 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     ("maxmemory", MaxMemory),
     ("maxmemory-clients", Fixed(|_| "0".to_owned())),
     ("maxmemory-policy", Cluster(Policy, "noeviction")),
-    ("maxmemory-samples", Cluster(Number(1, 64), "5")),
+    ("maxmemory-samples", Cluster(Number(1, Eviction::SAMPLES_MAX as i64), "5")),
     ("min-replicas-to-write", Fixed(|_| "0".to_owned())),
     (KEYSPACE_EVENTS, Events),
     ("port", OfListener(|listener| listener.port.to_string())),
@@ -159,6 +159,32 @@ pub(super) fn names() -> impl Iterator<Item = (&'static str, Setting)> {
     settings().map(|setting| (setting.0, setting)).chain(aliases)
 }
 
+/// The name and the value under which the cluster stores a setting that comes by another way than `CONFIG SET`.
+///
+/// # Errors
+/// Why `CONFIG SET` would not store it.
+pub fn checked_setting(name: &str, text: &str) -> Result<(&'static str, String), String> {
+    const SPREAD: Setting = &(SPREAD_EVENTS, Cluster(Switch, "no"));
+    let mut all = names().chain([(SPREAD_EVENTS, SPREAD)]);
+    let found = all.find(|(known, _)| known.eq_ignore_ascii_case(name));
+    let (_, (name, kind)) = found.ok_or("there is no such setting")?;
+    Ok((name, kind.read(text)?))
+}
+
+/// The names of the stored settings whose values nodes pass over, each with the reason.
+pub fn unusable_settings(stored: &ClusterSettings) -> impl Iterator<Item = (&'static str, String)> {
+    settings().filter_map(|(name, kind)| {
+        let text = stored.get(name)?;
+        match kind.read(text) {
+            // Any order of letters will do, and an unknown letter selects nothing.
+            _ if matches!(kind, Events) => None,
+            Ok(value) if value == text => None,
+            Ok(value) => Some((*name, format!("it must be stored as {value}"))),
+            Err(why) => Some((*name, why)),
+        }
+    })
+}
+
 fn yes_no(truth: bool) -> String {
     if truth { "yes" } else { "no" }.to_owned()
 }
@@ -185,21 +211,35 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
 }
 
 impl Kind {
-    /// Whether this node has been given a value that is its own.
+    /// Whether a client has given this node a value that the cluster has not stored.
     pub(super) fn is_set_here(&self, gateway: &Gateway) -> bool {
-        let is_set = |parameter| gateway.cx.stats.parameters.is_set(parameter);
+        let is_own = |parameter| gateway.cx.stats.parameters.is_own(parameter);
         match self {
-            Node(parameter, _) => is_set(*parameter),
-            Limits => Class::ALL.into_iter().flat_map(Class::limits).any(is_set),
+            Node(parameter, _) => is_own(*parameter),
+            Limits => Class::ALL.into_iter().flat_map(Class::limits).any(is_own),
             _ => false,
+        }
+    }
+
+    /// The value as the cluster stores it, or Redis' words for what is wrong with it.
+    fn read(&self, text: &str) -> Result<String, String> {
+        match self {
+            Fixed(_) | OfListener(_) => Err("can't set immutable config".to_owned()),
+            _ if text.len() > VALUE_MAX => {
+                Err(format!("argument must have at most {VALUE_MAX} bytes"))
+            }
+            Node(_, form) | Cluster(form, _) => form.read(text),
+            Limits => Ok(read_limits(text).map(|_| text.to_owned())?),
+            MaxMemory => Bytes(0, i64::MAX).read(text),
+            Events => Ok(each_letter(letters_of(text)?)),
         }
     }
 
     /// What `text` makes of a node's own parameters.
     pub(super) fn parameters(&self, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
         match self {
-            Node(parameter, form) => {
-                let value = form.read(text)?;
+            Node(parameter, _) => {
+                let value = self.read(text)?;
                 Ok(vec![(*parameter, value.parse().unwrap_or((value == "yes").into()))])
             }
             Limits => read_limits(text).map_err(str::to_owned),
@@ -217,34 +257,20 @@ impl Changes {
         setting @ (name, kind): Setting,
         text: &str,
     ) -> Result<(), String> {
-        let present = value_of(gateway, listener, setting);
-        let value = match kind {
-            Fixed(_) | OfListener(_) if present.eq_ignore_ascii_case(text) => present.clone(),
-            Fixed(_) | OfListener(_) => return Err("can't set immutable config".to_owned()),
-            Node(..) | Limits => return kind.parameters(text).map(|it| self.parameters.extend(it)),
-            Cluster(form, _) => form.read(text)?,
-            MaxMemory => Bytes(0, i64::MAX).read(text)?,
-            Events => {
-                return letters_of(text)
-                    .map(|it| self.add_events(gateway, it))
-                    .map_err(str::to_owned);
-            }
-        };
-        if value != present {
-            self.stored.set(name, &value);
+        match kind {
+            Fixed(_) | OfListener(_)
+                if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
+            Node(..) | Limits => self.parameters.extend(kind.parameters(text)?),
+            Events => self.add_events(letters_of(text)?, gateway.cx.listeners.has_plain()),
+            _ => self.stored.set(name, &kind.read(text)?),
         }
         Ok(())
     }
 
-    /// The same of the classes of keyspace events.
-    pub(super) fn add_events(&mut self, gateway: &Gateway, letters: u128) {
-        let (present, spread) = (gateway.pubsub.notifications, gateway.cx.listeners.has_plain());
-        let is_stored =
-            gateway.cx.stored.get(KEYSPACE_EVENTS).is_some() && present.spread == spread;
-        if letters != present.letters || letters != 0 && !is_stored {
-            self.stored.set(KEYSPACE_EVENTS, &each_letter(letters));
-            self.stored.set(SPREAD_EVENTS, &yes_no(spread));
-        }
+    /// Adds the classes of keyspace events, and whether those go to all nodes.
+    pub(super) fn add_events(&mut self, letters: u128, spread: bool) {
+        self.stored.set(KEYSPACE_EVENTS, &each_letter(letters));
+        self.stored.set(SPREAD_EVENTS, &yes_no(spread));
     }
 }
 
@@ -265,9 +291,6 @@ impl Form {
         };
         let words: Vec<&str> = text.split_whitespace().collect();
         match self {
-            _ if text.len() > VALUE_MAX => {
-                Err(format!("argument must have at most {VALUE_MAX} bytes"))
-            }
             Number(min, max) => within(
                 text.parse().or(Err("argument couldn't be parsed into an integer"))?,
                 min,
@@ -349,6 +372,43 @@ mod tests {
         for (name, kind) in settings() {
             if let Cluster(form, default) = kind {
                 assert_eq!(form.read(default).as_deref(), Ok(*default), "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_way_in_is_checked_as_config_set_is() {
+        for (name, text, stored) in [
+            ("MAXMEMORY", "2kb", ("maxmemory", "2048")),
+            ("lua-time-limit", "07", ("busy-reply-threshold", "7")),
+            (KEYSPACE_EVENTS, "KA", (KEYSPACE_EVENTS, "g$lshzxetdK")),
+            (SPREAD_EVENTS, "YES", (SPREAD_EVENTS, "yes")),
+        ] {
+            assert_eq!(checked_setting(name, text), Ok((stored.0, stored.1.to_owned())));
+        }
+        for (name, text) in [
+            ("maxmemory-samples", "65"),
+            ("maxclients", "0"),
+            ("client-output-buffer-limit", "normal"),
+            ("requirepass", "secret"),
+            ("nosuch", "1"),
+        ] {
+            assert!(checked_setting(name, text).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn eviction_passes_over_exactly_the_values_that_the_table_calls_unusable() {
+        let rule = |it: &ClusterSettings| (Eviction::of(it), sunstar_base::eviction::maxmemory(it));
+        let mut plain = ClusterSettings::default();
+        plain.set("maxmemory-policy", "allkeys-lfu");
+        let texts = "-1 2 +2 02 2kb x 64 65 2147483647 2147483648 4294967295 9223372036854775808";
+        for name in ["maxmemory", "maxmemory-samples", "lfu-log-factor", "lfu-decay-time"] {
+            for text in texts.split(' ') {
+                let mut stored = plain.clone();
+                stored.set(name, text);
+                let is_unusable = unusable_settings(&stored).next().is_some();
+                assert_eq!(rule(&stored) == rule(&plain), is_unusable, "{name} {text}");
             }
         }
     }

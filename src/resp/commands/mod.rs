@@ -34,6 +34,7 @@ mod watch;
 
 pub(crate) use client_list::{part_of_clients, serve_clients};
 pub(crate) use config::follow_settings;
+pub use config_table::{checked_setting, unusable_settings};
 pub(crate) use eval::write_queued_script;
 pub(crate) use handlers::{Handler, Run, run_of};
 pub(crate) use sentinel::announce_switches;

@@ -30,7 +30,7 @@ pub(crate) struct Context {
     pub(crate) has_one_owner: bool,
     /// The newest that the node knows to be in force, or expects in a moment.
     pub(crate) version: ClusterVersion,
-    /// What the cluster has stored of `CONFIG SET`.
+    /// What the cluster has stored of `CONFIG SET`, without the values that cannot be used.
     pub(crate) stored: ClusterSettings,
     /// What scripts that ran here have done, and is not counted yet.
     pub(crate) script_notes: Vec<u8>,

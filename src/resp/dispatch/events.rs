@@ -40,7 +40,7 @@ impl Gateway {
         let limits = [(Parameter::ArgumentMax, argument_max), (Parameter::QueryMax, command_max)];
         for (parameter, bytes) in limits {
             let (value, stamp) = (bytes.cast_signed(), Stamp(Time(0), 0));
-            self.cx.change_parameter(Assignment { parameter, value, stamp });
+            self.cx.change_parameter(Assignment { parameter, value, stamp, is_own: false });
         }
     }
 

@@ -111,6 +111,8 @@ pub(crate) struct Assignment {
     pub(crate) parameter: Parameter,
     pub(crate) value: i64,
     pub(crate) stamp: Stamp,
+    /// A client has given it to this node, and the cluster has not stored it.
+    pub(crate) is_own: bool,
 }
 
 /// All of them.
@@ -119,11 +121,12 @@ pub(crate) struct Parameters {
     values: [i64; COUNT],
     /// Of the change that each value comes from.
     stamps: [Stamp; COUNT],
+    are_own: [bool; COUNT],
 }
 
 impl Default for Parameters {
     fn default() -> Self {
-        Self { values: DEFAULTS, stamps: [Stamp(Time(0), 0); COUNT] }
+        Self { values: DEFAULTS, stamps: [Stamp(Time(0), 0); COUNT], are_own: [false; COUNT] }
     }
 }
 
@@ -142,9 +145,9 @@ impl Parameters {
         usize::try_from(self.amount(parameter)).unwrap_or(usize::MAX)
     }
 
-    /// Whether it was set while the node ran.
-    pub(crate) fn is_set(&self, parameter: Parameter) -> bool {
-        self.stamps[parameter as usize].0 > Time(0)
+    /// See [`Assignment::is_own`].
+    pub(crate) const fn is_own(&self, parameter: Parameter) -> bool {
+        self.are_own[parameter as usize]
     }
 
     /// Takes a change, unless a later one was there first.
@@ -152,6 +155,7 @@ impl Parameters {
         let at = change.parameter as usize;
         if change.stamp >= self.stamps[at] {
             (self.values[at], self.stamps[at]) = (change.value, change.stamp);
+            self.are_own[at] = change.is_own;
         }
     }
 }
@@ -166,6 +170,7 @@ mod tests {
             parameter: Parameter::ClientsMax,
             value,
             stamp: Stamp(Time(time), core),
+            is_own: true,
         };
         let changes = [change(1, 5, 0), change(2, 5, 1), change(3, 4, 7)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [1, 0, 2]] {

@@ -6,7 +6,7 @@
 use clap::ArgMatches;
 
 use super::progress::note;
-use crate::io::{Roster, UserOperation};
+use crate::io::{Roster, UserOperation, checked_setting};
 use crate::server::failure::Failure;
 use crate::server::remote::asking::Unanswered;
 use crate::server::remote::connection;
@@ -27,6 +27,10 @@ pub(super) fn restore(
     };
     let present = master.roster().map_err(failed)?;
     let mut settings = roster.settings.unwrap_or_default();
+    settings.retain(|name, value| {
+        let warn = |why: &_| note(&format!("warning: the backup's {name} is left out: {why}"));
+        checked_setting(name, value).inspect_err(warn).is_ok()
+    });
     settings.retain(|name, _| {
         replaces || !present.settings.as_ref().is_some_and(|it| it.contains_key(name))
     });

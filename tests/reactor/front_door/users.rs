@@ -3,8 +3,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use sunstar::acl::{Editor, EditorOutput, Guard, Policy};
-use sunstar::base::{Freshness, NodeId};
+use sunstar::acl::{Edit, Editor, EditorOutput, Guard, Policy};
+use sunstar::base::settings::ClusterSettings;
+use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminOutcome, Input, MasterRequest};
 use sunstar::resp::catalogue;
 
@@ -14,22 +15,47 @@ use super::Door;
 pub(super) struct Keeper {
     guard: Rc<RefCell<Guard>>,
     pub(super) editor: Editor<u64>,
+    /// It hears of no newer table.
+    lags: bool,
 }
 
 impl Default for Keeper {
     fn default() -> Self {
         let guard = Rc::new(Guard::new(Policy::default(), Freshness::Current).into());
-        Self { guard, editor: Editor::new(catalogue, [7; 32]) }
+        Self { guard, editor: Editor::new(catalogue, [7; 32]), lags: false }
     }
 }
 
 impl Door {
+    /// While it lags, a node's gateway takes the table that it has for the newest.
+    pub(crate) fn set_lagging(&mut self, at: NodeId, lags: bool) {
+        self.keepers.entry(at).or_default().lags = lags;
+    }
+
+    /// Has a setting stored without any check, as earlier releases did for `POST /users`.
+    pub(crate) fn store_unchecked(&mut self, name: &str, value: &str) {
+        let (at, mut settings) = (NodeId(1), ClusterSettings::default());
+        settings.set(name, value);
+        let guard = self.keepers.entry(at).or_default().guard.clone();
+        let version = guard.borrow().users().version() + 1;
+        let edited = guard.borrow().users().edited(&Edit::Configure(settings), catalogue, [7; 32]);
+        let table = UserTable { version, bytes: edited.expect("it fits").0 };
+        let request = Box::new(MasterRequest::SetUsers(table));
+        self.cluster.step(at, Input::AskMaster { ticket: at.0 << 32, request });
+        self.pass(100);
+        assert_eq!(guard.borrow().users().settings().get(name), Some(value));
+    }
+
     pub(super) fn keep_users(&mut self, at: NodeId) {
         let (now, mut keeper) = (self.cluster.now, self.keepers.remove(&at).unwrap_or_default());
         let known = keeper.guard.borrow().users().version();
-        if let Some((table, _)) = self.cluster.users.get(&at).filter(|it| it.0.version > known) {
+        let newer = self.cluster.users.get(&at).filter(|it| it.0.version > known);
+        if let Some((table, _)) = newer.filter(|_| !keeper.lags) {
             keeper.guard.borrow_mut().update(table, Freshness::Current);
             self.at(at).follow_guard(&keeper.guard);
+        }
+        if let Some(settings) = self.at(at).unstored_settings() {
+            keeper.editor.offer(settings, &keeper.guard.borrow(), now);
         }
         // A ticket is the node, and then the editor's number.
         for it in self.cluster.admin_answers.extract_if(.., |it| it.ticket >> 32 == at.0) {

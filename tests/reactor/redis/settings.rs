@@ -1,6 +1,8 @@
 //! The settings of the cluster, and those of a node.
 
+use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{ClusterVersion, NodeId};
+use sunstar::reactor::Input;
 
 use super::rivals::{cluster, warmed};
 use crate::front_door::Door;
@@ -57,6 +59,85 @@ fn settings_that_are_changed_at_once_on_several_nodes_all_hold() {
     }
     assert_eq!(clients.map(|client| door.await_replies(client, 1)), ["+OK"; 3]);
     assert_eq!(names.map(|name| values(&mut door, name)), [["7"; 3]; 3]);
+}
+
+/// Node 3 misses `missed`, which node 1 is sent, and is sent `late` before it catches up.
+fn overtake(door: &mut Door, missed: &str, late: &str) {
+    let (prompt, lagging) = (door.connect_to(1), door.connect_to(3));
+    door.set_lagging(NodeId(3), true);
+    assert!(!door.call(prompt, missed).contains('-'), "{missed}");
+    door.ask(lagging, late);
+    door.pass(100);
+    door.set_lagging(NodeId(3), false);
+    assert_eq!(door.await_replies(lagging, 1), "+OK");
+    door.pass(100);
+}
+
+#[test]
+fn a_node_that_lags_stores_the_value_that_it_takes_for_the_present_one() {
+    let mut door = door();
+    for (name, missed, late) in [
+        ("maxmemory-policy", "allkeys-lru", "noeviction"),
+        ("maxmemory", "1gb", "1073741824"),
+        ("maxmemory", "2gb", "1073741824"),
+        ("notify-keyspace-events", "Ex", "''"),
+    ] {
+        let [missed, set] = [missed, late].map(|value| format!("CONFIG SET {name} {value}"));
+        overtake(&mut door, &missed, &set);
+        assert_eq!(values(&mut door, name), [late.trim_matches('\''); 3], "{name}");
+    }
+}
+
+#[test]
+fn a_node_that_lags_removes_a_password_that_it_has_not_heard_of() {
+    let mut door = door();
+    overtake(&mut door, "CONFIG SET requirepass secret", "CONFIG SET requirepass '' hz 7");
+    assert_eq!(values(&mut door, "hz"), ["7"; 3]);
+}
+
+#[test]
+fn a_node_that_lags_rewrites_what_it_was_given_and_nothing_else() {
+    let mut door = door();
+    let client = door.connect_to(3);
+    let rewrite =
+        |value| format!("CONFIG SET timeout {value} maxclients {value}\r\nCONFIG REWRITE");
+    assert_eq!(door.call(client, &rewrite(700)), "+OK +OK");
+    assert_eq!(door.call(client, "CONFIG SET timeout 700"), "+OK");
+    overtake(&mut door, &rewrite(900), "CONFIG REWRITE");
+    assert_eq!(values(&mut door, "timeout"), ["700"; 3]);
+    assert_eq!(values(&mut door, "maxclients"), ["900"; 3]);
+}
+
+#[test]
+fn a_stored_value_that_is_out_of_range_gives_way_to_the_default_until_it_is_corrected() {
+    let mut door = door();
+    door.store_unchecked("maxmemory-samples", "4294967295");
+    assert_eq!(values(&mut door, "maxmemory-samples"), ["5"; 3]);
+    let client = door.connect_to(1);
+    let commands = "SETRANGE a 99999 x\r\nCONFIG SET maxmemory 50kb maxmemory-policy allkeys-lru";
+    assert_eq!(door.call(client, commands), ":100000 +OK");
+    door.pass(1_000);
+    assert_eq!(door.call(client, "EXISTS a\r\nCONFIG SET maxmemory-samples 5"), ":0 +OK");
+    let stored = ClusterSettings::in_table(&door.cluster.users[&NodeId(2)].0.bytes);
+    assert_eq!(stored.get("maxmemory-samples"), Some("5"));
+}
+
+#[test]
+fn keyspace_events_that_were_set_before_an_upgrade_are_stored_after_it() {
+    let mut door = Door::of_version(3, true, ClusterVersion::FOURTH);
+    let client = door.connect(1);
+    assert_eq!(door.say(client, "CONFIG SET notify-keyspace-events Ex"), "+OK");
+    for node in door.cluster.ids() {
+        door.cluster.step(node, Input::HoldVersion { newest: ClusterVersion::NEWEST });
+    }
+    door.pass(2_000);
+    door.gateway.see_version(door.cluster.reactor(NodeId(1)).cluster_version());
+    door.pass(200);
+    door.restart(true);
+    door.cluster.restart_all();
+    door.pass(3_000);
+    let stored = ClusterSettings::in_table(&door.cluster.users[&NodeId(2)].0.bytes);
+    assert_eq!(stored.get("notify-keyspace-events"), Some("xE"));
 }
 
 #[test]
