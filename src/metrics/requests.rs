@@ -66,13 +66,17 @@ impl Requests {
         }
     }
 
-    /// A client is sent these whole frames.
-    pub fn answered(&mut self, now: Time, connection: ConnectionId, frames: &[u8]) {
+    /// A client is sent these whole frames. Returns how many are only notices that a group is busy, and answer nothing.
+    pub fn answered(&mut self, now: Time, connection: ConnectionId, frames: &[u8]) -> usize {
+        let mut notices = 0;
         for reply in trusted_frames(frames).filter_map(|frame| parse_reply(&frame).ok()) {
             if let Some((since, content)) = self.pending.remove(&(connection, reply.head.request)) {
                 self.counts.add(&content, &reply, now.since(since));
+            } else if (reply.head.request, reply.head.outcome) == (0, Outcome::Overloaded) {
+                notices += 1;
             }
         }
+        notices
     }
 
     /// A client is gone, and gets no more replies.

@@ -27,8 +27,9 @@ impl Core {
         self.parting.heard(socket.role, self.now);
         self.gather.answered(self.now, &mut socket.habit);
         if socket.role == Role::Client {
-            self.meters.requests.answered(self.now, connection, &bytes);
-            socket.unanswered = socket.unanswered.saturating_sub(trusted_frames(&bytes).count());
+            let notices = self.meters.requests.answered(self.now, connection, &bytes);
+            let answers = trusted_frames(&bytes).count() - notices;
+            socket.unanswered = socket.unanswered.saturating_sub(answers);
             bytes = self.auth.clients[&token].conceal_sessions(bytes);
         }
         self.send(token, bytes);

@@ -30,6 +30,7 @@ fn commands_are_counted_once_by_name_and_outcome() {
     builder.encode_read(1, GROUP, &mut frames);
     builder.encode_read(2, GROUP, &mut frames);
     encode_open_session(3, GROUP, &mut frames);
+    reply(0, Outcome::Overloaded, &[], &mut replies);
     reply(3, Outcome::Ok, &[], &mut replies);
     reply(2, Outcome::Overloaded, &[], &mut replies);
     reply(1, Outcome::Ok, &[Status::Ok, Status::NotFound, Status::Ok], &mut replies);
@@ -41,7 +42,7 @@ fn commands_are_counted_once_by_name_and_outcome() {
     }
     requests.closed(leaves);
     for connection in [stays, leaves, stays] {
-        requests.answered(Time(1_500), connection, &replies);
+        assert_eq!(requests.answered(Time(1_500), connection, &replies), 1, "the notice");
     }
 
     let mut report = healthy();

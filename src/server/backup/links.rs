@@ -2,14 +2,15 @@
 //!
 //! A backup talks to particular replicas and must not be redirected, so it cannot use the native client.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::Duration;
 
 use clap::ArgMatches;
 use sunstar_backup::{Question, Replica, Response};
 
+use super::progress::now;
 use crate::base::limits::CLIENT_FRAME_BODY_MAX;
 use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, NodeId};
 use crate::client::{Access, Credentials, Options, blocking::Client};
@@ -21,13 +22,16 @@ use crate::server::remote::connection;
 use crate::server::remote::master::Master;
 use crate::tls::Stream;
 use crate::wire::WireError;
-use crate::wire::client::{encode_map_request, parse_reply};
-use crate::wire::frame::{Frame, PROTOCOL_VERSION, Scan, scan};
+use crate::wire::client::{Outcome, encode_map_request, parse_reply};
+use crate::wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
 use crate::wire::handshake::{ClientHello, ClientHelloReply};
 use crate::wire::map::{ClusterView, parse_map_reply};
 
 /// For connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long notices that a group is busy prolong the wait for one reply. After that the caller's own timeout counts.
+const BUSY_MAX: Duration = Duration::from_secs(10);
 
 /// A native client of the cluster that the command line names.
 pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
@@ -52,6 +56,8 @@ pub(super) struct Links {
     open: BTreeMap<(NodeId, CoreId), Link>,
     /// The position of the node that is asked for the map.
     informant: usize,
+    /// The number of the last request. None is used twice, and 0 is that of notices.
+    request: u64,
     access: Access,
 }
 
@@ -97,13 +103,14 @@ impl Links {
         &mut self,
         questions: &[(Replica, Question)],
     ) -> Vec<Result<Response, String>> {
-        let mut failures = BTreeMap::new();
-        for ((replica, question), request) in questions.iter().zip(0..) {
+        let (mut failures, first) = (BTreeMap::new(), self.request + 1);
+        self.request += questions.len() as u64;
+        for ((replica, question), request) in questions.iter().zip(first..) {
             let Entry::Vacant(failure) = failures.entry(replica.node) else { continue };
             match self.link(*replica) {
                 Ok(link) => {
                     question.encode(request, replica.group, &mut link.unsent);
-                    link.awaited += 1;
+                    link.awaited.insert(request);
                 }
                 Err(error) => drop(failure.insert(error)),
             }
@@ -114,7 +121,7 @@ impl Links {
         let failures: BTreeMap<_, _> =
             failures.iter().map(|(&node, error)| (node, self.lose(node, error))).collect();
         let failure = |node| failures.get(&node).cloned().unwrap_or_else(|| "no reply".to_owned());
-        let nodes = questions.iter().map(|(replica, _)| replica.node).zip(0..);
+        let nodes = questions.iter().map(|(replica, _)| replica.node).zip(first..);
         nodes
             .map(|(node, request)| responses.remove(&request).ok_or_else(|| failure(node))?)
             .collect()
@@ -163,8 +170,8 @@ impl Links {
 struct Link {
     stream: Box<dyn Stream>,
     unsent: Vec<u8>,
-    /// Replies that are still to come.
-    awaited: usize,
+    /// The requests whose replies are still to come.
+    awaited: BTreeSet<u64>,
 }
 
 impl Link {
@@ -177,7 +184,7 @@ impl Link {
     ) -> io::Result<(Self, ClientHelloReply)> {
         let stream = ports::connect(address, access, TIMEOUT)?;
         let credentials = access.credentials.as_ref().map(Credentials::parts);
-        let mut link = Self { stream, unsent: Vec::new(), awaited: 0 };
+        let mut link = Self { stream, unsent: Vec::new(), awaited: BTreeSet::new() };
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials, &mut link.unsent);
         link.flush()?;
@@ -201,23 +208,32 @@ impl Link {
         &mut self,
         responses: &mut BTreeMap<u64, Result<Response, String>>,
     ) -> io::Result<()> {
-        for _ in 0..std::mem::take(&mut self.awaited) {
-            self.receive(|frame| {
-                let reply = parse_reply(frame)?;
-                responses.insert(reply.head.request, Response::of(&reply));
-                Ok(())
+        while !self.awaited.is_empty() {
+            let (request, response) = self.receive(|frame| {
+                parse_reply(frame).map(|reply| (reply.head.request, Response::of(&reply)))
             })?;
+            if !self.awaited.remove(&request) {
+                return Err(io::Error::other("it sent a reply that was not asked for"));
+            }
+            responses.insert(request, response);
         }
         Ok(())
     }
 
+    /// Parses the next frame that is no notice.
     fn receive<T>(
         &mut self,
         parse: impl FnOnce(&Frame<'_>) -> Result<T, WireError>,
     ) -> io::Result<T> {
-        let mut buffer = AlignedBuf::new();
+        let (mut buffer, begun) = (AlignedBuf::new(), now());
         loop {
             match scan(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
+                Scan::Frame(frame) if is_notice(&frame) => {
+                    if begun.elapsed() >= BUSY_MAX {
+                        return Err(io::Error::other("a group is busy with a long command"));
+                    }
+                    buffer = AlignedBuf::new();
+                }
                 Scan::Frame(frame) => return parse(&frame).map_err(io::Error::other),
                 Scan::Incomplete { needed } => {
                     let filled = buffer.len();
@@ -226,5 +242,66 @@ impl Link {
                 }
             }
         }
+    }
+}
+
+/// Whether the frame only says that a group is still working on a long command.
+fn is_notice(frame: &Frame<'_>) -> bool {
+    frame.kind == FrameKind::Reply
+        && parse_reply(frame)
+            .is_ok_and(|reply| (reply.head.request, reply.head.outcome) == (0, Outcome::Overloaded))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::base::{Index, SessionId};
+    use crate::wire::client::{Answer, ReplyBuilder, ReplyHead, Status};
+
+    const REPLICA: Replica = Replica { group: GroupId(1), node: NodeId(1) };
+
+    /// Links to a node that sends these replies, each at the index of its request.
+    fn links_hearing(replies: &[(u64, Outcome)]) -> (Links, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let (mut node, mut bytes) = (listener.accept().unwrap().0, Vec::new());
+        for &(request, outcome) in replies {
+            let (mut builder, index) = (ReplyBuilder::new(), Index(request));
+            if outcome == Outcome::Ok {
+                builder.push(Answer { status: Status::Ok, number: 0, index, position: 0 }, None);
+            }
+            let (group, session, leader) = (REPLICA.group, SessionId(0), REPLICA.node);
+            let head = ReplyHead { request, group, outcome, session, leader, epoch: 1 };
+            builder.encode(&head, &mut bytes);
+        }
+        node.write_all(&bytes).unwrap();
+        let link = Link { stream: Box::new(stream), unsent: Vec::new(), awaited: BTreeSet::new() };
+        let (cores, open) =
+            ([(REPLICA.node, 1)].into(), [((REPLICA.node, CoreId(0)), link)].into());
+        (Links { cores, open, ..Links::default() }, node)
+    }
+
+    fn read(links: &mut Links, count: usize) -> Vec<Option<u64>> {
+        let responses = links.exchange(&vec![(REPLICA, Question::Read); count]);
+        responses.into_iter().map(|it| Some(it.ok()?.index.0)).collect()
+    }
+
+    #[test]
+    fn notices_answer_no_question() {
+        let (notice, reply) = ((0, Outcome::Overloaded), |request| (request, Outcome::Ok));
+        let (mut links, _node) =
+            links_hearing(&[notice, reply(2), notice, notice, reply(1), notice, reply(3)]);
+        assert_eq!(read(&mut links, 2), [Some(1), Some(2)]);
+        assert_eq!(read(&mut links, 1), [Some(3)]);
+    }
+
+    #[test]
+    fn a_reply_to_an_earlier_question_ends_the_link() {
+        let (mut links, _node) = links_hearing(&[(1, Outcome::Ok), (1, Outcome::Ok)]);
+        assert_eq!([read(&mut links, 1), read(&mut links, 1)], [[Some(1)], [None]]);
+        assert!(links.open.is_empty());
     }
 }
