@@ -43,8 +43,9 @@ pub(super) async fn admit(
     let Some(right) = target.right(body) else { return answer(String::new()).await };
     let route = format!("{method} {path}");
     // Edits of users hold passwords, and the editor logs them without.
-    let action = (!method.is_safe() && matches!(right, Right::Manage | Right::Change))
-        .then(|| (route.clone(), body.slice(..body.len().min(LOGGED_MAX))));
+    let action = (!method.is_safe()
+        && matches!(right, Right::Manage | Right::Change | Right::BackUp))
+    .then(|| (route.clone(), body.slice(..body.len().min(LOGGED_MAX))));
     let admission =
         Admission { credentials: credentials_of(request.headers()), from, right, route };
     let author = match query(inbox, |asker| Query::Admit(admission, asker)).await {

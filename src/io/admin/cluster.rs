@@ -23,20 +23,35 @@
 
 use hyper::{Method, StatusCode};
 use sunstar_base::GroupId;
+use sunstar_placement::{BackupEntry, CatalogueChange};
 use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::call::{Call, Parser};
 use super::http::{Answer, bytes, json, respond, text};
 use super::query::{Query, query};
+use super::rights::Right;
 
-/// Whether the body of a POST to `/group/<id>` changes nothing.
-pub(super) fn asks_group(body: &[u8]) -> bool {
-    matches!(GroupOperation::from_json(body), Ok(GroupOperation::Members {}))
+/// The right that a POST to `/group/<id>` takes.
+pub(super) fn group_right(body: &[u8]) -> Right {
+    match GroupOperation::from_json(body) {
+        Ok(GroupOperation::Members {}) => Right::Look,
+        _ => Right::Change,
+    }
 }
 
-/// Whether the body of a POST to `/placement` changes nothing.
-pub(super) fn asks_master(body: &[u8]) -> bool {
-    PlacementOperation::from_json(body).is_ok_and(|it| it.is_question())
+/// The right that a POST to `/placement` takes.
+pub(super) fn placement_right(body: &[u8]) -> Right {
+    match PlacementOperation::from_json(body) {
+        Ok(operation) if operation.is_question() => Right::Look,
+        Ok(PlacementOperation::Backups {
+            change:
+                Some(
+                    CatalogueChange::Schedule(Some(_))
+                    | CatalogueChange::Note(BackupEntry { node: Some(_), .. }),
+                ),
+        }) => Right::BackUp,
+        _ => Right::Change,
+    }
 }
 
 /// Answers a request to `/group/<id>`.

@@ -13,6 +13,8 @@ pub(crate) enum Right {
     /// Concerns this node only, so it works while the node is cut off, perhaps by an expired certificate.
     Manage,
     Change,
+    /// A change that has nodes write all keys to a place of the caller's choice, or delete backups.
+    BackUp,
     SeeKeys,
     ListUsers,
     EditUsers,
@@ -40,7 +42,9 @@ impl Right {
         match self {
             Self::Look => may_run(Id::INFO) || Self::Manage.is_held_by(user),
             Self::Manage | Self::Change => user.permits(Demand::administration(), None),
-            Self::SeeKeys => user.permits(Demand::administration(), Some(KeyAccess::READ)),
+            Self::SeeKeys | Self::BackUp => {
+                user.permits(Demand::administration(), Some(KeyAccess::READ))
+            }
             Self::ListUsers => may_run(Id::ACL_LIST),
             Self::EditUsers => may_run(Id::ACL_SETUSER),
         }
@@ -51,13 +55,13 @@ impl Right {
         match self {
             Self::Look => "+info",
             Self::Manage | Self::Change => "+@admin",
-            Self::SeeKeys => "+@admin %R~*",
+            Self::SeeKeys | Self::BackUp => "+@admin %R~*",
             Self::ListUsers => "+acl|list",
             Self::EditUsers => "+acl|setuser",
         }
     }
 
     pub(crate) const fn changes_cluster(self) -> bool {
-        matches!(self, Self::Change | Self::EditUsers)
+        matches!(self, Self::Change | Self::BackUp | Self::EditUsers)
     }
 }

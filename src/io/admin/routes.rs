@@ -8,7 +8,7 @@ use super::call::Call;
 use super::http::{Answer, text};
 use super::rights::Right::{self, Change, EditUsers, ListUsers, Look, Manage, SeeKeys};
 use super::{access, cluster, monitoring, replacement};
-use Needs::{ChangeUnless, Nothing, Only};
+use Needs::{ByBody, Nothing, Only};
 
 /// Every route of the administration port. HEAD is served wherever GET is.
 pub static ROUTES: &[Route] = &[
@@ -21,12 +21,10 @@ pub static ROUTES: &[Route] = &[
     get("/health", Only(Look), |call| Box::pin(monitoring::health(call))),
     get("/status", Only(Look), |call| Box::pin(monitoring::status(call))),
     get("/placement", Only(Look), |call| Box::pin(cluster::placement(call))),
-    post("/placement", ChangeUnless(cluster::asks_master), |call| {
-        Box::pin(cluster::placement(call))
-    }),
+    post("/placement", ByBody(cluster::placement_right), |call| Box::pin(cluster::placement(call))),
     get("/map", Only(Look), |call| Box::pin(cluster::map(call))),
     get("/group/<id>", Only(Look), |call| Box::pin(cluster::group(call))).hint(Some("/group/1")),
-    post("/group/<id>", ChangeUnless(cluster::asks_group), |call| Box::pin(cluster::group(call))),
+    post("/group/<id>", ByBody(cluster::group_right), |call| Box::pin(cluster::group(call))),
     get("/member/<node>", Only(Look), |call| Box::pin(replacement::member(call)))
         .hint(Some("/member/n2")),
     post("/member/<node>", Only(Change), |call| Box::pin(replacement::member(call))),
@@ -53,8 +51,8 @@ pub struct Route {
 enum Needs {
     Nothing,
     Only(Right),
-    /// [`Change`], or [`Look`] if the function finds that the body is only a question.
-    ChangeUnless(fn(&[u8]) -> bool),
+    /// The function finds it from the request's body.
+    ByBody(fn(&[u8]) -> Right),
 }
 
 type Handler = for<'a> fn(&'a Call<'a>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>;
@@ -103,7 +101,7 @@ impl<'a> Target<'a> {
         match self.route(self.method).or(self.route("POST")).map_or(unlisted, |route| route.needs) {
             Nothing => None,
             Only(right) => Some(right),
-            ChangeUnless(is_question) => Some(if is_question(body) { Look } else { Change }),
+            ByBody(right_of) => Some(right_of(body)),
         }
     }
 
