@@ -12,9 +12,13 @@ use sunstar_tls::ClientTls;
 #[derive(Clone, Copy, Debug)]
 pub struct Archiver {
     /// A new location below this one.
-    pub name: fn(&str) -> String,
+    pub name: fn(&str) -> Result<String, String>,
     /// Takes a backup to a location.
     pub take: fn(Source, &str) -> Result<Taken, String>,
+    /// Reads the backup at a location back whole.
+    pub verify: fn(&str) -> Result<(), String>,
+    /// The bytes of the parts at a location; 0 if there are none.
+    pub size: fn(&str) -> Result<u64, String>,
     /// Deletes the backup at a location, if there is one.
     pub delete: fn(&str) -> Result<(), String>,
 }

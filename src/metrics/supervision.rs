@@ -84,6 +84,7 @@ pub fn exposure_text(Exposure { zone, nodes, stops, slots }: &Exposure) -> Strin
 fn backups_text(status: &BackupStatus, now: WallTime) -> String {
     let schedule = status.schedule.as_ref().map_or("no schedule".to_owned(), |it| {
         let kept = match it.keep_s {
+            _ if it.keeps_all() => "all".to_owned(),
             0 => format!("the newest {}", it.keep),
             seconds => format!("those of {}", span(seconds.into())),
         };

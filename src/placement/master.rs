@@ -15,13 +15,13 @@
 //! was forgotten is known from one that never was.
 
 use sunstar_base::limits::AUTHOR_MAX;
-use sunstar_base::{GroupId, UserTable, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, UserTable, WallTime};
 
 use super::draft::Draft;
 use super::past::Past;
 use super::{
-    Catalogue, Change, Command, GroupInfo, Losses, MapParts, PlacementError, Policy, Reason,
-    Refusal, ShardMap,
+    Catalogue, CatalogueChange, Change, Command, GroupInfo, Losses, MapParts, PlacementError,
+    Policy, Reason, Refusal, ShardMap,
 };
 
 /// The state machine.
@@ -204,8 +204,7 @@ impl Master {
             return Err(Refusal::Recovering);
         }
         if let Command::Catalogue(change) = command {
-            let has_changed = self.catalogue.apply(change, at.0 / 1_000);
-            return has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange);
+            return self.change_catalogue(change, at, ClusterVersion::NEWEST);
         }
         let mut draft = Draft::new(self.map.clone(), self.next_group, self.policy.clone());
         let reason = draft.apply(command)?;
@@ -214,6 +213,23 @@ impl Master {
             return has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange);
         }
         Ok(self.begin(draft, reason, at, author))
+    }
+
+    /// Applies [`Command::Catalogue`] by the rules of `version`.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub fn change_catalogue(
+        &mut self,
+        change: &CatalogueChange,
+        at: WallTime,
+        version: ClusterVersion,
+    ) -> Result<u64, Refusal> {
+        if self.recovered.is_some() {
+            return Err(Refusal::Recovering);
+        }
+        let has_changed = self.catalogue.apply(change, at.0 / 1_000, version);
+        has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange)
     }
 
     /// Makes a draft the next epoch.

@@ -33,7 +33,8 @@ mod step;
 mod transition;
 
 pub use catalogue::{
-    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, span,
+    Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange,
+    RunName, Schedule, Setback, Stage, has_ignored_suffix, span,
 };
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use flume::{Receiver, Sender};
 use sunstar_base::{NodeId, Time};
-use sunstar_placement::{BackupEntry, BackupWork, CatalogueChange, Chores};
-use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation};
+use sunstar_placement::{
+    Archive, Archivist, BackupWork, Catalogue, CatalogueChange, Chores, Setback,
+};
+use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation, PlacementView};
 
 use super::query::{Inbox, Query, post};
 use crate::archiver::Archiver;
@@ -20,14 +22,16 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The sampler's end of the thread, which ends with it.
 pub(super) struct Archiving {
     chores: Sender<Chores>,
-    results: Receiver<Result<(), String>>,
+    results: Receiver<Result<(), Setback>>,
     is_busy: bool,
-    failure: Option<(String, Time)>,
+    failure: Option<(Setback, Time)>,
+    /// See [`BackupWork::tidied`].
+    tidied: Option<u64>,
 }
 
 struct Worker {
     node: NodeId,
-    archiver: Option<Archiver>,
+    archiver: Archiver,
     inbox: Inbox,
 }
 
@@ -38,16 +42,19 @@ impl Archiving {
         inbox: Inbox,
     ) -> io::Result<Self> {
         let ((chores, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
-        let worker = Worker { node, archiver, inbox };
+        let mut worker = archiver.map(|archiver| Worker { node, archiver, inbox });
         threads::spawn("backups", move || {
             for chores in given {
-                let result = worker.work(&chores);
-                _ = done.send(
-                    result.inspect_err(|cause| tracing::warn!(cause, "a scheduled backup fails")),
-                );
+                let result = match &mut worker {
+                    Some(worker) => worker.work(&chores),
+                    None => Err("this node takes no backups".to_owned().into()),
+                };
+                _ = done.send(result.inspect_err(|it| {
+                    tracing::warn!(cause = it.cause, "a scheduled backup fails")
+                }));
             }
         })?;
-        Ok(Self { chores, results, is_busy: false, failure: None })
+        Ok(Self { chores, results, is_busy: false, failure: None, tidied: None })
     }
 
     /// What the shard master is to hear.
@@ -55,80 +62,106 @@ impl Archiving {
         if let Ok(result) = self.results.try_recv() {
             (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
         }
-        let failure = self.failure.clone().map(|(cause, at)| (cause, now.since(at).0 / 1_000_000));
-        BackupWork { is_busy: self.is_busy, failure }
+        let failure = self.failure.as_ref();
+        BackupWork {
+            is_busy: self.is_busy,
+            failure: failure.map(|(it, at)| (it.cause.clone(), now.since(*at).0 / 1_000_000)),
+            misses_backups: failure.is_some_and(|it| it.0.misses_backups),
+            verifies: true,
+            tidied: self.tidied,
+        }
     }
 
     pub(super) fn begin(&mut self, chores: Chores) {
-        if !self.is_busy && (chores.back_up.is_some() || !chores.delete.is_empty()) {
+        let has_work =
+            chores.back_up.is_some() || chores.tidy.is_some() || !chores.delete.is_empty();
+        if !self.is_busy && has_work {
+            self.tidied = chores.tidy;
             self.is_busy = self.chores.try_send(chores).is_ok();
         }
     }
 }
 
 impl Worker {
-    /// Deletes first, which may make the room. An old backup that stays is no reason to take no new one.
-    fn work(&self, chores: &Chores) -> Result<(), String> {
-        let archiver = self.archiver.ok_or("this node takes no backups")?;
-        let deleted = chores.delete.iter().try_for_each(|location| self.delete(archiver, location));
-        chores.back_up.as_ref().map_or(Ok(()), |below| self.back_up(archiver, below)).and(deleted)
-    }
-
-    /// The list has a backup before its first file exists, so none is left behind if this node dies.
-    fn back_up(&self, archiver: Archiver, below: &str) -> Result<(), String> {
-        let location = (archiver.name)(below);
-        let entry = BackupEntry {
-            location: location.clone(),
-            node: Some(self.node),
-            ..BackupEntry::default()
-        };
-        self.change(&CatalogueChange::Note(entry.clone()))?;
-        let source = post(&self.inbox, Query::Source).recv_timeout(ANSWER_TIME);
-        match (archiver.take)(source.or(Err("core 0 does not answer"))?, &location) {
-            Ok((cut, bytes)) => {
-                tracing::info!(location, bytes, "a scheduled backup is complete");
-                self.change(&CatalogueChange::Note(BackupEntry {
-                    cut_ms: Some(cut.0 / 1_000),
-                    bytes,
-                    ..entry
-                }))
-            }
-            Err(cause) => {
-                _ = self.delete(archiver, &location);
-                Err(cause)
-            }
+    fn work(&mut self, chores: &Chores) -> Result<(), Setback> {
+        Archivist::new(self.node, self).work(chores)?;
+        if chores.back_up.is_some() || chores.delete.is_empty() {
+            return Ok(());
         }
+        // A shard master of release 0.1.3 has no backup taken until this node has obeyed or failed.
+        let listed = self.catalogue()?.backups;
+        listed.iter().find(|it| chores.delete.contains(&it.location)).map_or(Ok(()), |it| {
+            let location = &it.location;
+            Err(format!(
+                "an older release would delete {location}, which stays: finish the upgrade"
+            )
+            .into())
+        })
     }
 
-    fn delete(&self, archiver: Archiver, location: &str) -> Result<(), String> {
-        (archiver.delete)(location)?;
-        tracing::info!(location, "a scheduled backup is deleted");
-        self.change(&CatalogueChange::Forget(location.to_owned()))
-    }
-
-    /// Each of these changes may be repeated.
+    /// Returns nothing if the list stays as it is. Each change may be repeated.
     #[expect(
         clippy::disallowed_methods,
         reason = "this thread is no core, and waits for an election"
     )]
-    fn change(&self, change: &CatalogueChange) -> Result<(), String> {
+    fn ask(&self, change: Option<&CatalogueChange>) -> Result<Option<PlacementView>, String> {
         let mut cause = "no answer".to_owned();
         for _ in 0..ATTEMPTS {
-            let operation = PlacementOperation::Backups { change: Some(change.clone()) };
+            let operation = PlacementOperation::Backups { change: change.cloned() };
             let asked = post(&self.inbox, |asker| Query::Master {
                 operation,
                 author: String::new(),
                 asker,
             });
             match asked.recv_timeout(ANSWER_TIME) {
-                Ok(AdminOutcome::Placement(Err(it))) if it.reason != GroupReason::NoChange => {
-                    cause = it.message;
+                Ok(AdminOutcome::Placement(Ok(view))) => return Ok(Some(view)),
+                Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupReason::NoChange => {
+                    return Ok(None);
                 }
-                Ok(_) => return Ok(()),
-                Err(_) => {}
+                Ok(AdminOutcome::Placement(Err(it))) => cause = it.message,
+                _ => {}
             }
             std::thread::sleep(PAUSE);
         }
-        Err(format!("the shard master has not noted a backup: {cause}"))
+        Err(format!("the shard master's list of backups is out of reach: {cause}"))
+    }
+}
+
+impl Archive for Worker {
+    fn catalogue(&mut self) -> Result<Catalogue, String> {
+        let listed = self.ask(None)?.and_then(|view| Some((view.outlook?.backups, view.backups?)));
+        let (status, backups) = listed.ok_or("the shard master keeps no list of backups")?;
+        Ok(Catalogue { schedule: status.schedule, began_ms: status.began_ms, backups })
+    }
+
+    fn change(&mut self, change: &CatalogueChange) -> Result<(), String> {
+        self.ask(Some(change)).map(drop)
+    }
+
+    fn name(&mut self, root: &str) -> Result<String, String> {
+        (self.archiver.name)(root)
+    }
+
+    fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
+        let source = post(&self.inbox, Query::Source).recv_timeout(ANSWER_TIME);
+        let (cut, bytes) =
+            (self.archiver.take)(source.or(Err("core 0 does not answer"))?, location)?;
+        Ok((cut.0 / 1_000, bytes))
+    }
+
+    fn verify(&mut self, location: &str) -> Result<(), String> {
+        (self.archiver.verify)(location)
+    }
+
+    fn size(&mut self, location: &str) -> Result<u64, String> {
+        (self.archiver.size)(location)
+    }
+
+    fn delete(&mut self, location: &str) -> Result<(), String> {
+        (self.archiver.delete)(location)
+    }
+
+    fn log(&mut self, location: &str, event: &str) {
+        tracing::info!(location, "a scheduled backup {event}");
     }
 }

@@ -1,4 +1,6 @@
-//! Which node takes the next backup, and which deletes an old one.
+//! Which node takes the next backup, and which look after the ones that they took before.
+
+use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
@@ -8,9 +10,6 @@ use super::situation::{Health, Situation};
 /// Seconds after a failure until any node tries again, and until the same one does. A shorter schedule shortens both.
 const RETRY_S: u64 = 10;
 const SAME_NODE_RETRY_S: u64 = 60;
-
-/// Backups that one node deletes in a go.
-const DELETED_MAX: usize = 8;
 
 fn workers<'a>(situation: &Situation<'a>) -> Vec<(NodeId, &'a BackupWork)> {
     let work = |(&node, health): (&NodeId, &Health<'a>)| {
@@ -35,38 +34,37 @@ pub(super) fn failure(situation: &Situation<'_>) -> Option<String> {
     failed.min().map(|(_, node, cause)| format!("the schedule of backups fails on {node}: {cause}"))
 }
 
-/// The one node that has work to begin, and that work. It is the first node while that succeeds, so that a directory
-/// which is not shared has all backups.
-pub(super) fn next(situation: &Situation<'_>) -> Option<(NodeId, Chores)> {
-    let (catalogue, now_ms) = (situation.master.catalogue(), situation.now.0 / 1_000);
-    let (every_s, workers) = (u64::from(catalogue.schedule.as_ref()?.every_s), workers(situation));
-    let is_rested =
-        |work, seconds: u64| failed_s(situation, work).is_none_or(|it| it >= seconds.min(every_s));
+/// The work that nodes are to begin. The node that took the last backup takes the next while it succeeds: it would
+/// notice that the share is gone, and a directory that is not shared then has all backups.
+pub(super) fn next(situation: &Situation<'_>) -> BTreeMap<NodeId, Chores> {
+    let (catalogue, mut workers) = (situation.master.catalogue(), workers(situation));
+    let Some(schedule) = &catalogue.schedule else { return BTreeMap::new() };
+    let is_rested = |work, seconds: u64| {
+        failed_s(situation, work).is_none_or(|it| it >= seconds.min(schedule.every_s.into()))
+    };
     if workers.iter().any(|(_, work)| work.is_busy || !is_rested(work, RETRY_S)) {
-        return None;
+        return BTreeMap::new();
     }
-    let rested = workers.iter().filter(|(_, work)| is_rested(work, SAME_NODE_RETRY_S));
-    let idle_s = |work| failed_s(situation, work).unwrap_or(u64::MAX);
-    let &(first, _) = rested.clone().rev().max_by_key(|(_, work)| idle_s(work))?;
-    // Only the node that has taken a backup may be able to reach it.
-    let keeper = |node: NodeId| {
-        let is_gone =
-            !situation.health.contains_key(&node) || situation.policy.lost.contains(&node);
-        if is_gone { Some(first) } else { rested.clone().map(|it| it.0).find(|&it| it == node) }
+    let doubts_directory = workers.iter().any(|(_, work)| work.misses_backups);
+    workers.retain(|(_, work)| work.verifies && is_rested(work, SAME_NODE_RETRY_S));
+    let last = catalogue.complete_runs().next().and_then(|it| it.node);
+    let tidy = Some(catalogue.last_success_ms());
+    let is_untidy = |&&(node, work): &&(NodeId, &BackupWork)| {
+        Some(node) != last
+            && work.tidied != tidy
+            && catalogue.runs().any(|it| it.node == Some(node))
     };
-    let expired = catalogue.expired(now_ms).into_iter();
-    let expired: Vec<_> =
-        expired.filter_map(|it| Some((keeper(it.node?)?, &it.location))).collect();
-    // Others delete theirs first, as backups may follow without a gap. One that fails at it delays only one backup.
-    let is_sound = |node: NodeId| {
-        workers.iter().any(|&(it, work)| it == node && failed_s(situation, work).is_none())
+    let untidy = workers.iter().filter(is_untidy);
+    let mut chores: BTreeMap<_, _> =
+        untidy.map(|it| (it.0, Chores { tidy, ..Chores::default() })).collect();
+    let rank = |&&(node, work): &&(NodeId, _)| {
+        (failed_s(situation, work).unwrap_or(u64::MAX), Some(node) == last)
     };
-    let other = expired.iter().map(|it| it.0).find(|&node| node != first && is_sound(node));
-    let back_up = catalogue.due(now_ms).filter(|_| other.is_none()).map(str::to_owned);
-    let node = if back_up.is_some() { first } else { other.or(expired.first().map(|it| it.0))? };
-    let own = expired.into_iter().filter(|it| it.0 == node).take(DELETED_MAX);
-    Some((
-        node,
-        Chores { back_up, delete: own.map(|it| it.1.clone()).collect(), readmit: Vec::new() },
-    ))
+    if let Some(to) = catalogue.due(situation.now.0 / 1_000)
+        && let Some(&(taker, _)) = workers.iter().rev().max_by_key(rank)
+    {
+        let back_up = Some(to.to_owned());
+        chores.insert(taker, Chores { back_up, tidy, doubts_directory, ..Chores::default() });
+    }
+    chores
 }

@@ -66,6 +66,12 @@ pub struct BackupWork {
     pub is_busy: bool,
     /// Why its last attempt failed, and how many seconds ago.
     pub failure: Option<(String, u64)>,
+    /// It failed because its directory has none of the backups that it took.
+    pub misses_backups: bool,
+    /// It reads backups back before it lists them or deletes others. Nodes of release 0.1.3 do not, and get no work.
+    pub verifies: bool,
+    /// The [`Chores::tidy`] of its last work.
+    pub tidied: Option<u64>,
 }
 
 /// What the shard master makes of all nodes' states.
@@ -93,7 +99,11 @@ pub struct Chores {
     pub readmit: Vec<NodeId>,
     /// Take a backup below this location.
     pub back_up: Option<String>,
-    /// Delete the backups at these.
+    /// Another node misses its backups, so take none in a directory that shows no earlier one.
+    pub doubts_directory: bool,
+    /// Compare the list with the store, and delete what has expired. It is the time of the schedule's last success.
+    pub tidy: Option<u64>,
+    /// What a shard master of release 0.1.3 wants deleted. Nodes do not obey: it has checked no later backup.
     pub delete: Vec<String>,
 }
 

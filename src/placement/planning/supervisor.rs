@@ -39,7 +39,7 @@ pub struct Supervisor {
     /// The results of the last review.
     outlook: Outlook,
     readmit: Vec<NodeId>,
-    chore: Option<(NodeId, Chores)>,
+    chores: BTreeMap<NodeId, Chores>,
 }
 
 #[derive(Debug)]
@@ -87,10 +87,10 @@ impl Supervisor {
         let (plan, outlook) = Self::outlook_of(&situation);
         // A new leader has not heard yet who is taking a backup.
         let has_heard_all = self.began.is_some_and(|began| began + REPORT_LIFETIME <= now);
-        let chore = chores::next(&situation).filter(|_| has_heard_all);
+        let chores = if has_heard_all { chores::next(&situation) } else { BTreeMap::new() };
         let change = policy_change(&situation);
         let is_paused = master.policy().is_paused;
-        (self.outlook, self.chore) = (outlook, chore);
+        (self.outlook, self.chores) = (outlook, chores);
         self.readmit = plan.readmit.into_iter().filter(|_| !is_paused).collect();
         if let Some(change) = change {
             self.review_at = now;
@@ -127,7 +127,7 @@ impl Supervisor {
 
     /// What a node is told of the last review. Only the leader's own node lets others in, so that no two do.
     pub fn answer(&mut self, node: NodeId, own: NodeId) -> Outlook {
-        let mut chores = self.chore.take_if(|it| it.0 == node).map(|it| it.1).unwrap_or_default();
+        let mut chores = self.chores.remove(&node).unwrap_or_default();
         // Until its next report says so.
         if let Some(heard) = self.heard.get_mut(&node).filter(|_| chores != Chores::default()) {
             heard.state.backup.is_busy = true;

@@ -9,7 +9,7 @@ use super::*;
 use crate::layout::tests::node;
 use crate::{
     BackupEntry, CatalogueChange, Choices, Command, GroupInfo, Layout, META, Master, PolicyChange,
-    Refusal, Schedule, ShardMap,
+    Refusal, RunName, Schedule, ShardMap,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
@@ -431,6 +431,7 @@ fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
     let mut world = World::settled(3, 0);
     let schedule = Schedule { to: "/b".to_owned(), every_s: 3_600, keep: 1, ..Schedule::default() };
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
+    world.states.values_mut().for_each(|state| state.backup.verifies = true);
     let takers = |world: &mut World, work: BackupWork| {
         world.states.get_mut(&NodeId(1)).unwrap().backup = work;
         world.run(2);
@@ -440,21 +441,35 @@ fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
             .map(|(node, chores)| (node.0, chores.back_up.is_some()))
             .collect::<Vec<_>>()
     };
+    let idle = BackupWork { verifies: true, ..BackupWork::default() };
     let failed =
-        |ago_s| BackupWork { is_busy: false, failure: Some(("no room".to_owned(), ago_s)) };
-    assert_eq!(takers(&mut world, BackupWork::default()), [(1, true)]);
-    assert_eq!(takers(&mut world, BackupWork { is_busy: true, failure: None }), []);
+        |ago_s| BackupWork { failure: Some(("no room".to_owned(), ago_s)), ..idle.clone() };
+    assert_eq!(takers(&mut world, BackupWork::default()), [(2, true)], "n1 is of an old release");
+    assert_eq!(takers(&mut world, idle.clone()), [(1, true)]);
+    assert_eq!(takers(&mut world, BackupWork { is_busy: true, ..idle.clone() }), []);
     assert_eq!(takers(&mut world, failed(0)), []);
     let troubles = world.supervisor.answer(NodeId(3), NodeId(1)).backups.troubles;
     assert_eq!(troubles, ["the schedule of backups fails on n1: no room"]);
     world.run(20);
     assert_eq!(takers(&mut world, failed(20)), [(2, true)]);
 
-    for (location, node) in [("old", 3), ("new", 2)] {
-        let (location, node) = (location.to_owned(), Some(NodeId(node)));
-        let entry = BackupEntry { location, node, cut_ms: Some(1), ..BackupEntry::default() };
-        world.apply(&Command::Catalogue(CatalogueChange::Note(entry))).unwrap();
+    for node in [3, 2] {
+        let location = RunName::after(&[], "2026-01-01T00:00:00.000Z", node).below("/b");
+        for cut_ms in [None, Some(1)] {
+            let (location, node) = (location.clone(), Some(NodeId(node.into())));
+            let entry = BackupEntry { location, node, cut_ms, ..BackupEntry::default() };
+            world.apply(&Command::Catalogue(CatalogueChange::Note(entry))).unwrap();
+        }
     }
-    assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it deletes its own");
+    assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it looks after its own");
     assert_eq!(world.supervisor.answer(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
+    world.states.get_mut(&NodeId(3)).unwrap().backup.tidied =
+        Some(world.master.catalogue().last_success_ms());
+    assert_eq!(takers(&mut world, idle.clone()), []);
+    world.second += 3_600;
+    assert_eq!(takers(&mut world, idle.clone()), [(2, true)], "it took the last one");
+    world.states.get_mut(&NodeId(2)).unwrap().backup =
+        BackupWork { misses_backups: true, ..failed(20) };
+    world.run(2);
+    assert!(matches!(&world.chores[..], [(NodeId(1), chores)] if chores.doubts_directory));
 }

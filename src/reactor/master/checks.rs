@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, WallTime};
-use sunstar_placement::{Command, GroupInfo, META, Master, ShardMap};
+use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
 use crate::config::ReactorConfig;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
-use crate::messages::master::{GroupProgress, PlacementOperation, command_of};
+use crate::messages::master::{GroupProgress, PlacementOperation, command_of, refused_by_master};
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::state::directory::Directory;
@@ -64,6 +64,28 @@ impl Checks<'_> {
             PlacementOperation::Forget { group } => {
                 self.check_nothing_pends()?;
                 self.check_left(map, *group)
+            }
+            PlacementOperation::Backups { change: Some(change) } => {
+                self.check_listed(master, change)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Before version 6 replicas take any note. The leader then stands in for them, with the list that the note will meet.
+    fn check_listed(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
+        let (catalogue, is_guarded) =
+            (master.catalogue(), self.replica.machine.version().guards_backups());
+        match change {
+            CatalogueChange::Schedule(Some(schedule)) => catalogue
+                .check_apart(schedule)
+                .map_err(|cause| refusal(GroupReason::Invalid, cause)),
+            CatalogueChange::Note(note) if note.node.is_some() && !is_guarded => {
+                self.check_nothing_pends()?;
+                catalogue
+                    .admits(change)
+                    .then_some(())
+                    .ok_or_else(|| refused_by_master(&Refusal::NoChange))
             }
             _ => Ok(()),
         }

@@ -88,6 +88,9 @@ impl MasterState {
                 Ok(command) if command.needs_version_5() && !machine.version().has_policy() => {
                     return;
                 }
+                Ok(Command::Catalogue(change)) => {
+                    master.change_catalogue(&change, at, machine.version()).map(Some)
+                }
                 Ok(command) => {
                     self.is_to_gather &= !matches!(command, Command::Arrange(_));
                     self.founding.take_if(|_| matches!(command, Command::SetPolicy(_)));

@@ -38,9 +38,7 @@ fn add_with(
 /// Removes the files whose names are parts', also half-written ones, and the directory if that empties it.
 pub(super) fn remove(directory: &Path, is_part: impl Fn(&str) -> bool) -> io::Result<()> {
     let entries = match fs::read_dir(directory) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(());
-        }
+        Err(error) if is_absent(&error) => return Ok(()),
         entries => entries?,
     };
     let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
@@ -50,6 +48,11 @@ pub(super) fn remove(directory: &Path, is_part: impl Fn(&str) -> bool) -> io::Re
     fs::remove_dir(directory).or_else(|error| {
         if error.kind() == ErrorKind::DirectoryNotEmpty { Ok(()) } else { Err(error) }
     })
+}
+
+/// Whether the error says that there is no such directory.
+pub(super) fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 
 /// Makes the names in a directory durable, unless its file system has no such operation.

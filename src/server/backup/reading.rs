@@ -4,8 +4,9 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sunstar_backup::{Chain, Cut, Identity, Part, unpack};
+use sunstar_backup::{Chain, Cut, Damage, Identity, Part, unpack};
 
+use super::outage::StoreError;
 use super::progress::{Ticker, date, note, size};
 use super::spool::{BUCKETS, Spool};
 use super::store::{LATER, Store};
@@ -36,25 +37,68 @@ pub(super) fn read_chain(store: &Store) -> Result<Option<Chain>, Failure> {
     Ok((bytes > 0).then_some(chain))
 }
 
+/// What reading a backup back whole has shown.
+pub(super) enum Soundness {
+    /// With the time of its last cut.
+    Sound(WallTime),
+    /// With the reason.
+    Unsound(String),
+}
+
+/// Reads every part, and checks the checksums, the order and the hashes of the slots. Fails if the store does.
+pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
+    let (mut chain, mut time) = (Chain::default(), None);
+    for (bytes, number) in parts_of(store, store.list()?.parts) {
+        let bytes = match bytes {
+            Err(error) if error.is_transient => return Err(outage(&error)),
+            Err(error) => return Ok(Soundness::Unsound(error.cause)),
+            Ok(bytes) => bytes,
+        };
+        match unpack(bytes).and_then(|it| Ok(chain.read(&it)?.cut)) {
+            Ok(cut) => time = cut.map(|it| it.time).or(time),
+            Err(damage @ Damage::Format(_)) => {
+                return Err(Failure::failed(format!(
+                    "{}; use a newer release",
+                    damage_in(store, number, &damage)
+                )));
+            }
+            Err(damage) => return Ok(Soundness::Unsound(damage_in(store, number, &damage))),
+        }
+    }
+    Ok(time.map_or_else(|| Soundness::Unsound("it is unfinished".to_owned()), Soundness::Sound))
+}
+
+/// The first `count` parts, with their numbers.
+fn parts_of(store: &Store, count: u64) -> impl Iterator<Item = (Result<Vec<u8>, StoreError>, u64)> {
+    let batch = move |first: u64| store.get_all(first..count.min(first + u64::from(READ_AHEAD)));
+    (0..count).step_by(READ_AHEAD.into()).flat_map(batch).zip(0..)
+}
+
+fn outage(error: &StoreError) -> Failure {
+    Failure::failed(format!("{}; {LATER}", error.cause))
+}
+
+fn damage_in(store: &Store, number: u64, damage: &Damage) -> String {
+    format!("{} is damaged: {damage}", store.name(number))
+}
+
 /// Gives `visit` each part in order, while it returns true. Returns the chain and the bytes read.
 fn read_parts(
     store: &Store,
     mut visit: impl FnMut(Part<'_>) -> Result<bool, Failure>,
 ) -> Result<(Chain, u64), Failure> {
-    let count = store.parts()?;
+    let count = store.list()?.parts;
     let (mut chain, mut total, mut ticker) = (Chain::default(), 0, Ticker::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
-    let batch = |first: u64| store.get_all(first..count.min(first + u64::from(READ_AHEAD)));
-    for (bytes, number) in (0..count).step_by(READ_AHEAD.into()).flat_map(batch).zip(0..) {
+    for (bytes, number) in parts_of(store, count) {
         let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
-        let bytes = bytes.map_err(|error| {
-            if error.is_transient {
-                Failure::failed(format!("{}; {LATER}", error.cause))
-            } else {
-                refuse(error.cause)
-            }
-        })?;
-        let damaged = |damage| refuse(format!("{} is damaged: {damage}", store.name(number)));
+        let bytes =
+            bytes.map_err(
+                |error| {
+                    if error.is_transient { outage(&error) } else { refuse(error.cause) }
+                },
+            )?;
+        let damaged = |damage| refuse(damage_in(store, number, &damage));
         total += bytes.len() as u64;
         let bytes = unpack(bytes).map_err(damaged)?;
         let part = chain.read(&bytes).map_err(damaged)?;

@@ -5,21 +5,23 @@ use std::time::Duration;
 use super::links::Links;
 use super::outage::Retries;
 use super::progress::{date, wall};
+use super::reading::{self, Soundness};
 use super::store::Store;
 use super::taking::{Job, take_by};
 use crate::base::WallTime;
 use crate::io::{Archiver, Source};
+use crate::placement::RunName;
 
 /// As the defaults of `sunstar ctl backup`.
 const RATE: u64 = 32 << 20;
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-pub(crate) const ARCHIVER: Archiver = Archiver { name, take, delete };
+pub(crate) const ARCHIVER: Archiver = Archiver { name, take, verify, size, delete };
 
-/// Some file systems take no colon.
-fn name(below: &str) -> String {
-    let time = date(wall()).replace(':', "-");
-    format!("{}/{}Z", below.trim_end_matches('/'), &time[..time.len() - "000Z".len()])
+fn name(root: &str) -> Result<String, String> {
+    let listing =
+        Store::look_at(root, &Retries::within(TIMEOUT)).map_err(|failure| failure.text)?;
+    Ok(RunName::after(&listing.runs, &date(wall()), fastrand::u32(..)).below(root))
 }
 
 fn take(source: Source, location: &str) -> Result<(WallTime, u64), String> {
@@ -27,6 +29,19 @@ fn take(source: Source, location: &str) -> Result<(WallTime, u64), String> {
     let job = Job { rate: RATE, timeout: TIMEOUT, roster, follower: None };
     let (cut, bytes) = take_by(links, location, job).map_err(|failure| failure.text)?;
     Ok((cut.time, bytes))
+}
+
+fn verify(location: &str) -> Result<(), String> {
+    let store = Store::open(location, &Retries::within(TIMEOUT));
+    match store.and_then(|it| reading::check(&it)).map_err(|failure| failure.text)? {
+        Soundness::Sound(_) => Ok(()),
+        Soundness::Unsound(why) => Err(format!("{location} cannot be read back: {why}")),
+    }
+}
+
+fn size(location: &str) -> Result<u64, String> {
+    let listing = Store::look_at(location, &Retries::within(TIMEOUT));
+    listing.map(|it| it.bytes).map_err(|failure| failure.text)
 }
 
 fn delete(location: &str) -> Result<(), String> {

@@ -10,19 +10,30 @@ use std::thread;
 
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use sunstar_backup::{PART_BYTES_MAX, part_name, part_number};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
 use super::directory;
 use super::outage::{Retries, StoreError, is_busy};
+use crate::placement::{RunName, has_ignored_suffix};
 use crate::server::failure::Failure;
 
 /// The remedy for an outage.
 pub(super) const LATER: &str = "run the command again when the store is back";
 
 type Located = (Box<dyn ObjectStore>, Path);
+
+/// What lies directly in a location.
+pub(super) struct Listing {
+    /// One more than the highest part number; 0 if there is no backup.
+    pub(super) parts: u64,
+    /// Of all parts.
+    pub(super) bytes: u64,
+    /// The backups of a schedule to this location.
+    pub(super) runs: Vec<RunName>,
+}
 
 /// The parts of one backup.
 #[derive(Clone)]
@@ -49,6 +60,17 @@ impl Store {
         Self::in_time(location, retries, Self::made)
     }
 
+    /// Lists a location, which may be a directory that does not exist.
+    pub(super) fn look_at(location: &str, retries: &Retries) -> Result<Listing, Failure> {
+        let open = |location: &str, retries| match directory_of(location).map(std::fs::metadata) {
+            Some(Err(error)) if directory::is_absent(&error) => Ok(None),
+            Some(Ok(found)) if !found.is_dir() => Ok(None),
+            _ => Self::existing(location, retries).map(Some),
+        };
+        let empty = Listing { parts: 0, bytes: 0, runs: Vec::new() };
+        Self::in_time(location, retries, open)?.map_or(Ok(empty), |it| it.list())
+    }
+
     /// Deletes a backup's parts and nothing else, the last first: what is left after an interruption is an earlier backup.
     pub(super) fn delete(location: &str, retries: &Retries) -> Result<(), Failure> {
         let (name, own) = (location.to_owned(), retries.clone());
@@ -68,7 +90,7 @@ impl Store {
     }
 
     fn delete_objects(&self) -> Result<(), String> {
-        for number in (0..self.parts().map_err(|it| it.text)?).rev() {
+        for number in (0..self.list().map_err(|it| it.text)?.parts).rev() {
             match self.runtime.block_on(self.objects.delete(&self.path(number))) {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => return Err(error.to_string()),
@@ -78,11 +100,11 @@ impl Store {
     }
 
     /// Even the first look at a mounted share may hang.
-    fn in_time(
+    fn in_time<T: Send + 'static>(
         location: &str,
         retries: &Retries,
-        open: fn(&str, Retries) -> Result<Self, Failure>,
-    ) -> Result<Self, Failure> {
+        open: fn(&str, Retries) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let (name, own) = (location.to_owned(), retries.clone());
         let opened = retries.run(&format!("open {location}"), move || Ok(open(&name, own.clone())));
         opened.map_err(|error| Failure::failed(format!("{}; {LATER}", error.cause)))?
@@ -114,8 +136,13 @@ impl Store {
         Self::existing(location, retries)
     }
 
-    /// One more than the highest part number; 0 if there is no backup.
-    pub(super) fn parts(&self) -> Result<u64, Failure> {
+    /// The location without what the store ignores of it.
+    pub(super) fn root(&self) -> &str {
+        let end = self.location.find(['?', '#']).filter(|_| has_ignored_suffix(&self.location));
+        &self.location[..end.unwrap_or(self.location.len())]
+    }
+
+    pub(super) fn list(&self) -> Result<Listing, Failure> {
         let listed = self.request(&format!("list {self}"), |store| {
             let listed =
                 store.runtime.block_on(store.objects.list_with_delimiter(Some(&store.prefix)));
@@ -130,8 +157,17 @@ impl Store {
                 if is_transient { LATER } else { "check the location and the credentials" };
             Failure::failed(format!("{cause}; {remedy}"))
         })?;
-        let numbers = listed.objects.iter().filter_map(|it| part_number(it.location.filename()?));
-        Ok(numbers.max().map_or(0, |last| last.saturating_add(1)))
+        let part = |it: &ObjectMeta| Some((part_number(it.location.filename()?)?, it.size));
+        let parts = listed.objects.iter().filter_map(part);
+        Ok(Listing {
+            parts: parts.clone().map(|it| it.0.saturating_add(1)).max().unwrap_or(0),
+            bytes: parts.map(|it| it.1).sum(),
+            runs: listed
+                .common_prefixes
+                .iter()
+                .filter_map(|it| RunName::of(it.filename()?))
+                .collect(),
+        })
     }
 
     /// Reads several parts at once, which hides an object store's latency.

@@ -21,6 +21,7 @@ use super::summary::{Summary, describe};
 use super::{arguments, reading};
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::io::Roster;
+use crate::placement::{RunName, has_ignored_suffix};
 use crate::server::failure::Failure;
 use crate::server::remote::master::Master;
 use crate::wire::map::ClusterView;
@@ -61,6 +62,7 @@ pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
     });
     let (notes, follows) = (Notes::new(master, location), matches.get_flag("follow"));
     let timeout = if follows { Duration::MAX } else { arguments::timeout(matches) };
+    check_location(location, timeout)?;
     let follower = follows.then(|| notes.clone().follow());
     let (cut, written) = take_by(
         links,
@@ -77,6 +79,23 @@ pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
         ),
         json: json!({ "cut": cut.number, "time": date(cut.time), "written_bytes": written }),
     })
+}
+
+/// A schedule would delete what is added to one of its backups, and a backup in its own location would hide them all.
+fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
+    if has_ignored_suffix(location) {
+        note(&format!("warning: the store ignores what follows ? or # in {location}"));
+    }
+    let is_numbered = |name: &RunName| name.serial.is_some();
+    let listing = Store::look_at(location, &Retries::within(timeout))?;
+    if RunName::of(location).as_ref().is_some_and(is_numbered)
+        || listing.parts == 0 && listing.runs.iter().any(is_numbered)
+    {
+        return Err(Failure::failed(format!(
+            "{location} belongs to a schedule; choose a new location"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the last cut, and the bytes written.

@@ -5,8 +5,24 @@ use std::time::Duration;
 /// Reads whole seconds, rounded up. A bare number is seconds, and `never` or `off` is 0.
 ///
 /// # Errors
-/// A text that says what was expected.
+/// A text that says what was expected. The unit `M` is refused: some mean months by it, and some minutes.
 pub(crate) fn parse(text: &str) -> Result<u32, String> {
+    if has_unit(text, "M") {
+        return Err("M may be months or minutes: write 6months or 6min".to_owned());
+    }
+    parse_setting(text)
+}
+
+/// Whether a span has this unit, in this case.
+pub(crate) fn has_unit(text: &str, unit: &str) -> bool {
+    text.split(|it: char| !it.is_alphabetic()).any(|it| it == unit)
+}
+
+/// As [`parse`], but `M` is minutes, so that a node whose settings have it still starts.
+///
+/// # Errors
+/// A text that says what was expected.
+pub(crate) fn parse_setting(text: &str) -> Result<u32, String> {
     let seconds = match text.trim().to_ascii_lowercase().as_str() {
         "never" | "off" => Some(0),
         // In lower case, `M` is minutes and not months.
@@ -36,9 +52,17 @@ mod tests {
 
     #[test]
     fn spans_are_read_as_people_write_them() {
-        let texts = ["5m", "5M", "5 min", "300", "1h30m", "500ms", "1.5h", "never", "0"];
+        let texts = ["5m", "5MIN", "5 min", "300", "1h30m", "500ms", "1.5h", "never", "0"];
         assert_eq!(texts.map(|it| parse(it).unwrap()), [300, 300, 300, 300, 5_400, 1, 5_400, 0, 0]);
-        assert!(["", "soon", "-5m", "999years"].iter().all(|it| parse(it).is_err()));
+        assert_eq!(
+            [parse("6months"), parse("2D"), parse_setting("5M")],
+            [15_780_096, 172_800, 300].map(Ok)
+        );
+        assert!(
+            ["", "soon", "-5m", "999years", "6M", "6 M", "1Y6M", "1M2d"]
+                .iter()
+                .all(|it| parse(it).is_err())
+        );
         assert!([0, 90, 86_400, u32::MAX].iter().all(|&it| parse(&format(it)) == Ok(it)));
     }
 }

@@ -186,7 +186,7 @@ pub(super) const REPLICAS: Custom<u8> = Custom {
 };
 
 pub(super) const SECONDS: Custom<u32> =
-    Custom { kind: Kind::Text, parse: seconds::parse, print: |&it| seconds::format(it) };
+    Custom { kind: Kind::Text, parse: seconds::parse_setting, print: |&it| seconds::format(it) };
 
 pub(super) const PATH: Custom<PathBuf> = Custom {
     kind: Kind::Text,

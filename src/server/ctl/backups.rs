@@ -9,10 +9,11 @@ use sunstar_metrics::SupervisionReport;
 use super::views::{head, utc};
 use super::watching::{Shown, show};
 use crate::io::{PlacementOperation, PlacementView};
-use crate::placement::{BackupEntry, CatalogueChange, Schedule, mebibytes};
+use crate::placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
 use crate::server::backup::wall;
 use crate::server::cli::table::aligned;
 use crate::server::cli::{is_json, seconds};
+use crate::server::failure::Failure;
 use crate::server::remote::asking::Unanswered;
 use crate::server::remote::master::{Master, governing};
 
@@ -20,20 +21,34 @@ const SCHEDULE_HELP: &str = "\
 Example:
   sunstar ctl backups schedule s3://bucket/sunstar --every 6h --keep 14d
 
-A node takes each backup, into a new directory below the location, and deletes the old ones. So every
-node needs the share, or the object store's credentials in its environment. The first begins at once.";
+A node takes each backup, into a new directory below the location, reads it back, and then deletes the
+old ones. So every node needs the share, or the object store's credentials in its environment. The
+first begins at once. A flag that is left out keeps the value of the present schedule.";
+
+/// The period and the retention of a schedule that names none, and follows none.
+const EVERY_S: u32 = 86_400;
+const KEEP_S: u32 = 14 * 86_400;
+
+/// The value of `--keep`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Kept {
+    count: u32,
+    seconds: u32,
+    /// Its unit is `m`, by which some mean months.
+    is_ambiguous: bool,
+}
 
 pub(super) fn command() -> Command {
     let location =
         |help: &'static str| Arg::new("location").value_name("DIR|URL").required(true).help(help);
-    let every = Arg::new("every").long("every").value_name("DURATION").default_value("24h");
-    let keep = Arg::new("keep").long("keep").value_name("COUNT|DURATION").default_value("14d");
+    let every = Arg::new("every").long("every").value_name("DURATION");
+    let keep = Arg::new("keep").long("keep").value_name("COUNT|DURATION|all");
     let schedule = governing("schedule", "Have the cluster take backups and delete old ones")
         .arg(location("An absolute path on the nodes, or an s3://, gs:// or az:// URL"))
-        .arg(every.value_parser(seconds::parse).help("Take one in each such period"))
+        .arg(every.value_parser(seconds::parse).help("Take one in each such period; at first 24h"))
         .arg(
             keep.value_parser(kept)
-                .help("Keep the newest so many, or those of so long; the newest always stays"),
+                .help("Keep this many, those of this long, or all; at first 14d"),
         )
         .after_help(SCHEDULE_HELP);
     governing("backups", "List the cluster's backups, or change their schedule")
@@ -49,31 +64,53 @@ pub(super) fn command() -> Command {
         )
 }
 
-/// A count, or else seconds.
-fn kept(text: &str) -> Result<(u32, u32), String> {
-    text.parse().map(|count| (count, 0)).or_else(|_| Ok((0, seconds::parse(text)?)))
+fn kept(text: &str) -> Result<Kept, String> {
+    let text = text.trim();
+    let count =
+        if text.eq_ignore_ascii_case("all") { Ok(Schedule::KEEP_ALL) } else { text.parse() };
+    let seconds = if count.is_ok() { 0 } else { seconds::parse(text)? };
+    match (count.unwrap_or(0), seconds) {
+        (0, 0) => Err("keep at least one, or write `all` to delete none".to_owned()),
+        (count, seconds) => Ok(Kept { count, seconds, is_ambiguous: seconds::has_unit(text, "m") }),
+    }
+}
+
+/// What the flags leave out stays as it is in the `present` schedule.
+fn schedule_of(matches: &ArgMatches, present: Option<Schedule>) -> Result<Schedule, Failure> {
+    let mut schedule =
+        present.unwrap_or(Schedule { every_s: EVERY_S, keep_s: KEEP_S, ..Schedule::default() });
+    schedule.to.clone_from(matches.get_one("location").expect("required"));
+    schedule.every_s = matches.get_one("every").copied().unwrap_or(schedule.every_s);
+    if let Some(&Kept { count, seconds, is_ambiguous }) = matches.get_one("keep") {
+        if is_ambiguous && seconds < schedule.every_s {
+            return Err(Failure::usage(
+                "m is minutes, so only the newest backup would stay; write --keep 6months, or --keep 1",
+            ));
+        }
+        (schedule.keep, schedule.keep_s) = (count, seconds);
+    }
+    Ok(schedule)
 }
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (name, matches) = matches.subcommand().unwrap_or(("", matches));
     let location = || matches.get_one::<String>("location").expect("required").clone();
+    let (master, as_json) = (Master::read(matches), is_json(matches));
     let change = match name {
         "schedule" => {
-            let (keep, keep_s) = *matches.get_one("keep").expect("it has a default");
-            let every_s = *matches.get_one("every").expect("it has a default");
-            Some(CatalogueChange::Schedule(Some(Schedule {
-                to: location(),
-                every_s,
-                keep,
-                keep_s,
-                since_ms: 0,
-            })))
+            let present = match master.view() {
+                Ok(view) => view.outlook.and_then(|it| it.backups.schedule),
+                Err(why) => return show(None, || Shown::unanswered(&why, as_json)),
+            };
+            match schedule_of(matches, present) {
+                Ok(schedule) => Some(CatalogueChange::Schedule(Some(schedule))),
+                Err(failure) => return failure.report(),
+            }
         }
         "unschedule" => Some(CatalogueChange::Schedule(None)),
         "forget" => Some(CatalogueChange::Forget(location().trim_end_matches('/').to_owned())),
         _ => None,
     };
-    let (master, as_json) = (Master::read(matches), is_json(matches));
     show(None, || {
         let changed = change
             .clone()
@@ -90,6 +127,12 @@ fn shown(view: &PlacementView, as_json: bool) -> Result<Shown, Unanswered> {
     let outlook = Unanswered::need_version_5(view.outlook.as_deref())?;
     let (status, backups) = (&outlook.backups, view.backups.as_deref().unwrap_or_default());
     let text = if as_json {
+        let entry = |backup: &BackupEntry| {
+            let mut entry = json!(backup);
+            entry["verified"] = backup.is_verified().into();
+            entry
+        };
+        let backups: Vec<_> = backups.iter().map(entry).collect();
         let (schedule, newest_ms, troubles) =
             (&status.schedule, status.newest_ms, &status.troubles);
         format!(
@@ -112,14 +155,54 @@ fn shown(view: &PlacementView, as_json: bool) -> Result<Shown, Unanswered> {
 
 fn row(backup: &BackupEntry) -> Vec<String> {
     let taker = match backup.node {
+        Some(node) if backup.stage() == Stage::Complete && !backup.is_verified() => {
+            format!("schedule on {node}, unverified")
+        }
         Some(node) => format!("schedule on {node}"),
         None if backup.follows => "backup --follow".to_owned(),
         None => "backup".to_owned(),
     };
+    let without_cut = if backup.stage() == Stage::Discarded { "discarded" } else { "unfinished" };
     vec![
-        backup.cut_ms.map_or("unfinished".to_owned(), utc),
+        backup.cut_ms.map_or(without_cut.to_owned(), utc),
         mebibytes(backup.bytes),
         taker,
         backup.location.clone(),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The period, count and span that these flags make of a schedule.
+    fn changed(flags: &str, present: Option<(u32, u32, u32)>) -> Option<(u32, u32, u32)> {
+        let words = ["backups", "schedule", "/b"].into_iter().chain(flags.split_terminator(','));
+        let matches = command().try_get_matches_from(words).ok()?;
+        let present = present.map(|(every_s, keep, keep_s)| Schedule {
+            every_s,
+            keep,
+            keep_s,
+            ..Schedule::default()
+        });
+        let schedule = schedule_of(matches.subcommand()?.1, present).ok()?;
+        Some((schedule.every_s, schedule.keep, schedule.keep_s))
+    }
+
+    #[test]
+    fn a_flag_that_is_left_out_changes_nothing() {
+        assert_eq!(changed("", None), Some((EVERY_S, 0, KEEP_S)));
+        assert_eq!(changed("--every=1h", Some((60, 300, 0))), Some((3_600, 300, 0)));
+        assert_eq!(changed("--keep=2h", Some((60, 300, 0))), Some((60, 0, 7_200)));
+        assert_eq!(changed("--keep=ALL", Some((60, 0, 600))), Some((60, Schedule::KEEP_ALL, 0)));
+    }
+
+    #[test]
+    fn a_retention_that_may_mean_a_longer_one_is_refused() {
+        for flags in ["--keep=6M", "--keep=6m", "--keep=never", "--keep=0", "--every=1M"] {
+            assert_eq!(changed(flags, None), None, "{flags}");
+        }
+        assert_eq!(changed("--keep= 5", None), Some((EVERY_S, 5, 0)));
+        assert_eq!(changed("--every=1m,--keep=6m", None), Some((60, 0, 360)));
+    }
 }

@@ -5571,6 +5571,7 @@ impl<'a> ::flatbuffers::Follow<'a> for Catalogue<'a> {
 impl<'a> Catalogue<'a> {
   pub const VT_SCHEDULE: ::flatbuffers::VOffsetT = 4;
   pub const VT_BACKUPS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_BEGAN_MS: ::flatbuffers::VOffsetT = 8;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5582,6 +5583,7 @@ impl<'a> Catalogue<'a> {
     args: &'args CatalogueArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Catalogue<'bldr>> {
     let mut builder = CatalogueBuilder::new(_fbb);
+    if let Some(x) = args.began_ms { builder.add_began_ms(x); }
     if let Some(x) = args.backups { builder.add_backups(x); }
     if let Some(x) = args.schedule { builder.add_schedule(x); }
     builder.finish()
@@ -5602,6 +5604,13 @@ impl<'a> Catalogue<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Backup>>>>(Catalogue::VT_BACKUPS, None)}
   }
+  #[inline]
+  pub fn began_ms(&self) -> Option<u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Catalogue::VT_BEGAN_MS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Catalogue<'_> {
@@ -5612,6 +5621,7 @@ impl ::flatbuffers::Verifiable for Catalogue<'_> {
     v.visit_table(pos)?
      .visit_field::<::flatbuffers::ForwardsUOffset<Schedule>>("schedule", Self::VT_SCHEDULE, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Backup>>>>("backups", Self::VT_BACKUPS, false)?
+     .visit_field::<u64>("began_ms", Self::VT_BEGAN_MS, false)?
      .finish();
     Ok(())
   }
@@ -5619,6 +5629,7 @@ impl ::flatbuffers::Verifiable for Catalogue<'_> {
 pub struct CatalogueArgs<'a> {
     pub schedule: Option<::flatbuffers::WIPOffset<Schedule<'a>>>,
     pub backups: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Backup<'a>>>>>,
+    pub began_ms: Option<u64>,
 }
 impl<'a> Default for CatalogueArgs<'a> {
   #[inline]
@@ -5626,6 +5637,7 @@ impl<'a> Default for CatalogueArgs<'a> {
     CatalogueArgs {
       schedule: None,
       backups: None,
+      began_ms: None,
     }
   }
 }
@@ -5642,6 +5654,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> CatalogueBuilder<'a, 'b, A> {
   #[inline]
   pub fn add_backups(&mut self, backups: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Backup<'b >>>>) {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Catalogue::VT_BACKUPS, backups);
+  }
+  #[inline]
+  pub fn add_began_ms(&mut self, began_ms: u64) {
+    self.fbb_.push_slot_always::<u64>(Catalogue::VT_BEGAN_MS, began_ms);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> CatalogueBuilder<'a, 'b, A> {
@@ -5663,6 +5679,7 @@ impl ::core::fmt::Debug for Catalogue<'_> {
     let mut ds = f.debug_struct("Catalogue");
       ds.field("schedule", &self.schedule());
       ds.field("backups", &self.backups());
+      ds.field("began_ms", &self.began_ms());
       ds.finish()
   }
 }

@@ -20,7 +20,8 @@ pub(super) fn catalogue_built(
     let schedule = catalogue.schedule.as_ref().map(|it| schedule_built(it, body));
     let backups: Vec<_> = catalogue.backups.iter().map(|it| entry_built(it, body)).collect();
     let backups = Some(body.create_vector(&backups));
-    Some(schema::Catalogue::create(body, &schema::CatalogueArgs { schedule, backups }))
+    let args = schema::CatalogueArgs { schedule, backups, began_ms: catalogue.began_ms };
+    Some(schema::Catalogue::create(body, &args))
 }
 
 pub(super) fn catalogue_of(stored: Option<schema::Catalogue<'_>>) -> Result<Catalogue, WireError> {
@@ -28,6 +29,7 @@ pub(super) fn catalogue_of(stored: Option<schema::Catalogue<'_>>) -> Result<Cata
     check_count("backups", backups.map_or(0, |it| it.len()), BACKUPS_MAX)?;
     Ok(Catalogue {
         schedule: stored.and_then(|it| it.schedule()).map(schedule_of),
+        began_ms: stored.and_then(|it| it.began_ms()),
         backups: backups.into_iter().flatten().map(entry_of).collect(),
     })
 }

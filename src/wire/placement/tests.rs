@@ -97,6 +97,7 @@ fn master() -> Master {
         },
         catalogue: Catalogue {
             schedule: Some(schedule()),
+            began_ms: Some(2),
             backups: vec![BackupEntry::default(), backup()],
         },
     }

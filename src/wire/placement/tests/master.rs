@@ -211,6 +211,7 @@ fn the_largest_state_fits_where_it_is_kept() {
             },
             &Catalogue {
                 schedule: None,
+                began_ms: None,
                 backups: vec![BackupEntry { location: "l".repeat(1_024), ..backup() }; 1_000],
             },
         ),

@@ -1,16 +1,29 @@
 //! The backups that the cluster knows of, the schedule by which it takes its own, and how long it keeps those.
 
+mod archivist;
+mod location;
+mod retention;
+#[cfg(test)]
+mod tests;
+
 use serde::{Deserialize, Serialize};
-use sunstar_base::NodeId;
+use sunstar_base::{ClusterVersion, NodeId};
+
+pub use self::archivist::{Archive, Archivist, Setback};
+pub use self::location::{RunName, has_ignored_suffix};
+pub use self::retention::Stage;
 
 /// Backups that are listed, at most.
 pub const BACKUPS_MAX: usize = 1_000;
 
-/// Of those a schedule may keep so many.
+/// The most backups that a schedule keeps by number or span, and that are listed of one that keeps all.
 const KEPT_MAX: u32 = 500;
 
 /// Bytes of a location, at most.
 const LOCATION_MAX: usize = 1_024;
+
+/// Bytes of a schedule's location, at most, which leaves room for the name of a run.
+const ROOT_MAX: usize = LOCATION_MAX - 64;
 
 /// A command that follows the cluster says so several times within this span.
 const FOLLOWER_SILENCE_MS: u64 = 30_000;
@@ -21,6 +34,8 @@ const FOLLOWER_SILENCE_MS: u64 = 30_000;
 pub struct Catalogue {
     /// None: the cluster takes no backups by itself.
     pub schedule: Option<Schedule>,
+    /// When the schedule was first set, if its period or retention was changed since. Earlier backups are not its own.
+    pub began_ms: Option<u64>,
     /// Oldest first.
     pub backups: Vec<BackupEntry>,
 }
@@ -33,9 +48,9 @@ pub struct Schedule {
     pub to: String,
     /// One is taken in each such period, counted from 1970.
     pub every_s: u32,
-    /// The newest so many stay,
+    /// How many of the newest stay, or [`Self::KEEP_ALL`].
     pub keep: u32,
-    /// and all that are younger than this.
+    /// All that are younger than this stay too.
     pub keep_s: u32,
     /// When it was set. The shard master fills this in.
     pub since_ms: u64,
@@ -49,7 +64,7 @@ pub struct BackupEntry {
     pub location: String,
     /// The node that takes it by the schedule; none if somebody ran a command.
     pub node: Option<NodeId>,
-    /// The moment of its newest cut; none while it has none.
+    /// The moment of its newest cut; none while it has none, and once it is discarded.
     pub cut_ms: Option<u64>,
     /// What the last run has written.
     pub bytes: u64,
@@ -79,6 +94,9 @@ pub enum CatalogueChange {
 pub struct BackupStatus {
     /// See [`Catalogue::schedule`].
     pub schedule: Option<Schedule>,
+    /// See [`Catalogue::began_ms`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub began_ms: Option<u64>,
     /// The moment of the newest cut of any backup.
     pub newest_ms: Option<u64>,
     /// Why newer ones are missing.
@@ -87,10 +105,24 @@ pub struct BackupStatus {
 
 impl Catalogue {
     /// Returns whether anything has changed. `now_ms`: the time in the log.
-    pub(super) fn apply(&mut self, change: &CatalogueChange, now_ms: u64) -> bool {
+    pub(super) fn apply(
+        &mut self,
+        change: &CatalogueChange,
+        now_ms: u64,
+        version: ClusterVersion,
+    ) -> bool {
+        if version.guards_backups() && !self.admits(change) {
+            return false;
+        }
         let before = self.clone();
         match change {
             CatalogueChange::Schedule(schedule) => {
+                let goes_on = |it: &&Schedule| {
+                    version.guards_backups()
+                        && schedule.as_ref().is_some_and(|new| new.root() == it.root())
+                };
+                let continued = self.schedule.as_ref().filter(goes_on);
+                self.began_ms = continued.map(|it| self.began_ms.unwrap_or(it.since_ms));
                 self.schedule = schedule.clone().map(|it| Schedule { since_ms: now_ms, ..it });
             }
             CatalogueChange::Forget(location) => self.backups.retain(|it| it.location != *location),
@@ -113,15 +145,10 @@ impl Catalogue {
         self.backups.push(entry);
     }
 
-    /// The complete backups of the schedule, newest first.
-    fn scheduled(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.backups.iter().rev().filter(|it| it.node.is_some() && it.cut_ms.is_some())
-    }
-
     /// When the schedule last had success, or was set.
     pub(super) fn last_success_ms(&self) -> u64 {
         let since_ms = self.schedule.as_ref().map_or(0, |it| it.since_ms);
-        self.scheduled().next().map_or(0, |it| it.noted_ms).max(since_ms)
+        self.complete_runs().next().map_or(0, |it| it.noted_ms).max(since_ms)
     }
 
     /// Where a backup is to be taken now. A new schedule is tried at once, so that its mistakes show.
@@ -129,18 +156,26 @@ impl Catalogue {
         let schedule = self.schedule.as_ref()?;
         let period = |ms: u64| ms / 1_000 / u64::from(schedule.every_s.max(1));
         let is_current = |it: &BackupEntry| {
-            it.begun_ms >= schedule.since_ms && period(it.begun_ms) >= period(now_ms)
+            it.is_verified()
+                && it.begun_ms >= schedule.since_ms
+                && period(it.begun_ms) >= period(now_ms)
         };
-        (!self.scheduled().next().is_some_and(is_current)).then_some(&schedule.to)
+        (!self.complete_runs().next().is_some_and(is_current)).then_some(&schedule.to)
     }
 
-    /// The backups of the schedule that are to be deleted, provided that no node is taking one. The newest always stays.
-    pub(super) fn expired(&self, now_ms: u64) -> Vec<&BackupEntry> {
-        let Some(Schedule { keep, keep_s, .. }) = self.schedule else { return Vec::new() };
-        let old = self.scheduled().skip(keep.max(1) as usize);
-        let old = old.filter(|it| it.begun_ms + 1_000 * u64::from(keep_s) <= now_ms);
-        let broken = self.backups.iter().filter(|it| it.node.is_some() && it.cut_ms.is_none());
-        old.chain(broken).collect()
+    /// Checks that a schedule's backups would not lie in another backup, which would hide them or be deleted around them.
+    ///
+    /// # Errors
+    /// Names that backup.
+    pub fn check_apart(&self, schedule: &Schedule) -> Result<(), String> {
+        let holds_it = |it: &&BackupEntry| match schedule.root().strip_prefix(&it.location) {
+            Some(rest) => rest.is_empty() || it.node.is_some() && rest.starts_with('/'),
+            None => false,
+        };
+        let is_new = self.schedule.as_ref().is_none_or(|it| it.root() != schedule.root());
+        self.backups.iter().find(holds_it).filter(|_| is_new).map_or(Ok(()), |it| {
+            Err(format!("{} is a backup: give the schedule a location of its own", it.location))
+        })
     }
 
     /// `failure`: that of the schedule's last attempt.
@@ -157,9 +192,12 @@ impl Catalogue {
             let silence = span((now_ms - it.noted_ms) / 1_000);
             format!("the backup that follows in {} has added no cut for {silence}", it.location)
         });
+        let is_credible =
+            |it: &&BackupEntry| it.node.is_none() || !has_ignored_suffix(&it.location);
         BackupStatus {
             schedule: self.schedule.clone(),
-            newest_ms: self.backups.iter().filter_map(|it| it.cut_ms).max(),
+            began_ms: self.began_ms,
+            newest_ms: self.backups.iter().filter(is_credible).filter_map(|it| it.cut_ms).max(),
             troubles: [failure, late, silent].into_iter().flatten().collect(),
         }
     }
@@ -185,19 +223,32 @@ impl CatalogueChange {
 }
 
 impl Schedule {
+    /// The value of [`Self::keep`] with which no complete backup is deleted.
+    pub const KEEP_ALL: u32 = u32::MAX;
+
+    /// Whether it deletes no complete backup.
+    pub const fn keeps_all(&self) -> bool {
+        self.keep == Self::KEEP_ALL
+    }
+
+    fn root(&self) -> &str {
+        self.to.trim_end_matches('/')
+    }
+
     fn check(&self) -> Result<(), String> {
-        let begins = |it| self.to.starts_with(it);
-        if !["/", "file:///", "s3://", "gs://", "az://"].into_iter().any(begins) {
-            return Err(
-                "nodes take backups, so name an absolute path, s3://, gs:// or az://".into()
-            );
+        location::check_root(&self.to)?;
+        if self.to.len() > ROOT_MAX || self.to.ends_with(char::is_whitespace) {
+            return Err(format!(
+                "a schedule's location has at most {ROOT_MAX} bytes, and ends in no space"
+            ));
         }
         match self.keep_s.checked_div(self.every_s) {
             None => Err("backups are at least a second apart".to_owned()),
             Some(_) if self.keep == 0 && self.keep_s == 0 => Err("keep at least one".to_owned()),
-            Some(count) if count.max(self.keep) > KEPT_MAX => {
-                Err(format!("a schedule keeps at most {KEPT_MAX} backups"))
-            }
+            Some(count) if count.max(self.keep) > KEPT_MAX && !self.keeps_all() => Err(format!(
+                "a schedule keeps at most {KEPT_MAX} backups, or all, and this one would keep {}",
+                count.max(self.keep)
+            )),
             Some(_) => Ok(()),
         }
     }
@@ -208,72 +259,4 @@ pub fn span(seconds: u64) -> String {
     let units = [(86_400, "d"), (3_600, "h"), (60, "min")];
     let (length, unit) = units.into_iter().find(|it| seconds >= 2 * it.0).unwrap_or((1, "s"));
     format!("{} {unit}", seconds / length)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HOUR_MS: u64 = 3_600_000;
-
-    fn hourly(keep: u32, keep_s: u32) -> Catalogue {
-        let schedule = Schedule { to: "/b".into(), every_s: 3_600, keep, keep_s, since_ms: 0 };
-        let (mut catalogue, change) =
-            (Catalogue::default(), CatalogueChange::Schedule(Some(schedule)));
-        assert_eq!(change.check(), Ok(()));
-        catalogue.apply(&change, HOUR_MS + 5);
-        catalogue
-    }
-
-    fn entry(location: &str, node: Option<NodeId>, cut_ms: Option<u64>) -> CatalogueChange {
-        let location = location.to_owned();
-        CatalogueChange::Note(BackupEntry { location, node, cut_ms, ..BackupEntry::default() })
-    }
-
-    fn expired(catalogue: &Catalogue, now_ms: u64) -> Vec<&str> {
-        catalogue.expired(now_ms).into_iter().map(|it| it.location.as_str()).collect()
-    }
-
-    #[test]
-    fn one_backup_is_due_in_each_period_until_it_is_complete() {
-        let (mut catalogue, node) = (hourly(2, 0), Some(NodeId(1)));
-        catalogue.apply(&entry("by hand", None, Some(1)), HOUR_MS + 6);
-        catalogue.apply(&entry("first", node, None), HOUR_MS + 7);
-        assert_eq!(catalogue.due(HOUR_MS + 8), Some("/b"));
-        catalogue.apply(&entry("first", node, Some(1)), HOUR_MS + 9);
-        assert_eq!([2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.due(at)), [None, Some("/b")]);
-    }
-
-    #[test]
-    fn only_old_and_broken_backups_of_the_schedule_expire_and_never_the_newest() {
-        for (keep, keep_s, at_last) in [(2, 0, &["2", "1"][..]), (0, 9_000, &["3", "2", "1"])] {
-            let mut catalogue = hourly(keep, keep_s);
-            catalogue.apply(&entry("by hand", None, Some(1)), HOUR_MS);
-            for hour in 1..=4 {
-                catalogue
-                    .apply(&entry(&hour.to_string(), Some(NodeId(1)), Some(1)), hour * HOUR_MS);
-            }
-            assert_eq!(expired(&catalogue, 4 * HOUR_MS).len(), if keep == 2 { 2 } else { 1 });
-            assert_eq!(expired(&catalogue, 999 * HOUR_MS), at_last);
-            catalogue.apply(&entry("broken", Some(NodeId(1)), None), 5 * HOUR_MS);
-            assert_eq!(expired(&catalogue, 999 * HOUR_MS), [at_last, &["broken"]].concat());
-        }
-    }
-
-    #[test]
-    fn a_late_schedule_and_a_silent_follower_are_troubles() {
-        let mut catalogue = hourly(2, 0);
-        let troubles = |it: &Catalogue, now_ms| it.status(None, now_ms).troubles;
-        assert_eq!(troubles(&catalogue, 2 * HOUR_MS), [""; 0]);
-        assert_eq!(troubles(&catalogue, 4 * HOUR_MS), ["no backup to /b has ended for 2 h"]);
-
-        catalogue.apply(&CatalogueChange::Schedule(None), 0);
-        let mut follower =
-            BackupEntry { location: "/f".into(), follows: true, ..Default::default() };
-        catalogue.apply(&CatalogueChange::Note(follower.clone()), 0);
-        assert_eq!([20_000, 40_000].map(|at| troubles(&catalogue, at).len()), [0, 1]);
-        follower.follows = false;
-        catalogue.apply(&CatalogueChange::Note(follower), 1);
-        assert_eq!(troubles(&catalogue, HOUR_MS), [""; 0]);
-    }
 }
