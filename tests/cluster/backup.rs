@@ -11,6 +11,7 @@ use crate::support::{connect, testbed};
 
 mod bucket;
 mod refusals;
+mod schedules;
 
 /// Executes a command whose first argument is its key.
 fn call(client: &mut Client, line: &str) -> Reply {

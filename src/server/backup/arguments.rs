@@ -25,6 +25,7 @@ Examples:
   sunstar ctl restore /var/backups/sunstar/monday
   sunstar ctl restore s3://bucket/sunstar/monday --at 2026-03-02T14:30:00Z
 
+Given the location of a schedule, the command takes its newest sound backup.
 The backup is checked and unpacked into TMPDIR before the cluster is changed. Keep clients away until
 the command ends. If it is interrupted, run it again to continue.";
 

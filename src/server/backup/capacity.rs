@@ -1,11 +1,15 @@
-//! Whether every node has the memory for its share of a backup.
+//! Whether every node has the memory for its share of a backup, and the settings let it keep that.
 
 use std::time::Duration;
 
+use clap::ArgMatches;
 use serde_json::Value;
 
 use super::progress::{note, size};
 use crate::base::NodeId;
+use crate::base::eviction::{Eviction, maxmemory};
+use crate::base::settings::ClusterSettings;
+use crate::io::Roster;
 use crate::server::failure::Failure;
 use crate::server::remote::asking::answer_of;
 use crate::server::remote::http;
@@ -13,8 +17,87 @@ use crate::server::remote::master::Master;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// Eviction begins this part below a node's `--memory`.
+const EVICTION_PART: u64 = 16;
+
+/// This part of a limit is left for sessions and the shard master's state, where exceeding it would evict keys.
+const SLACK_PART: u64 = 128;
+
+/// The cluster's settings while the keys are loaded, and once it has those of the backup.
+pub(super) struct Limits {
+    present: ClusterSettings,
+    restored: ClusterSettings,
+}
+
+impl Limits {
+    /// `roster`: that of the backup.
+    pub(super) fn read(
+        matches: &ArgMatches,
+        master: &Master,
+        roster: Option<&Roster>,
+    ) -> Result<Self, Failure> {
+        let (mut present, stored) = (ClusterSettings::default(), master.roster()?.settings);
+        stored.iter().flatten().for_each(|(name, value)| present.set(name, value));
+        let mut restored = present.clone();
+        let brought = roster.and_then(|it| it.settings.as_ref());
+        for (name, value) in brought
+            .filter(|_| stored.is_some() && !matches.get_flag("keys-only"))
+            .into_iter()
+            .flatten()
+        {
+            if matches.get_flag("replace-users") || present.get(name).is_none() {
+                restored.set(name, value);
+            }
+        }
+        Ok(Self { present, restored })
+    }
+
+    /// Whether the cluster evicts keys now.
+    pub(super) fn evicts(&self) -> bool {
+        Eviction::of(&self.present).is_some()
+    }
+
+    /// Checks that a node with `memory` keeps all of `needed` bytes.
+    fn check(&self, node: NodeId, needed: u64, memory: Option<u64>) -> Result<(), Failure> {
+        let refuse = |limit: String, remedy: &str| {
+            let needed = size(needed);
+            Err(Failure::failed(format!(
+                "the backup needs {needed} on {node}, {limit}, so the cluster is unchanged; {remedy}"
+            )))
+        };
+        if let Some(memory) = memory.filter(|&it| it < needed) {
+            return refuse(format!("which has {}", size(memory)), "raise --memory, or add nodes");
+        }
+        if let Some(room) = room(&self.present, memory).filter(|&it| it < needed) {
+            let limit = format!("where `maxmemory` and its policy leave {}", size(room));
+            return refuse(limit, "raise `maxmemory` or --memory, or add nodes");
+        }
+        if let Some(room) = room(&self.restored, memory).filter(|&it| it < needed) {
+            let limit = format!("where its own `maxmemory` and policy leave {}", size(room));
+            if Eviction::of(&self.restored).is_some() {
+                let remedy = "set a higher `maxmemory` in the cluster and omit --replace-users, or add --keys-only";
+                return refuse(limit, remedy);
+            }
+            note(&format!(
+                "warning: the backup needs {} on {node}, {limit}: writes will be refused",
+                size(needed)
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The bytes from which on a node with these settings evicts keys or refuses them, if that is before its `memory` is full.
+fn room(settings: &ClusterSettings, memory: Option<u64>) -> Option<u64> {
+    if Eviction::of(settings).is_none() {
+        return maxmemory(settings);
+    }
+    let limits = maxmemory(settings).into_iter().chain(memory.map(|it| it - it / EVICTION_PART));
+    limits.min().map(|it| it - it / SLACK_PART)
+}
+
 /// `slot_bytes`: what each of the 16,384 slots will take.
-pub(super) fn check(master: &Master, slot_bytes: &[u64]) -> Result<(), Failure> {
+pub(super) fn check(master: &Master, slot_bytes: &[u64], limits: &Limits) -> Result<(), Failure> {
     let view = master.view()?;
     let [status, overview] = ["/status", "/overview"].map(|path| {
         let ask = |address: &String| answer_of(address, http::get(address, path, PATIENCE)).ok();
@@ -24,18 +107,10 @@ pub(super) fn check(master: &Master, slot_bytes: &[u64]) -> Result<(), Failure> 
         let groups = view.groups.iter().filter(|group| group.members.contains(&node));
         let slots = groups.flat_map(|group| &group.slots).flat_map(|&(first, last)| first..=last);
         let needed: u64 = slots.filter_map(|slot| slot_bytes.get(usize::from(slot))).sum();
-        match memory_of(node, &status, &overview) {
-            Some(memory) if memory < needed => {
-                return Err(Failure::failed(format!(
-                    "the backup needs {} on {node}, which has {}, so the cluster is unchanged; raise --memory, or add nodes",
-                    size(needed),
-                    size(memory)
-                )));
-            }
-            None if needed > 0 => {
-                note(&format!("warning: {node} needs {}, and its memory is unknown", size(needed)));
-            }
-            _ => {}
+        let memory = memory_of(node, &status, &overview);
+        limits.check(node, needed, memory)?;
+        if memory.is_none() && needed > 0 {
+            note(&format!("warning: {node} needs {}, and its memory is unknown", size(needed)));
         }
     }
     Ok(())

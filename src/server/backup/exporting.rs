@@ -11,6 +11,7 @@ use sunstar_rdb::Writer;
 use tempfile::{NamedTempFile, TempDir};
 
 use super::arguments;
+use super::choosing::{self, Origin};
 use super::links::Links;
 use super::outage::Retries;
 use super::progress::{date, note};
@@ -89,11 +90,12 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
         is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
         is_for_valkey: matches.get_flag("for-valkey"),
     };
-    let mut backup = unpack(matches)?;
+    let (mut backup, origin) = unpack(matches)?;
     let (totals, cut) = (convert(&mut backup, file.as_file(), dialect, unwritable)?, backup.cut);
     publish(file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
-    Ok(Summary { text, json: totals.json(&cut) })
+    let summary = Summary { text, json: totals.json(&cut) };
+    Ok(if matches.contains_id("backup") { origin.added_to(summary) } else { summary })
 }
 
 /// The file for a node's answer to `SYNC`. It has no name.
@@ -155,10 +157,8 @@ fn convert(
 }
 
 /// The named backup, or a temporary one of the cluster.
-fn unpack(matches: &ArgMatches) -> Result<Unpacked, Failure> {
-    let read = |location| {
-        Unpacked::read(&arguments::store(matches, location)?, arguments::choice(matches))
-    };
+fn unpack(matches: &ArgMatches) -> Result<(Unpacked, Origin), Failure> {
+    let read = |location| choosing::read(matches, &arguments::store(matches, location)?);
     if let Some(location) = matches.get_one::<String>("backup") {
         return read(location.as_str());
     }

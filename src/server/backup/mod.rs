@@ -8,6 +8,7 @@
 
 mod arguments;
 mod capacity;
+mod choosing;
 mod directory;
 mod exporting;
 mod links;
@@ -55,7 +56,7 @@ pub(super) fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
-    let mut backup = Unpacked::read(&store, arguments::choice(matches))?;
+    let (mut backup, origin) = choosing::read(matches, &store)?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
     let Unpacked { identity, cut, times, bytes, roster, .. } = backup;
     let gap = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
@@ -83,5 +84,5 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
         lines.extend(cuts.clone().map(|(number, time)| format!("cut {number} of {time}")));
         json["cuts"] = cuts.map(|(number, time)| json!({ "cut": number, "time": time })).collect();
     }
-    Ok(Summary { text: lines.join("\n"), json })
+    Ok(origin.added_to(Summary { text: lines.join("\n"), json }))
 }

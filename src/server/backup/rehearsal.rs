@@ -2,7 +2,6 @@
 //!
 //! The machine has the cluster's rules. So it refuses what the cluster would, and counts memory as the cluster will.
 
-use super::progress::wall;
 use crate::base::call::call_of;
 use crate::base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use crate::kv::{Command, Machine, Operation, Place, SlotContent, SlotExport};
@@ -16,20 +15,28 @@ pub(super) struct Rehearsal {
     now: WallTime,
 }
 
+/// What a slot holds once its expired keys are gone.
+#[derive(Default)]
+pub(super) struct Contents {
+    pub(super) bytes: u64,
+    pub(super) keys: u64,
+}
+
 impl Rehearsal {
-    pub(super) fn new(version: ClusterVersion) -> Self {
-        Self { machine: Machine::of_version(version, GroupId(1), &SlotSet::full()), now: wall() }
+    /// `now`: the date by which keys expire.
+    pub(super) fn new(version: ClusterVersion, now: WallTime) -> Self {
+        Self { machine: Machine::of_version(version, GroupId(1), &SlotSet::full()), now }
     }
 
-    /// Returns the bytes that `export`, which is made of `content`, takes once its expired keys are gone.
+    /// `export` is made of `content`.
     pub(super) fn load(
         &mut self,
         content: &SlotContent,
         export: &SlotExport,
         date_ahead: i64,
-    ) -> Result<u64, Failure> {
+    ) -> Result<Contents, Failure> {
         if export.keys() == 0 {
-            return Ok(0);
+            return Ok(Contents::default());
         }
         let slot = content.slot();
         // It would be loaded, but no client could name it.
@@ -45,9 +52,10 @@ impl Rehearsal {
             bytes = self.machine.bytes();
             self.begin_entry();
         }
+        let keys = self.machine.keys();
         self.machine.discard_slot(slot);
         self.machine.reclaim(usize::MAX);
-        Ok(bytes - self.machine.bytes())
+        Ok(Contents { bytes: bytes - self.machine.bytes(), keys })
     }
 
     fn execute(&mut self, slot: Slot, call: &[u8]) -> Result<(), String> {

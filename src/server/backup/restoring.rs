@@ -10,12 +10,14 @@ use std::time::Duration;
 use clap::ArgMatches;
 use sunstar_backup::Cut;
 
+use super::capacity::Limits;
+use super::progress::wall;
 use super::reading::Unpacked;
 use super::rehearsal::{self, Rehearsal};
 use super::summary::{Summary, describe};
-use super::{arguments, capacity, links, roster};
-use crate::base::Slot;
+use super::{arguments, capacity, choosing, links, roster};
 use crate::base::call::call_of;
+use crate::base::{Slot, WallTime};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{ClientError, Command, Rejection, Reply};
 use crate::kv::{SlotContent, SlotExport};
@@ -44,18 +46,20 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         if !replaces {
             target.check_unused(None)?;
         }
-        Rehearsal::new(version::of_data(&mut target.client)?)
+        Rehearsal::new(version::of_data(&mut target.client)?, wall())
     };
-    let mut backup = Unpacked::read(&store, arguments::choice(matches))?;
+    let (mut backup, origin) = choosing::read(matches, &store)?;
     let (id, cut) = (format!("{:016x}", backup.identity.backup), backup.cut.clone());
     let (mut hashes, mut slot_bytes) = (Vec::new(), Vec::new());
     backup.for_each_slot("checking", |content| {
         let export = export_of(content, &cut, Some(&id));
         hashes.push(export.content_hash());
-        slot_bytes.push(rehearsal.load(content, &export, cut.dates.of(content.slot()))?);
+        slot_bytes.push(rehearsal.load(content, &export, cut.dates.of(content.slot()))?.bytes);
         Ok(())
     })?;
-    capacity::check(&Master::read(matches), &slot_bytes)?;
+    let master = Master::read(matches);
+    let limits = Limits::read(matches, &master, backup.roster.as_ref())?;
+    capacity::check(&master, &slot_bytes, &limits)?;
     let mut target = Target::survey(matches)?;
     if !replaces {
         target.check_unused(Some(&id))?;
@@ -64,6 +68,9 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals =
         backup.for_each_slot("restoring", |content| target.load(content, &cut, Some(&id)))?;
     target.settle(0)?;
+    if Limits::read(matches, &master, None)?.evicts() {
+        Target::survey(matches)?.check_nothing_evicted(&mut backup, &hashes, &id)?;
+    }
     target.client.delete(MARKER).map_err(unfinished)?;
     let mut json = totals.json(&cut);
     json["warning"] = backup.warning.into();
@@ -71,10 +78,10 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     (json["users"], json["settings"]) = (users.into(), settings.into());
     let more =
         (users + settings > 0).then(|| format!("\nrestored users: {users}, settings: {settings}"));
-    Ok(Summary {
+    Ok(origin.added_to(Summary {
         text: format!("restored {}: {totals}{}", describe(&cut), more.unwrap_or_default()),
         json,
-    })
+    }))
 }
 
 /// The cluster that is restored into.
@@ -146,6 +153,44 @@ impl Target {
         )))
     }
 
+    /// Checks that each slot which has lost its hash since it was loaded has lost only keys that have expired.
+    fn check_nothing_evicted(
+        &mut self,
+        backup: &mut Unpacked,
+        hashes: &[u64],
+        id: &str,
+    ) -> Result<(), Failure> {
+        let (slots, cut) = (&self.slots, backup.cut.clone());
+        let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
+        let date_ms =
+            |slot: Slot| slots[slot.position()].now.saturating_add_signed(cut.dates.of(slot));
+        let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
+            return Ok(());
+        };
+        let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
+        let (mut rehearsal, mut lost) =
+            (Rehearsal::new(version::of_data(&mut self.client)?, now), 0);
+        backup.for_each_slot("comparing", |content| {
+            let slot = content.slot();
+            if has_changed(slot) {
+                let left = rehearsal.load(
+                    content,
+                    &export_of(content, &cut, Some(id)),
+                    cut.dates.of(slot),
+                )?;
+                lost += left.keys.saturating_sub(slots[slot.position()].keys);
+            }
+            Ok(())
+        })?;
+        if lost == 0 {
+            return Ok(());
+        }
+        Err(Failure::failed(format!(
+            "the restore is unfinished: the cluster has evicted {lost} of its keys; raise `maxmemory` or --memory, and \
+             run the command again with --replace"
+        )))
+    }
+
     /// Sets the marker, and empties the slots that do not have their `hashes`. Old keys in late slots would otherwise
     /// take the memory that early slots need.
     fn make_room(&mut self, hashes: &[u64], cut: &Cut, id: &str) -> Result<(), Failure> {
@@ -202,7 +247,9 @@ impl Target {
                 await_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
             let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now);
             if load.hash.is_some_and(|hash| hash != state.hash) && !has_expired {
-                return Err(failed("it differs from the backup (is a client writing?)"));
+                return Err(failed(
+                    "it differs from the backup (is a client writing, or `maxmemory` too low?)",
+                ));
             }
         }
         Ok(())

@@ -3,9 +3,11 @@
 use std::fs;
 
 use sunstar::client::Reply;
+use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Process, Shape};
 
 use super::{Bucket, assert_refused, call};
+use crate::resp;
 use crate::support::{connect, testbed};
 
 const ONE: Shape = Shape { nodes: 1, smp: 1 };
@@ -61,6 +63,30 @@ fn a_full_cluster_is_replaced_only_by_a_backup_that_fits() {
     target.ctl().done(&["restore", &fitting, "--replace"]);
     assert_eq!(call(&mut old, "EXISTS {a}0"), Reply::Integer(0));
     assert_eq!(call(&mut old, "EXISTS {b}0 {b}7"), Reply::Integer(2));
+}
+
+#[test]
+fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
+    let [(source, mut old), (target, mut new)] = [(); 2].map(|()| {
+        let (cluster, doors) = resp::start(ONE, true);
+        (cluster, Connection::connect(doors[0]))
+    });
+    for key in 0..40 {
+        assert_eq!(old.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
+    }
+    // No key has a lifetime, so the backup keeps its keys and has a limit that they exceed.
+    assert_eq!(old.ask("CONFIG SET maxmemory 2mb maxmemory-policy volatile-lru"), "+OK");
+    let restore = ["restore", &back_up(&source, "backup"), "--replace"];
+    assert_eq!(new.ask("SET earlier 1"), "+OK");
+    assert_refused(&target, &restore, "its own `maxmemory`");
+    for policy in ["noeviction", "allkeys-lru"] {
+        assert_eq!(new.ask(&format!("CONFIG SET maxmemory 3mb maxmemory-policy {policy}")), "+OK");
+        assert_refused(&target, &restore, "raise `maxmemory`");
+    }
+    assert_eq!(new.ask("KEYS *"), "earlier");
+    assert_eq!(new.ask("CONFIG SET maxmemory 8mb"), "+OK");
+    target.ctl().done(&restore);
+    assert_eq!(new.ask("DBSIZE"), ":40");
 }
 
 #[test]

@@ -1,0 +1,83 @@
+//! Finds the backup that a location stands for: the one in it, or the newest sound one of the schedule that writes below it.
+
+use clap::ArgMatches;
+use serde_json::{Value, json};
+
+use super::arguments;
+use super::progress::{date, note};
+use super::reading::{self, Choice, Soundness, Unpacked};
+use super::store::Store;
+use super::summary::Summary;
+use crate::placement::RunName;
+use crate::server::failure::Failure;
+
+/// Which backup was taken.
+pub(super) struct Origin {
+    location: String,
+    /// If a schedule's location was named: its newer backups, each with the reason why it was passed over.
+    passed_over: Option<Vec<(String, String)>>,
+}
+
+/// Only damage passes a backup over. A store that fails for a moment must not bring back older data.
+pub(super) fn read(matches: &ArgMatches, store: &Store) -> Result<(Unpacked, Origin), Failure> {
+    let (choice, listing) = (arguments::choice(matches), store.list()?);
+    let runs = RunName::newest_first(&listing.runs);
+    let root = store.root();
+    if listing.parts > 0 || runs.is_empty() {
+        if let Some(newest) = runs.first() {
+            note(&format!(
+                "warning: {store} is itself a backup, which is used; for the schedule's newest, name {}",
+                newest.below(root)
+            ));
+        }
+        let origin = Origin { location: store.to_string(), passed_over: None };
+        return Ok((Unpacked::read(store, choice)?, origin));
+    }
+    let latest = match choice {
+        Choice::Newest => None,
+        Choice::At(time) => Some(time),
+        Choice::Number(_) => {
+            return Err(Failure::usage(format!(
+                "{store} holds a schedule's backups, of one cut each; name one of them, or choose with --at"
+            )));
+        }
+    };
+    let has_begun =
+        |name: &&RunName| latest.is_none_or(|it| name.time <= RunName::time_of(&date(it)));
+    let mut passed_over = Vec::new();
+    for location in runs.into_iter().filter(has_begun).map(|it| it.below(root)) {
+        let run = arguments::store(matches, &location)?;
+        let failure = match Unpacked::read(&run, choice) {
+            Ok(backup) => return Ok((backup, Origin { location, passed_over: Some(passed_over) })),
+            Err(failure) => failure,
+        };
+        let why = match reading::check(&run)? {
+            Soundness::Unsound(why) => why,
+            Soundness::Sound(time) if latest.is_some_and(|it| it < time) => {
+                format!("its cut is of {}", date(time))
+            }
+            Soundness::Sound(_) => return Err(failure),
+        };
+        note(&format!("warning: passing over {location}: {why}"));
+        passed_over.push((location, why));
+    }
+    let when = latest.map_or(String::new(), |it| format!(" of {} or before", date(it)));
+    Err(Failure::failed(format!(
+        "the schedule in {store} has no sound backup{when}; use another location"
+    )))
+}
+
+impl Origin {
+    /// Adds to a command's result which backup it has used.
+    pub(super) fn added_to(self, Summary { text, mut json }: Summary) -> Summary {
+        json["location"] = self.location.as_str().into();
+        let Some(passed_over) = self.passed_over else { return Summary { text, json } };
+        let row =
+            |(location, why): &(String, String)| json!({ "location": location, "reason": why });
+        json["passed_over"] = passed_over.iter().map(row).collect::<Value>();
+        let mut lines: Vec<_> =
+            passed_over.iter().map(|it| format!("passed over {}", it.0)).collect();
+        lines.extend([format!("using   {}", self.location), text]);
+        Summary { text: lines.join("\n"), json }
+    }
+}

@@ -1,0 +1,96 @@
+//! Schedules with real nodes and directories. `src/placement/catalogue` tests their rules under faults.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+use sunstar_testbed::{Cluster, Shape, wait_for, wait_until};
+
+use super::assert_refused;
+use crate::support::{connect, testbed};
+
+const ONE: Shape = Shape { nodes: 1, smp: 1 };
+
+/// The backups that are listed as complete, oldest first.
+fn complete(cluster: &Cluster) -> Vec<String> {
+    let list = cluster.ctl().done(&["backups"]);
+    let complete = list["backups"].as_array().unwrap().iter().filter(|it| it["cut_ms"].is_u64());
+    complete.map(|it| it["location"].as_str().unwrap().to_owned()).collect()
+}
+
+fn await_complete(cluster: &Cluster, count: usize) -> Vec<String> {
+    wait_for("backups are complete", || Some(complete(cluster)).filter(|it| it.len() >= count))
+}
+
+fn await_trouble(cluster: &Cluster, text: &str) {
+    wait_until(text, || cluster.ctl().done(&["backups"])["troubles"].to_string().contains(text));
+}
+
+fn inspect(words: &[&str]) -> Value {
+    let output =
+        testbed().command().args(["inspect", "backup", "--output=json"]).args(words).output();
+    serde_json::from_slice(&output.unwrap().stdout).unwrap()
+}
+
+#[test]
+fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
+    for version in ["--cluster-version-max=5", "--cluster-version-max=6"] {
+        let cluster = testbed().start_with(ONE, &[version]);
+        let [point, share] = ["a b?#%20", "share"].map(|name| cluster.directory().join(name));
+        let to = point.to_str().unwrap();
+        let schedule =
+            |flags: &[&str]| cluster.ctl().done(&[&["backups", "schedule", to], flags].concat());
+        wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
+        schedule(&["--every=1000d", "--keep=2"]);
+        let first = await_complete(&cluster, 1).remove(0);
+        assert_refused(&cluster, &["backup", to], "belongs to a schedule");
+        assert_refused(&cluster, &["backup", &first], "belongs to a schedule");
+        assert_refused(&cluster, &["backups", "schedule", "s3://b/a?x=1"], "share one location");
+
+        cluster.ctl().done(&["backups", "unschedule"]);
+        schedule(&["--every=1s", "--keep=1"]);
+        let second = await_complete(&cluster, 2).remove(1);
+        wait_until("the second is deleted", || !Path::new(&second).exists());
+        assert_eq!(inspect(&[&first])["sound"], true);
+
+        fs::rename(&point, &share).unwrap();
+        await_trouble(&cluster, "is gone: mount");
+        let listed = complete(&cluster);
+        assert!(listed.iter().all(|it| share.join(Path::new(it).file_name().unwrap()).exists()));
+        assert_eq!(fs::read_dir(&point).into_iter().flatten().count(), 0);
+        fs::rename(&share, &point).unwrap();
+        wait_until("it goes on", || !Path::new(&listed[1]).exists());
+        assert_eq!(schedule(&["--every=2h"])["schedule"]["keep"], 1);
+    }
+}
+
+#[test]
+fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
+    let mut source = testbed().start(ONE);
+    let place = source.directory().join("backups");
+    let root = place.to_str().unwrap();
+    connect(&source).put(b"key", b"value").unwrap();
+    wait_until("the cluster has a list", || source.ctl().json(&["backups"]).0 == 0);
+    for count in 1..=3 {
+        source.ctl().done(&["backups", "schedule", root, "--every=1000d", "--keep=all"]);
+        await_complete(&source, count);
+    }
+    let runs = complete(&source);
+    source.kill_all();
+    let second = inspect(&[&runs[1]]);
+    assert_eq!(inspect(&[root])["location"], runs[2]);
+    assert_eq!(inspect(&[root, "--at", second["time"].as_str().unwrap()])["location"], runs[1]);
+
+    fs::remove_file(Path::new(&runs[2]).join("0000000001.backup")).unwrap();
+    fs::write(Path::new(&runs[1]).join("0000000000.backup"), "damaged").unwrap();
+    let target = testbed().start(ONE);
+    let restored = target.ctl().done(&["restore", root]);
+    assert_eq!(restored["location"], runs[0]);
+    let passed_over = restored["passed_over"].as_array().unwrap().iter();
+    assert!(passed_over.map(|it| &it["location"]).eq([&runs[2], &runs[1]]), "{restored}");
+    assert_eq!(connect(&target).get(b"key").unwrap().value.unwrap(), b"value");
+
+    fs::remove_dir_all(&runs[0]).unwrap();
+    assert_refused(&target, &["restore", root, "--replace"], "has no sound backup");
+    assert!(connect(&target).get(b"key").unwrap().value.is_some());
+}
