@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use sunstar_base::collections::VecMap;
-use sunstar_base::{Slot, WallTime};
+use sunstar_base::{GroupId, Index, Slot, WallTime};
 use sunstar_wire::backup::{BackupStep, FETCH_SLOTS_MAX, Fetch, Fetched, IMAGE_LIFETIME};
 
 use crate::chain::{Chain, Cut, Damage, Identity, PART_BYTES, Writer};
@@ -21,6 +21,8 @@ pub struct Backup {
     id: u64,
     writer: Writer,
     cutter: Cutter,
+    /// Each group's index at the last moment that this run has found.
+    indices: VecMap<GroupId, Index>,
 }
 
 /// What is still to be copied from one source.
@@ -45,7 +47,7 @@ impl Backup {
     /// Continues a backup whose parts have all been read into `chain`.
     pub fn resume(chain: Chain) -> Self {
         let id = chain.identity().backup;
-        Self { id, writer: Writer::new(chain), cutter: Cutter::new(id) }
+        Self { id, writer: Writer::new(chain), cutter: Cutter::new(id), indices: VecMap::new() }
     }
 
     /// Finds a moment of the cluster, and stores what has changed up to it.
@@ -54,6 +56,7 @@ impl Backup {
     /// If the cluster or the store fails.
     pub fn add_cut(&mut self, host: &mut dyn Host) -> Result<Cut, BackupError> {
         let moment = self.cutter.cut(host)?;
+        self.check_continues(&moment)?;
         self.copy(host, &moment)?;
         let dates = Slot::all().zip(&moment.holders).map(|(slot, holder)| (slot, holder.1));
         let cut = self.writer.push_cut(moment.time, dates.collect());
@@ -71,6 +74,20 @@ impl Backup {
     /// Lets the replicas free their images now. A later cut must copy every changed slot whole.
     pub fn finish(self, host: &mut dyn Host) {
         self.cutter.keep(host, 0);
+    }
+
+    /// Moments are linearizable, so a log that is shorter than at the last one is of a cluster that was rebuilt or has
+    /// lost writes. Its state must not become the newest cut.
+    fn check_continues(&mut self, moment: &Moment) -> Result<(), BackupError> {
+        for (Replica { group, .. }, image) in &moment.images {
+            if self.indices.insert(*group, image.index).is_some_and(|last| image.index < last) {
+                return Err(BackupError::Fatal(format!(
+                    "{group} has lost writes since the last cut, as in a cluster that was rebuilt; keep this backup, and \
+                     choose a new location"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn copy(&mut self, host: &mut dyn Host, moment: &Moment) -> Result<(), BackupError> {

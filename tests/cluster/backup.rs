@@ -134,3 +134,20 @@ fn following_waits_for_a_directory_that_is_gone() {
     let read = testbed().command().args(["inspect", "backup", location]).output();
     assert!(read.expect("started").status.success());
 }
+
+#[test]
+fn following_ends_when_the_cluster_was_rebuilt() {
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let (directory, mut client) = (cluster.directory().join("live"), connect(&cluster));
+    (0..100).for_each(|key| drop(client.put(&[key], b"value").expect("written")));
+    let location = directory.to_str().expect("UTF-8");
+    let mut follower = Follower::start(testbed().command(), &cluster, location);
+    follower.await_more("KiB");
+    cluster.kill_all();
+    fs::remove_dir_all(&cluster.all()[0].config().data_dir).expect("removed");
+    cluster.start_all();
+    wait_until("it gives up", || follower.child.try_wait().expect("a child").is_some());
+    let read = testbed().command().args(["inspect", "backup", location]).output();
+    let read = read.expect("started");
+    assert!(String::from_utf8_lossy(&read.stdout).contains(": 100 keys"), "{read:?}");
+}
