@@ -121,6 +121,19 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
 }
 
 #[test]
+fn an_import_fails_if_the_target_evicts_its_keys() {
+    let (cluster, mut redis) = start_for_redis();
+    // Far more than is ever in flight, so that eviction cannot lag behind all of it.
+    let lines: Vec<_> = (0..300).map(|key| format!("SETRANGE|{key}|99999|x")).collect();
+    let log = commands(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(redis.ask("CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru"), "+OK");
+    let report = import(&cluster, &log, &[]);
+    assert!(report["error"].to_string().contains("has evicted"), "{report}");
+    assert_eq!(redis.ask("CONFIG SET maxmemory 0"), "+OK");
+    assert_eq!(import(&cluster, &log, &["--merge"])["error"], Value::Null);
+}
+
+#[test]
 fn a_stream_is_exported_as_either_kind_of_redis_reads_it() {
     let (cluster, mut redis) = start_for_redis();
     redis.call(&["XADD", "s", "1-1", "f", &"x".repeat(16_378)]).unwrap();

@@ -224,15 +224,55 @@ impl Target {
         }
     }
 
+    /// The keys in these databases, if the user may count them.
+    pub(super) fn count(&mut self, databases: Databases) -> Option<u64> {
+        databases.all().map(|it| self.census(it).ok().map(|it| it.0)).sum()
+    }
+
+    /// How many of these keys, each with its database, are certainly not there.
+    pub(super) fn count_absent(&mut self, keys: &[(u8, Vec<u8>)]) -> Result<usize, Failure> {
+        let Some(client) = &mut self.client else { return Ok(0) };
+        let submit = |(database, key): &(u8, Vec<u8>)| {
+            let call = &Scope::of(*database).around(&call_of([&b"EXISTS"[..], key]));
+            client.submit(Command::Call { key, call, reads: true })
+        };
+        let tickets: Vec<_> =
+            keys.iter().map(submit).collect::<Result<_, _>>().map_err(Failure::failed)?;
+        let mut absent = 0;
+        for ticket in tickets {
+            match client.wait(ticket) {
+                Ok(answer) => {
+                    absent += usize::from(Reply::read(&answer.value) == Some(Reply::Integer(0)))
+                }
+                // The user may write the key, but not read it.
+                Err(ClientError::Rejected(Rejection::Malformed)) => {}
+                Err(error) => {
+                    return Err(Failure::failed(format!(
+                        "cannot check the imported keys: {error}"
+                    )));
+                }
+            }
+        }
+        Ok(absent)
+    }
+
     /// The slots that have keys in a database.
     fn occupied(&mut self, database: u8) -> Result<Vec<Slot>, Failure> {
-        let Some(client) = &mut self.client else { return Ok(Vec::new()) };
+        self.census(database).map(|it| it.1)
+    }
+
+    /// How many keys a database has, and the slots that have any.
+    fn census(&mut self, database: u8) -> Result<(u64, Vec<Slot>), Failure> {
+        let Some(client) = &mut self.client else { return Ok((0, Vec::new())) };
         let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
-        let (mut next, mut occupied) = (Some(Slot::default()), Vec::new());
+        let (mut next, mut keys, mut occupied) = (Some(Slot::default()), 0, Vec::new());
         while let Some(slot) = next {
             let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
             match reply_to(client, slot, ticket.map_err(Failure::failed)?)? {
-                Reply::Array(ref parts) if let [end, _, Reply::Array(held)] = &parts[..] => {
+                Reply::Array(ref parts)
+                    if let [end, Reply::Integer(count), Reply::Array(held)] = &parts[..] =>
+                {
+                    keys += count.unsigned_abs();
                     occupied.extend(held.iter().filter_map(slot_in));
                     next = slot_in(end);
                 }
@@ -241,7 +281,7 @@ impl Target {
                 other => return Err(slot_failed(slot, format!("{other:?}"))),
             }
         }
-        Ok(occupied)
+        Ok((keys, occupied))
     }
 
     /// Deletes keys of these slots, and returns the slots that have more.

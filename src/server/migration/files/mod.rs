@@ -32,7 +32,7 @@ use super::options::{Databases, Options};
 use super::report::{Progress, Report, date_ms};
 use super::selection::{Selected, Selection};
 use super::skipped::Origin;
-use super::target::{Target, Write};
+use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, Content, Target, Write};
 use crate::base::SlotSet;
 use crate::server::failure::Failure;
 pub use commands::log_commands;
@@ -40,6 +40,9 @@ use layout::Layout;
 pub use manifest::manifest_parts;
 use part::Part;
 use replay::Replay;
+
+/// A key that expires this soon may be gone when the target is asked, by the target's clock.
+const CLOCK_MARGIN_MS: i64 = 60_000;
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
     let databases = Databases(options.database);
@@ -81,6 +84,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     if options.flush {
         target.clear(&SlotSet::full(), databases.all())?;
     }
+    let expected = target.count(databases).map(|before| before + report.keys);
     for source in &sources {
         source.for_each(
             "importing",
@@ -93,7 +97,46 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         )?;
         target.flush()?;
     }
+    // Keys also go missing from the count if they have expired, or have replaced others.
+    if expected.zip(target.count(databases)).is_none_or(|(expected, found)| found < expected) {
+        check_nothing_evicted(&sources, selection, &mut target, &mut report.progress)?;
+    }
     Ok(())
+}
+
+/// Looks for every key that cannot have expired. A target at its `maxmemory` accepts writes, and evicts others for them.
+fn check_nothing_evicted(
+    sources: &[Source],
+    selection: Selection,
+    target: &mut Target,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);
+    for source in sources {
+        source.for_each("comparing", selection, progress, |selected| {
+            let Selected::Write(write) = selected else { return Ok(()) };
+            let may_be_gone = match &write.content {
+                Content::None => true,
+                Content::String(_) => false,
+                Content::Collection(value) => value.has_deadlines(),
+            };
+            if !may_be_gone && !has_expired(&write, date_ms() + CLOCK_MARGIN_MS) {
+                bytes += write.key.len();
+                keys.push((write.database, write.key));
+            }
+            if keys.len() >= BATCH_KEYS_MAX || bytes >= BATCH_BYTES_MAX {
+                (absent, bytes) = (absent + target.count_absent(&std::mem::take(&mut keys))?, 0);
+            }
+            Ok(())
+        })?;
+    }
+    match absent + target.count_absent(&keys)? {
+        0 => Ok(()),
+        absent => Err(Failure::failed(format!(
+            "the import is incomplete; the target has evicted {absent} of its keys, or a client has deleted them: raise \
+             `maxmemory` or --memory"
+        ))),
+    }
 }
 
 /// Opens all files. A log counts once, however many of its files are named.
