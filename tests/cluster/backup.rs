@@ -114,7 +114,7 @@ fn following_outlasts_an_outage_of_the_bucket_and_ends_when_it_is_denied() {
     bucket.answer_with(Some(403));
     wait_until("it gives up", || follower.child.try_wait().expect("a child").is_some());
     bucket.answer_with(None);
-    let read = bucket.command().args(["inspect", "backup", "s3://backups/live"]).output();
+    let read = bucket.command().args(["inspect", "backup", "s3://backups/live//"]).output();
     let read = read.expect("started");
     assert!(String::from_utf8_lossy(&read.stdout).contains(": 1 keys"), "{read:?}");
 }

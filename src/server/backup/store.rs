@@ -310,7 +310,7 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
         let files = LocalFileSystem::new_with_prefix(directory)?;
         return Ok((Box::new(files), Path::default()));
     }
-    let url = Url::parse(location)?;
+    let url = Url::parse(location.trim_end_matches('/'))?;
     let prefix = match url.scheme() {
         "s3" => "AWS_",
         "gs" => "GOOGLE_",

@@ -1,10 +1,12 @@
 //! Backups and restores that cannot succeed: they end in time, and destroy nothing.
 
 use std::fs;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
 
 use sunstar::client::Reply;
 use sunstar_testbed::resp::Connection;
-use sunstar_testbed::{Cluster, Process, Shape};
+use sunstar_testbed::{Cluster, Ctl, Process, Proxy, Shape, proxy, wait_until};
 
 use super::{Bucket, assert_refused, call};
 use crate::resp;
@@ -87,6 +89,36 @@ fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
     assert_eq!(new.ask("CONFIG SET maxmemory 8mb"), "+OK");
     target.ctl().done(&restore);
     assert_eq!(new.ask("DBSIZE"), ":40");
+}
+
+/// Passes a node's answers on without its `maxmemory`, as if that were set a moment later.
+fn hide_maxmemory(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+    let mut buffer = vec![0; 1 << 16];
+    while let length @ 1.. = from.read(&mut buffer)? {
+        let text = String::from_utf8_lossy(&buffer[..length]);
+        to.write_all(text.replace("\"maxmemory\"", "\"hiddenone\"").as_bytes())?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_restore_fails_for_keys_that_were_evicted_but_not_for_those_that_have_expired() {
+    let (cluster, doors) = resp::start(ONE, true);
+    let mut redis = Connection::connect(doors[0]);
+    for key in 0..300 {
+        assert_eq!(redis.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
+    }
+    assert_eq!(redis.ask("SET brief x EX 3"), "+OK");
+    let restore = ["restore", &back_up(&cluster, "backup"), "--replace"];
+    wait_until("a key has expired", || redis.ask("EXISTS brief") == ":0");
+    assert_eq!(redis.ask("CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru"), "+OK");
+    let config = cluster.all()[0].config();
+    let hiding = Proxy::new(config.admin, || (proxy::copy, hide_maxmemory));
+    let (code, refusal) = Ctl::new(&config.program, [hiding.address()]).json(&restore);
+    assert!(code == 1 && refusal.to_string().contains("has evicted"), "{refusal}");
+    assert_eq!(redis.ask("CONFIG SET maxmemory 100mb"), "+OK");
+    cluster.ctl().done(&restore);
+    assert_eq!(redis.ask("DBSIZE"), ":300");
 }
 
 #[test]
