@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
@@ -21,6 +21,7 @@ use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
+use super::created::Created;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
 use super::remote::Remote;
 use super::reply::Reply;
@@ -68,7 +69,7 @@ pub(crate) struct Keyspace<'a> {
     /// Set by a command that would block, if time alone will give it something: in how many milliseconds.
     pub(crate) ready_in_ms: Option<u64>,
     /// Collections that this call has created, with their databases, and that somebody may wait for.
-    pub(crate) created: VecDeque<(Kind, u8, Vec<u8>)>,
+    pub(crate) created: Created,
     /// The keyspace events of a command whose row leaves them to its handler.
     pub(crate) named_events: &'static [Label],
     /// Whose its pieces are, if its client takes long replies and the rules know them.
@@ -163,7 +164,7 @@ impl<'a> Keyspace<'a> {
             attempt: Attempt::Only,
             positions: Vec::new(),
             ready_in_ms: None,
-            created: VecDeque::new(),
+            created: Created::new(),
             named_events: &[],
             owner: None,
             string_max: usize::MAX,
@@ -278,7 +279,7 @@ impl<'a> Keyspace<'a> {
     /// Undoes what the call has done since `savepoint`, and the work that it has taken.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
         self.state_mut().roll_back(savepoint);
-        self.created.clear();
+        self.created = Created::new();
         self.brings_data = false;
         self.begin_work();
     }
@@ -503,10 +504,7 @@ impl<'a> Keyspace<'a> {
     /// Has the waiters of a key served after the call.
     pub(crate) fn note_created(&mut self, key: &[u8], kind: Kind) {
         if self.tables().slot_sums(self.slot_of(key)).0.marks > 0 {
-            let note = (kind, self.scope.database, key.to_vec());
-            if self.created.back() != Some(&note) {
-                self.created.push_back(note);
-            }
+            self.created.push(kind, self.scope.database, key);
         }
     }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod arguments;
 pub(crate) mod call;
+mod created;
 pub(crate) mod failure;
 pub(crate) mod float;
 pub(crate) mod keyspace;

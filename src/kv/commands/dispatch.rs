@@ -57,10 +57,15 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     if space.tables().notes_use() {
         space.touch_keys(args);
     }
-    if space.tables().recorder().wants_keys() {
-        return notifications::observe(space, args, |space| handler(space, args, reply));
+    let outcome = if space.tables().recorder().wants_keys() {
+        notifications::observe(space, args, |space| handler(space, args, reply))
+    } else {
+        handler(space, args, reply)
+    };
+    if space.is_in_entry() {
+        space.tables_mut().reclaim_in_step();
     }
-    handler(space, args, reply)
+    outcome
 }
 
 const fn handler(id: Id) -> Handler {

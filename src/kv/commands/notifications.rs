@@ -61,7 +61,7 @@ pub(super) fn observe(
         };
     }
     if matches!(event, Always(_)) && touches.is_empty() && space.has(args[1]) {
-        let (database, key) = (space.scope.database, args[1].to_vec());
+        let (database, key) = (space.scope.database, args[1].into());
         touches.push(Touch { database, key, is_new: false, is_gone: false });
     }
     // Only these may change a key twice. Otherwise, several touches are the steps of one change.

@@ -13,6 +13,7 @@ mod long_strings;
 mod memory;
 mod newer;
 mod recorded;
+mod repeats;
 mod scopes;
 mod scripts;
 mod stage;

@@ -21,6 +21,7 @@ use sunstar_rdb::StreamId;
 
 use super::deadlines::UNINDEXED_MAX;
 use super::element::{Element, Kind};
+use super::trail::{Trail, Trailing};
 use super::{deadlines, score};
 use crate::allocation::STEP_MAX;
 use crate::encoding::content_hash;
@@ -160,9 +161,9 @@ impl Large {
         matches!(self.kind, Kind::List | Kind::Stream)
     }
 
-    /// Its changes leave a trail from now on.
-    pub(crate) fn begin_trail(&mut self) {
-        self.trailing.0 = Some(Box::default());
+    /// Its changes are added to `trail` from now on.
+    pub(crate) fn begin_trail(&mut self, trail: Trail) {
+        self.trailing.0 = Some(Box::new(trail));
     }
 
     /// The trail, if one was begun. Further changes leave none.
@@ -170,7 +171,7 @@ impl Large {
         self.trailing.0.take()
     }
 
-    fn charge_change(&self, size: usize) {
+    pub(super) fn charge_change(&self, size: usize) {
         let work = if self.grows_at_ends() { CHANGE_WORK / 4 } else { CHANGE_WORK * self.trees() };
         meter::charge_bytes(work, 2 * size);
     }
@@ -201,7 +202,12 @@ impl Large {
         let item = new.item;
         self.charge_change(item.size());
         let (before, Self { kind, items, index, totals, trailing, .. }) = (self.len(), self);
-        items.put_new(new, &mut |old| forget((*kind, old), totals, index, trailing));
+        items.put_new(new, &mut |old| {
+            if let Some(trail) = &mut trailing.0 {
+                trail.replaced(old, item);
+            }
+            forget((*kind, old), totals, index);
+        });
         if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
             trail.added(item);
         }
@@ -268,7 +274,12 @@ impl Large {
 
     fn remove_item(&mut self, rank: usize) {
         let (before, Self { kind, items, index, totals, trailing, .. }) = (self.size(), &mut *self);
-        items.remove(rank, &mut |old| forget((*kind, old), totals, index, trailing));
+        items.remove(rank, &mut |old| {
+            if let Some(trail) = &mut trailing.0 {
+                trail.dropped(old);
+            }
+            forget((*kind, old), totals, index);
+        });
         self.charge_change(before - self.size());
     }
 
@@ -355,15 +366,7 @@ impl Drop for Large {
     }
 }
 
-fn forget(
-    (kind, item): (Kind, Item<'_>),
-    totals: &mut Totals,
-    index: &mut Tree,
-    trailing: &mut Trailing,
-) {
-    if let Some(trail) = &mut trailing.0 {
-        trail.dropped(item);
-    }
+fn forget((kind, item): (Kind, Item<'_>), totals: &mut Totals, index: &mut Tree) {
     totals.hash = totals.hash.wrapping_sub(hash_of(item));
     totals.size -= item.size();
     if kind == Kind::SortedSet {
@@ -399,84 +402,4 @@ pub(super) fn hash_of(item: Item<'_>) -> u64 {
         return item.long_hash();
     }
     content_hash::of_bytes(content_hash::of_bytes(item.order, item.name), item.value)
-}
-
-/// What a step costs besides an item's bytes, about.
-const STEP_BYTES: u64 = 64;
-
-/// What a command has done to a large collection in its key, so that it can be undone.
-///
-/// A clone would do as well, but each write beside it would copy a path of nodes. The trail holds only the items that
-/// went, so a transaction can empty a collection when memory is full.
-#[derive(Default)]
-pub(crate) struct Trail {
-    steps: Vec<Step>,
-    /// The memory that it holds, by content alone.
-    bytes: u64,
-}
-
-enum Step {
-    /// There was no item of this key.
-    Added { order: u64, name: Box<[u8]> },
-    /// This item was removed or replaced. Its name is the first `name_size` bytes.
-    Dropped { order: u64, name_size: usize, bytes: Box<[u8]> },
-    /// All items were, by copies of some.
-    Rebuilt(Box<Large>),
-}
-
-/// The trail that a collection leaves, if one is wanted. A clone of the collection leaves none.
-#[derive(Default)]
-struct Trailing(Option<Box<Trail>>);
-
-impl Clone for Trailing {
-    fn clone(&self) -> Self {
-        Self(None)
-    }
-}
-
-impl Trail {
-    pub(crate) const fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    fn added(&mut self, item: Item<'_>) {
-        self.bytes += STEP_BYTES + item.name.len() as u64;
-        self.steps.push(Step::Added {
-            order: item.order,
-            name: Item { value: &[], ..item }.joined().into(),
-        });
-    }
-
-    fn dropped(&mut self, item: Item<'_>) {
-        let Item { order, name, .. } = item;
-        self.bytes += STEP_BYTES + item.size() as u64;
-        let bytes = item.joined().into();
-        self.steps.push(Step::Dropped { order, name_size: name.len(), bytes });
-    }
-
-    /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
-    fn rebuilt(&mut self, old: Large, new: &Large) {
-        let went = old.cost().saturating_sub(new.cost());
-        self.bytes += STEP_BYTES + went + new.cost().saturating_sub(went / 7);
-        self.steps.push(Step::Rebuilt(Box::new(old)));
-    }
-
-    /// Makes `large`, which is as the last step left it, what it was before the first.
-    pub(crate) fn undo(self, large: &mut Large) {
-        for step in self.steps.into_iter().rev() {
-            match step {
-                Step::Added { order, name } => _ = large.remove((order, &name)),
-                Step::Dropped { order, name_size, bytes } => {
-                    let (name, value) = bytes.split_at(name_size);
-                    large.put(Item { order, name, value });
-                }
-                Step::Rebuilt(old) => *large = *old,
-            }
-        }
-    }
-
-    /// Frees it in slices.
-    pub(crate) fn forget(self) {
-        self.steps.into_iter().for_each(|_| meter::pace(8));
-    }
 }

@@ -84,8 +84,9 @@ impl<'a> Collection<'a> {
         self.kind
     }
 
+    /// Whether it was written to since it was looked up.
     #[inline]
-    pub(crate) const fn is_changed(&self) -> bool {
+    pub const fn is_changed(&self) -> bool {
         self.is_changed
     }
 

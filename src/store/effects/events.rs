@@ -3,6 +3,7 @@
 //! No part of the state: it is the same whether or not they are recorded.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 
@@ -49,8 +50,8 @@ pub const NEW: Label = (b'n', "new");
 pub struct Touch {
     /// As clients number it.
     pub database: u8,
-    /// The key.
-    pub key: Vec<u8>,
+    /// The key. Successive changes share it: `BITFIELD` names a long key once, and may change it thousands of times.
+    pub key: Rc<[u8]>,
     /// Whether the change created it.
     pub is_new: bool,
     /// Whether the change removed it.

@@ -1,6 +1,8 @@
 //! Changing one key, and keeping the counts, hashes and expiries of its table and its group up to date, and the
 //! journal if one is open.
 
+use std::rc::Rc;
+
 use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
@@ -194,16 +196,23 @@ impl KeyCursor<'_> {
         let entry = self.entry().expect("it was found");
         let (before, old_version) = (whole(entry, hash), entry.meta().version);
         let now_ms = if before.2.field == 0 { 0 } else { self.tables.logged_ms(self.slot) };
+        let place = (self.slot, self.position.expect("it was found"));
+        let trail = is_recorded.then(|| self.tables.journal.begin_trail(place));
         let entry = self.entry_mut();
-        if is_recorded {
-            entry.large_in_place().expect("it is large").begin_trail();
+        if let Some(trail) = trail {
+            entry.large_in_place().expect("it is large").begin_trail(trail);
         }
         let mut collection = entry.large_mut().expect("it is large").at_time(now_ms);
         edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
-        let trail = entry.large_in_place().expect("it is large").take_trail();
+        let mut trail = entry.large_in_place().expect("it is large").take_trail();
         if is_changed {
             entry.set_version(version);
+        }
+        if let Some(trail) = &mut trail {
+            self.tables.journal.end_trail(place, trail);
+        }
+        if is_changed {
             if let Some(trail) = trail {
                 self.record(|_| Step::Edited { trail, version: old_version });
             }
@@ -439,9 +448,11 @@ impl KeyCursor<'_> {
 
     #[cold]
     fn note_touch(&mut self, is_new: bool) {
-        let (database, key) = (self.database(), self.name.key.to_vec());
-        let touch = Touch { database, key, is_new, is_gone: self.position.is_none() };
-        self.tables.recorder.touches.get_or_insert_default().push(touch);
+        let (database, is_gone) = (self.database(), self.position.is_none());
+        let touches = self.tables.recorder.touches.get_or_insert_default();
+        let known = touches.last().map(|it| &it.key).filter(|it| ***it == *self.name.key);
+        let key = known.map_or_else(|| self.name.key.into(), Rc::clone);
+        touches.push(Touch { database, key, is_new, is_gone });
     }
 
     /// Waiters count as marks of their slot.

@@ -7,15 +7,23 @@
 //! A table that a snapshot or an export still holds is kept until they let go of it: if they were the
 //! last, they would free it in one go.
 //!
+//! Turns free nothing while a call runs, and one entry may hold many calls. So commands also free in proportion to their
+//! work: otherwise a loop that replaces one large value would pile up all its versions.
+//!
 //! This is no part of the state: replicas may free at different paces.
 
 use std::collections::VecDeque;
+
+use sunstar_meter as meter;
 
 use crate::table::Table;
 use crate::tree::{LazyFree, LazyFreeQueue};
 
 /// A table of so many keys is freed at once.
 pub(crate) const AT_ONCE: usize = 1_024;
+
+/// Instructions to free a node or a key. Making one takes several times as many.
+const FREE_WORK: u64 = 8;
 
 /// Tables waiting to be freed.
 #[derive(Default)]
@@ -83,6 +91,29 @@ impl Discarded {
         }
         let has_nodes = self.inherited.iter().chain([&self.queue]).any(|it| it.free(keys_max));
         has_nodes || self.tables.iter().any(|table| !table.is_shared())
+    }
+
+    /// Frees more than the current call can have made so far, if so much waits.
+    #[inline]
+    pub(crate) fn keep_pace(&mut self) {
+        if self.queue.len() > 0 || !self.tables.is_empty() {
+            self.free_in_slices(meter::used() / FREE_WORK);
+        }
+    }
+
+    /// Looks only at the first table: all may be held by a snapshot, and every write would walk them.
+    #[cold]
+    fn free_in_slices(&mut self, count: u64) {
+        let mut left = usize::try_from(count).unwrap_or(usize::MAX);
+        while left > 0 {
+            let step = left.min(AT_ONCE);
+            let has_nodes = self.queue.free(step);
+            let table = self.tables.front_mut().filter(|table| !table.is_shared());
+            let has_keys = table.map(|it| it.truncate(it.len().saturating_sub(step))).is_some();
+            self.tables.pop_front_if(|table| table.len() == 0);
+            meter::pace(step as u64 * FREE_WORK);
+            left = if has_nodes || has_keys { left - step } else { 0 };
+        }
     }
 
     /// Keys whose memory is not given back yet.

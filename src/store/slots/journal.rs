@@ -15,9 +15,9 @@
 use std::mem;
 
 use sunstar_base::Slot;
-use sunstar_base::collections::Set;
+use sunstar_base::collections::{Map, Set};
 
-use crate::collection::Trail;
+use crate::collection::{Copied, Trail};
 use crate::effects::RecorderMark;
 use crate::indexes::{Sizes, Soonest};
 use crate::table::{Entry, Meta, Sums, Table, cost_of};
@@ -36,6 +36,8 @@ pub(super) struct Journal {
     pub(super) records: Vec<Record>,
     /// The slots and present positions of the entries that are covered.
     pub(super) covered: Set<(Slot, usize)>,
+    /// Of large collections that are not covered, by the same places: the items that need no further copy.
+    copied: Map<(Slot, usize), Copied>,
     /// The memory that the records hold, by content alone.
     pub(super) bytes: u64,
 }
@@ -99,6 +101,31 @@ impl Journal {
         self.is_open() && !self.covered.contains(&(slot, position))
     }
 
+    /// An empty trail for an edit of the large collection at this place.
+    #[inline]
+    pub(super) fn begin_trail(&mut self, place: (Slot, usize)) -> Trail {
+        let copied = if self.copied.is_empty() { None } else { self.copied.remove(&place) };
+        Trail::after(self.bytes, copied.unwrap_or_default())
+    }
+
+    /// Keeps what `trail` has copied for the next edit at this place.
+    #[inline]
+    pub(super) fn end_trail(&mut self, place: (Slot, usize), trail: &mut Trail) {
+        let copied = trail.take_copied();
+        if !copied.is_empty() {
+            self.copied.insert(place, copied);
+        }
+    }
+
+    /// From now on no change relies on an earlier record to be undone.
+    #[inline]
+    pub(super) fn uncover(&mut self) {
+        self.covered.clear();
+        if self.copied.capacity() > 0 {
+            self.copied = Map::default();
+        }
+    }
+
     /// Records a step that is about to be taken in a table of these `sums`.
     pub(super) fn add(&mut self, (slot, position): (Slot, usize), sums: Sums, step: Step) {
         let held = match &step {
@@ -123,6 +150,10 @@ impl Journal {
         sums: Sums,
         entry: Entry,
     ) {
+        if !self.copied.is_empty() {
+            self.copied.remove(&place);
+            self.copied.remove(&(slot, last));
+        }
         let is_covered = self.covered.remove(&place);
         if self.covered.remove(&(slot, last)) {
             self.covered.insert(place);
@@ -133,7 +164,7 @@ impl Journal {
 
     /// Takes the records out, and records no more.
     pub(super) fn close(&mut self) -> (Start, Vec<Record>) {
-        self.covered.clear();
+        self.uncover();
         self.covered.shrink_to(KEPT_MAX);
         self.bytes = 0;
         (self.start.take().expect("a journal was begun"), mem::take(&mut self.records))

@@ -533,6 +533,12 @@ impl SlotTables {
         self.discarded.free(keys_max) || expiries_left
     }
 
+    /// Frees discarded values in proportion to the work of the current call. To be called after each command.
+    #[inline]
+    pub fn reclaim_in_step(&mut self) {
+        self.discarded.keep_pace();
+    }
+
     /// Keys of dropped slots whose memory is not given back yet.
     pub fn unreclaimed_keys(&self) -> usize {
         self.discarded.keys() + self.discarded.subtrees()

@@ -37,7 +37,7 @@ impl SlotTables {
     /// What changes from now on can be undone by itself.
     pub fn savepoint(&mut self) -> Savepoint {
         // An earlier record would not bring an entry back to this point.
-        self.journal.covered.clear();
+        self.journal.uncover();
         let (records, bytes) = (self.journal.records.len(), self.journal.bytes);
         Savepoint { start: self.start(), records, bytes }
     }
@@ -46,7 +46,7 @@ impl SlotTables {
     pub fn roll_back(&mut self, Savepoint { start, records, bytes }: Savepoint) {
         let mut later = self.journal.records.split_off(records);
         self.undo_records(&mut later, &start);
-        self.journal.covered.clear();
+        self.journal.uncover();
         self.journal.bytes = bytes;
     }
 

@@ -203,8 +203,8 @@ impl Drop for LongString {
             return;
         };
         for page in pages.drain(..).flatten().filter(|page| Rc::strong_count(page) == 1) {
-            let blocks = page.iter().flatten().count();
-            self.lazy_free.discard_lump(page, blocks);
+            let own = page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count();
+            self.lazy_free.discard_lump(page, own.max(1));
         }
     }
 }

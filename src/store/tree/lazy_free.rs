@@ -37,6 +37,7 @@ impl LazyFreeQueue {
     }
 
     /// How many subtrees wait.
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.borrow().len()
     }
@@ -58,7 +59,9 @@ impl LazyFreeQueue {
                 Waste::Node(node) => {
                     left -= 1;
                     if let Some(Node::Branch(children)) = Rc::into_inner(node) {
-                        nodes.extend(children.into_iter().map(|child| Waste::Node(child.node)));
+                        let children = children.into_iter().map(|child| child.node);
+                        let own = children.filter(|child| Rc::strong_count(child) == 1);
+                        nodes.extend(own.map(Waste::Node));
                     }
                 }
             }

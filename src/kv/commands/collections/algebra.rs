@@ -1,5 +1,8 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use sunstar_base::ClusterVersion;
 use sunstar_commands::Id;
 use sunstar_store::collection::Kind::{self, Set, SortedSet};
@@ -28,7 +31,8 @@ enum Output {
 }
 
 struct Source<'a> {
-    members: Collection<'a>,
+    /// Shared by the repeats of a key, because a small set of integers is unpacked into a copy.
+    members: Rc<Collection<'a>>,
     weight: f64,
 }
 
@@ -104,10 +108,15 @@ impl<'a> Query<'a> {
         if query.kind == Set {
             query.read_options(options, space.rules())?;
         }
+        let mut known = BTreeMap::new();
         for key in keys {
             let members = space.look_up_collection(key, query.kind);
             let members = members.or_else(|_| space.collection(key, Set))?;
+            let members = Rc::clone(known.entry(key).or_insert_with(|| Rc::new(members)));
             query.sources.push(Source { members, weight: 1.0 });
+            if space.rules().bounds_repeated_arguments() {
+                work::check(0)?;
+            }
         }
         query.read_options(options, space.rules())?;
         // Smallest first: that is the least work, and the order in which Redis rounds sums.

@@ -52,6 +52,9 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let (mut unmarked, mut keys) = (0, BTreeSet::new());
     for at in 0..shares.len() {
         if shares.len() > 1 && !keys.insert(shares[at].key) {
+            if space.rules().bounds_repeated_arguments() {
+                work::check(0)?;
+            }
             // A stream that is named again is read as the first time has left it.
             shares[unmarked..at].iter().try_for_each(|share| reader.mark(space, share))?;
             (unmarked, shares[at].group) = (at, reader.group_in(space, shares[at].key)?);

@@ -22,7 +22,7 @@ fn host_of(version: ClusterVersion) -> Host {
 
 impl Host {
     /// The status of a call whose client takes long replies, if the node has so many mebibytes free.
-    fn with_free(&mut self, free: u64, call: &[u8]) -> Status {
+    pub(super) fn with_free(&mut self, free: u64, call: &[u8]) -> Status {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
         let bytes_max = self.machine.bytes() + (free << 20);

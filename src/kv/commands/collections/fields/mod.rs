@@ -2,7 +2,9 @@
 
 mod options;
 
+use sunstar_base::ClusterVersion;
 use sunstar_commands::Id;
+use sunstar_meter as meter;
 use sunstar_store::collection::Kind::Hash;
 use sunstar_store::collection::{Collection, Field};
 use sunstar_store::effects::Label;
@@ -30,14 +32,14 @@ const REMOVED: i64 = 2;
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.collection(args[1], Hash)?;
     let Expire { moment, conditions, fields } = Expire::read(space, args)?;
-    let lifetime = Lifetime::until(moment, space);
+    let (lifetime, rules) = (Lifetime::until(moment, space), space.rules());
     reply.array(fields.len());
     change(space, args[1], lifetime, |hash| {
         for name in fields {
             reply.integer(match hash.field(name) {
                 None => NO_FIELD,
                 Some(it) if !conditions.allow(it.deadline.cast_signed(), moment) => UNCHANGED,
-                Some(_) => give(hash, name, lifetime),
+                Some(_) => give(hash, name, lifetime, rules),
             });
         }
         reply.check()
@@ -46,11 +48,12 @@ pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 
 /// `HPERSIST`.
 pub(super) fn persist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let rules = space.rules();
     change(space, args[1], Lifetime::Endless, |hash| {
         let fields = fields_of(args.all)?;
         reply.array(fields.len());
         for name in fields {
-            reply.integer(give(hash, name, Lifetime::Endless));
+            reply.integer(give(hash, name, Lifetime::Endless, rules));
         }
         reply.check()
     })
@@ -80,13 +83,13 @@ pub(super) fn remaining(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
 pub(super) fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.collection(args[1], Hash)?;
     let Options { lifetime, items, .. } = Options::read(space, args)?;
-    let lifetime = lifetime.unwrap_or(Lifetime::Kept);
+    let (lifetime, rules) = (lifetime.unwrap_or(Lifetime::Kept), space.rules());
     reply.array(items.len());
     // A reply that grows too long is a limit, so the call is undone.
     change(space, args[1], lifetime, |hash| {
         items.iter().try_for_each(|name| {
             reply.maybe_bulk(hash.get(name));
-            give(hash, name, lifetime);
+            give(hash, name, lifetime, rules);
             reply.check()
         })
     })
@@ -141,12 +144,17 @@ fn change(
 }
 
 /// Gives a field a lifetime, and returns the reply for it.
-fn give(hash: &mut Collection<'_>, name: &[u8], lifetime: Lifetime) -> i64 {
+fn give(hash: &mut Collection<'_>, name: &[u8], lifetime: Lifetime, rules: ClusterVersion) -> i64 {
     let Some(field) = hash.field(name) else { return NO_FIELD };
+    // Setting a deadline copies the value. A deadline that is there is set only so that watchers and listeners see a write.
+    let skips_repeats = hash.is_changed() && rules.bounds_repeated_arguments();
     match lifetime {
         Lifetime::Kept => return UNCHANGED,
         Lifetime::Endless if field.deadline == 0 => return NO_DEADLINE,
         Lifetime::Endless => hash.set_deadline(name, 0),
+        Lifetime::Until(deadline) if skips_repeats && deadline == field.deadline => {}
+        // The call is going to be undone. Failing here instead would change which limit released entries report.
+        Lifetime::Until(_) if meter::is_exhausted() => {}
         Lifetime::Until(deadline) => hash.set_deadline(name, deadline),
         Lifetime::Over => {
             hash.remove(name);
