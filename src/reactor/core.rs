@@ -15,6 +15,7 @@ use crate::pubsub::broker::Broker;
 use crate::pubsub::routes::Nodes;
 use crate::state::agreement::Divergences;
 use crate::state::clients::Outbox;
+use crate::state::clients::read_copies::ReadCopies;
 use crate::state::clients::suspension::LongCalls;
 use crate::state::directory::Directory;
 use crate::state::memory::{Holdings, Memory};
@@ -52,6 +53,7 @@ pub(crate) struct Core {
     pub outbox: Outbox,
     pub memory: Memory,
     pub long_calls: LongCalls,
+    pub read_copies: ReadCopies,
     pub peers: Peers,
     pub persistence: Persistence,
     pub retention: Retention,
@@ -82,6 +84,7 @@ impl Core {
             peers: Peers::default(),
             outbox: Outbox::default(),
             long_calls: LongCalls::default(),
+            read_copies: ReadCopies::default(),
             held: Holdings::default(),
             retention: Retention::default(),
             remains: Remains::default(),
@@ -111,10 +114,15 @@ impl Core {
 
     /// When the log, the snapshots or the freeing of memory want a turn.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        [self.persistence.deadline(), self.snapshots.deadline(), self.reclaim_at]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.persistence.deadline(),
+            self.snapshots.deadline(),
+            self.reclaim_at,
+            self.read_copies.sweep_at,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Gives back memory of states that are of no use any more, as far as one turn may.

@@ -6,6 +6,7 @@ mod effects;
 mod eviction;
 mod movement;
 mod outline;
+mod read_copies;
 mod sizes;
 pub(crate) mod slices;
 
@@ -143,8 +144,7 @@ impl Machine {
         self.grant.allowance = Allowance::UNLIMITED;
         self.state_mut().served.clear();
         self.state_mut().overruns.clear();
-        self.state_mut().held_replies.get_mut().expire(clock.0 / 1_000);
-        self.state_mut().scratches.get_mut().expire(clock.0 / 1_000);
+        self.expire_read_copies(clock);
         self.tell_moment();
         self.tables_mut().remove_due(DUE_PER_ENTRY);
     }

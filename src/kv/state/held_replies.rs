@@ -58,6 +58,11 @@ impl HeldReplies {
         true
     }
 
+    #[inline]
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Lets go of what nobody will ask for.
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {

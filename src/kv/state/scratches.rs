@@ -1,13 +1,16 @@
 //! Copies of keys that a gateway's rehearsal has written, kept from one of its reads to the next.
 //!
 //! They are no part of the state. A rehearsal that finds its copy gone, as after a change of leader, runs again.
+//!
+//! A copy goes with the `PREPARE` of its slot, or when its gateway releases it. Only that of a gateway which is gone or
+//! out of reach waits for the end of its lease.
 
 use std::collections::BTreeMap;
 
 use sunstar_store::collection::Progress;
-use sunstar_store::slots::SlotTables;
+use sunstar_store::slots::{IMAGE_PAGES, Overwritten, SlotTables};
 
-/// How long a copy stays after its last use, in milliseconds. A commit takes it away sooner.
+/// How long a copy stays after its last use, in milliseconds.
 const KEPT_MS: u64 = 30_000;
 
 /// All that a replica keeps for one group.
@@ -15,6 +18,8 @@ const KEPT_MS: u64 = 30_000;
 pub(crate) struct Scratches {
     /// By the number that their rehearsals have given them, each with the end of its lease.
     all: BTreeMap<u64, (Box<Scratch>, u64)>,
+    /// The sum of their `bytes`.
+    bytes: u64,
     next_sweep_ms: u64,
 }
 
@@ -29,16 +34,37 @@ pub(crate) struct Scratch {
     pub(crate) fragments: Vec<u8>,
     /// Where to go on in a value that is fetched in parts.
     pub(crate) export: Option<Progress>,
+    /// The memory that only it held when it was last kept, about.
+    bytes: u64,
 }
 
 impl Scratches {
     pub(crate) fn take(&mut self, number: u64) -> Option<Box<Scratch>> {
-        self.all.remove(&number).map(|(scratch, _)| scratch)
+        let (scratch, _) = self.all.remove(&number)?;
+        self.bytes -= scratch.bytes;
+        Some(scratch)
     }
 
-    pub(crate) fn keep(&mut self, number: u64, scratch: Box<Scratch>, now_ms: u64) {
+    /// Keeps a copy that was taken, or a new one. `keys`: the tables that it was made from.
+    pub(crate) fn keep(&mut self, number: u64, mut scratch: Box<Scratch>, keys: &SlotTables) {
+        let (now_ms, mut own) = (keys.read_time_ms(), Overwritten::default());
         self.expire(now_ms);
+        if let Some(tables) = &scratch.tables {
+            own.measure(&tables.share(), keys, 0..IMAGE_PAGES);
+        }
+        scratch.bytes = own.bytes() + (scratch.receipt.len() + scratch.fragments.len()) as u64;
+        self.bytes += scratch.bytes;
         self.all.insert(number, (scratch, now_ms + KEPT_MS));
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// The memory that the copies hold beside the keys, about.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Lets go of what nobody will ask for.
@@ -47,6 +73,7 @@ impl Scratches {
         if !self.all.is_empty() && now_ms >= self.next_sweep_ms {
             self.next_sweep_ms = now_ms + KEPT_MS / 8;
             self.all.retain(|_, (_, until_ms)| now_ms < *until_ms);
+            self.bytes = self.all.values().map(|(scratch, _)| scratch.bytes).sum();
         }
     }
 }

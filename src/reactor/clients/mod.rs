@@ -8,6 +8,7 @@
 mod changes;
 mod no_room;
 mod proposing;
+pub(crate) mod read_copies;
 pub(crate) mod routing;
 
 use sunstar_base::Change;

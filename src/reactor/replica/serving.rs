@@ -118,6 +118,7 @@ impl Replica {
             // A full node goes on serving reads, so they may use a quarter of its memory beyond what is free.
             let memory = core.config.memory_max;
             let room = memory.saturating_sub(core.node_state()).saturating_add(memory / 4);
+            let room = room.saturating_sub(core.read_copies.bytes_beside(self.group));
             // One command may ask all groups at once, and each keeps its reply until that is fetched.
             self.machine.allow_reads(room, room / core.memory.node_replicas());
         }

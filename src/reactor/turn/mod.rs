@@ -16,6 +16,7 @@ use crate::admin::{Administration, Asker};
 use crate::agreement::Comparisons;
 use crate::backups::Backups;
 use crate::clients::Changes;
+use crate::clients::read_copies::{expire_read_copies, note_read_copies};
 use crate::clients::routing::{client_frame, give_notices, not_forwarded, suspend_waiters};
 use crate::config::{ReactorConfig, RecoverError};
 use crate::effects::Effects;
@@ -171,6 +172,7 @@ impl Reactor {
         self.backups.pin_images(&mut self.host);
         self.images.review(&mut self.host, &mut self.movement, &mut self.backups, now);
         self.movement.reclaim(&mut self.host, now);
+        expire_read_copies(&mut self.host, now);
         settle_memory(&mut self.host.core, now);
         let_go_of_entries(&mut self.host, now);
         read_old_entries(&mut self.host, now, effects);
@@ -337,6 +339,7 @@ impl Reactor {
         host.count(i);
         note_memory(host, now, i);
         movement.note_room_for_slots(host, i);
+        note_read_copies(host, now, i);
         reviews.tell_whereabouts(host, movement, i);
         ask_whereabouts(host, now, i);
         reviews.update_presence(host, now, i);

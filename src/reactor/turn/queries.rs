@@ -27,6 +27,12 @@ impl Reactor {
         core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
     }
 
+    /// How many replicas keep a long reply or a scratch copy for a later read.
+    #[doc(hidden)]
+    pub fn replicas_with_read_copies(&self) -> usize {
+        self.host.replicas.iter().filter(|it| it.machine.has_read_copies()).count()
+    }
+
     /// The keys and the expiring keys of databases 1 and up, in the groups led here.
     pub fn database_sizes(&self) -> [(u64, u64); DATABASES as usize] {
         let mut totals = Default::default();

@@ -222,6 +222,10 @@ impl Host<Rope> for Leader<'_, '_> {
         cue
     }
 
+    fn end_rehearsal(&mut self, has_committed: bool) -> Bodies {
+        self.rehearsal.as_mut().map(|(it, _)| it.release(has_committed)).unwrap_or_default()
+    }
+
     fn seems_down(&self, slot: Slot) -> bool {
         self.steps.view.seems_down(slot)
     }

@@ -54,6 +54,11 @@ pub trait Host<B: Buffer> {
         unreachable!("this host has asked for no rehearsal")
     }
 
+    /// The rehearsal, if there is one, is over. Returns the bodies of the `ASK`s that release what slots keep for it, once.
+    fn end_rehearsal(&mut self, _has_committed: bool) -> Bodies {
+        Vec::new()
+    }
+
     /// Whether the group of a slot may be unable to answer.
     fn seems_down(&self, _: Slot) -> bool {
         false

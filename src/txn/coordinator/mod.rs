@@ -392,6 +392,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Committed(slots, reply)) => {
                 host.note(Event::Committed);
                 self.participants.remove(&primary);
+                self.release_copies(true, host);
                 self.end(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
             }
@@ -675,6 +676,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn drop_all(&mut self, host: &mut impl Host<B>) {
         self.locked.clear();
+        self.release_copies(false, host);
         for slot in std::mem::take(&mut self.participants) {
             self.send(slot, Step::Drop, host);
         }

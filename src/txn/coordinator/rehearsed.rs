@@ -56,6 +56,20 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
+    /// Has the slots free the copies that they keep for this attempt. One that cannot answer does so by itself, later.
+    pub(super) fn release_copies(&mut self, has_committed: bool, host: &mut impl Host<B>) {
+        for (slot, body) in host.end_rehearsal(has_committed) {
+            if host.seems_down(slot) {
+                continue;
+            }
+            let mut call = B::from(Step::Ask.on_terms(&self.transaction, &self.terms));
+            call.add_bytes(&call_of([body]));
+            self.add_last_slot(&mut call, slot);
+            self.in_flight += 1;
+            host.read(Micros(0), slot, call);
+        }
+    }
+
     /// The slots that are to be locked, or given a new lease, before the rehearsal goes on. Only a hold at the primary keeps
     /// others from aborting it.
     fn locks_due(&self, host: &impl Host<B>) -> Vec<Slot> {

@@ -1,6 +1,6 @@
 //! A rehearsal as its gateway sees it, and the loop of its runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
@@ -80,6 +80,15 @@ impl Rehearsal {
         self.link.0.borrow().memory
     }
 
+    /// It is not going to be resumed. Returns the bodies of the `ASK`s that release its scratch copies, once.
+    pub fn release(&mut self, has_committed: bool) -> Bodies {
+        let mut leases = self.link.leases();
+        if has_committed {
+            leases.end_planned();
+        }
+        leases.release()
+    }
+
     /// The reply of its last run, once that is done or committed. An error has had no effect. What its scripts have done is
     /// added to `notes`.
     pub fn into_reply(self, notes: &mut Vec<u8>) -> Option<Result<Vec<u8>, String>> {
@@ -116,7 +125,7 @@ fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
         if number == RUNS_MAX && setting.ranges.is_none() {
             _ = link.wait(Cue::Ranges);
         }
-        if link.0.borrow().is_cancelled {
+        if link.0.borrow().is_cancelled || release_copies(link).is_err() {
             return;
         }
         let run = Run::new(Groups::new(link.clone(), setting.clone(), number));
@@ -129,6 +138,17 @@ fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
         }
     }
     link.0.borrow_mut().reply = Some(Err(UNSTEADY.text().to_owned()));
+}
+
+/// Releases the scratch copies that the last run has left. A round has only one body for each slot.
+fn release_copies(link: &Link) -> Result<(), Failure> {
+    link.leases().end_planned();
+    let mut left = link.leases().release();
+    while !left.is_empty() {
+        let mut slots = BTreeSet::new();
+        link.wait(Cue::Ask(left.extract_if(.., |(slot, _)| slots.insert(*slot)).collect()))?;
+    }
+    Ok(())
 }
 
 /// Has a run's keys compared, and its writes committed. Returns whether that is the end.

@@ -189,6 +189,7 @@ impl Groups {
             self.context(slot, 0).write(&mut head);
             let own = self.all.remove(&slot).expect("it was asked");
             let scratch = own.scratch.map_or(0, |(number, _)| number);
+            self.link.leases().plan(scratch);
             head.extend([own.digest, scratch].into_iter().flat_map(u64::to_le_bytes));
             (slot, call_of([PLAN, &head, &signs.remove(&slot).unwrap_or_default(), &own.writes]))
         });
@@ -197,6 +198,9 @@ impl Groups {
 
     /// The slot keeps its scratch copy for the rest of a value, or no longer.
     pub(super) fn go_on_with(&mut self, slot: Slot, scratch: Option<(u64, u32)>) {
+        if let Some((number, _)) = scratch {
+            self.link.leases().begin(slot, number);
+        }
         let own = self.participant(slot);
         own.scratch = own.scratch.or(scratch);
     }
@@ -226,10 +230,15 @@ impl Groups {
         let fragment_max = self.setting.call_max.saturating_sub(ENVELOPE_BYTES).max(1);
         let mut open: Vec<_> = all.iter_mut().collect();
         while !open.is_empty() {
-            let (sent_at, bodies) =
-                (self.link.situation().now, open.iter_mut().map(|it| it.next_body(fragment_max)));
-            let mut receipts: Queries =
-                self.wait(Cue::Ask(bodies.collect()))?.into_iter().collect();
+            let bodies = open.iter_mut().map(|it| it.next_body(fragment_max)).collect();
+            for exchange in open.iter().filter(|it| it.is_leased()) {
+                self.link.leases().begin(exchange.slot, exchange.header.scratch);
+            }
+            let sent_at = self.link.situation().now;
+            let mut receipts: Queries = self.wait(Cue::Ask(bodies))?.into_iter().collect();
+            for exchange in open.iter().filter(|it| !it.is_leased()) {
+                self.link.leases().end(exchange.header.scratch);
+            }
             let between = [sent_at, self.link.situation().now];
             for exchange in &mut open {
                 let receipt = receipts.remove(&exchange.slot).unwrap_or_default();
@@ -296,6 +305,11 @@ struct Exchange {
 }
 
 impl Exchange {
+    /// Whether the slot is told to keep its scratch copy after the current read.
+    const fn is_leased(&self) -> bool {
+        self.header.is_kept || self.header.has_more
+    }
+
     fn next_body(&mut self, bytes_max: usize) -> (Slot, Vec<u8>) {
         let (start, mut body) = (self.sent, Vec::new());
         self.sent = self.queries.len().min(start + bytes_max);

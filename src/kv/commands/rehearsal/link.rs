@@ -1,6 +1,6 @@
 //! How a rehearsal, which has a stack of its own, waits for its gateway.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
 use sunstar_base::{Slot, Time};
@@ -8,6 +8,7 @@ use sunstar_meter as meter;
 use sunstar_txn::SlotRanges;
 use sunstar_txn::rehearsal::{Bodies, Cue};
 
+use super::leases::Leases;
 use crate::calls::failure::Failure;
 
 /// So much memory is never counted, so ordinary calls run however full the gateway is.
@@ -52,6 +53,7 @@ pub(super) struct Mailbox {
     pub(super) reply: Option<Result<Vec<u8>, String>>,
     /// What the scripts of that run have done.
     pub(super) notes: Vec<u8>,
+    pub(super) leases: Leases,
     /// Nobody waits for it any more.
     pub(super) is_cancelled: bool,
 }
@@ -69,6 +71,10 @@ impl Link {
             return Err(Failure::Held);
         }
         Ok(std::mem::take(&mut mailbox.receipts))
+    }
+
+    pub(super) fn leases(&self) -> RefMut<'_, Leases> {
+        RefMut::map(self.0.borrow_mut(), |mailbox| &mut mailbox.leases)
     }
 
     pub(super) fn situation(&self) -> Situation {

@@ -16,6 +16,7 @@ mod dispatch;
 mod driver;
 mod format;
 mod groups;
+mod leases;
 mod link;
 mod listing;
 pub(super) mod prepare;

@@ -23,6 +23,7 @@ use super::format::{
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
 use crate::calls::keyspace::Keyspace;
+use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
 use crate::commands::cross::answers::{refuse, tell};
@@ -58,12 +59,16 @@ pub(crate) fn ask(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
     let &[named, mut body, ref last @ ..] = args else { return Err(MALFORMED) };
     let (proposal, header) =
         Proposal::read(space, named).zip(Header::take(&mut body)).ok_or(MALFORMED)?;
+    if header.reads == 0 {
+        // This is also how a gateway releases a copy, which no lock may delay.
+        space.state().scratches.borrow_mut().take(header.scratch);
+    }
     let mut hold = match Hold::of(space, &proposal.transaction) {
         Ok(own) => Hold::new(space, proposal.transaction, own.as_ref()),
         Err(busy) => return refuse(space, &busy, Conflict::with_hold(space.slot), reply),
     };
     let kept = space.state().scratches.borrow_mut().take(header.scratch);
-    let mut scratch = kept.filter(|_| header.reads > 0).unwrap_or_default();
+    let mut scratch = kept.unwrap_or_default();
     let mut receipt = Err(STALE);
     if scratch.reads == header.reads && hold.last.is_some() != last.is_empty() {
         let run = hold.last.map(|last| space.slot..=last);
@@ -99,8 +104,7 @@ pub(crate) fn ask(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
 
 fn keep(space: &Keyspace<'_>, header: Header, scratch: Box<Scratch>) {
     if scratch.reads > 0 {
-        let (state, now_ms) = (space.state(), space.tables().read_time_ms());
-        state.scratches.borrow_mut().keep(header.scratch, scratch, now_ms);
+        space.state().scratches.borrow_mut().keep(header.scratch, scratch, space.tables());
     }
 }
 
@@ -241,6 +245,8 @@ impl Asking<'_> {
         let mut copy = Keyspace::write(&mut state, space.dispatcher, space.slot, bounds);
         (copy.owner, copy.scope.is_across) = (space.owner, self.run.is_some());
         copy.run.clone_from(&self.run);
+        // The copies of other rehearsals come out of the same room.
+        copy.working_bytes = size(space.state().scratches.borrow().bytes());
         let result = self.header.context.apply(&mut copy, work);
         drop(copy);
         self.scratch.tables = Some(state.tables);

@@ -6,6 +6,7 @@ pub(crate) mod locality;
 mod notices;
 pub(crate) mod proposed;
 pub(crate) mod queue;
+pub(crate) mod read_copies;
 pub(crate) mod reads;
 mod replies;
 pub(crate) mod suspension;

@@ -1,0 +1,33 @@
+//! What a replica keeps from one read to the next: long replies, and the scratch copies of rehearsals. Neither is part of
+//! the state, and a machine that is suspended has neither.
+
+use sunstar_base::WallTime;
+
+use super::Machine;
+
+impl Machine {
+    /// Whether it keeps any such reply or copy.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_read_copies(&self) -> bool {
+        self.content.as_ref().is_some_and(|it| {
+            !it.state.scratches.borrow().is_empty() || !it.state.held_replies.borrow().is_empty()
+        })
+    }
+
+    /// The memory that its scratch copies hold beside its keys, about.
+    #[doc(hidden)]
+    pub fn scratch_bytes(&self) -> u64 {
+        self.content.as_ref().map_or(0, |it| it.state.scratches.borrow().bytes())
+    }
+
+    /// Frees the replies and copies whose leases have ended by the log time `now`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn expire_read_copies(&mut self, now: WallTime) {
+        if let Some(content) = &mut self.content {
+            content.state.held_replies.get_mut().expire(now.0 / 1_000);
+            content.state.scratches.get_mut().expire(now.0 / 1_000);
+        }
+    }
+}

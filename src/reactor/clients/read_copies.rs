@@ -1,0 +1,41 @@
+//! Frees long replies and scratch copies whose clients have gone. Entries do that too, but an idle group has none.
+
+use sunstar_base::{Micros, Time};
+
+use crate::host::Host;
+
+/// How often leases are looked at while there are any.
+const SWEEP_EVERY: Micros = Micros::from_secs(2);
+
+/// Looks at what a replica's reads have left, or its entries have freed.
+#[inline]
+pub(crate) fn note_read_copies(host: &mut Host, now: Time, i: usize) {
+    let (replica, copies) = (&host.replicas[i], &mut host.core.read_copies);
+    if replica.machine.has_read_copies() {
+        copies.groups.insert(replica.group, replica.machine.scratch_bytes());
+        copies.sweep_at.get_or_insert(now + SWEEP_EVERY);
+    } else if !copies.groups.is_empty() && !replica.machine.is_suspended() {
+        copies.groups.remove(&replica.group);
+    }
+}
+
+#[inline]
+pub(crate) fn expire_read_copies(host: &mut Host, now: Time) {
+    if host.core.read_copies.sweep_at.take_if(|at| *at <= now).is_some() {
+        sweep(host, now);
+    }
+}
+
+fn sweep(host: &mut Host, now: Time) {
+    for group in host.core.read_copies.groups.keys().copied().collect::<Vec<_>>() {
+        let Some(i) = host.position(group) else {
+            host.core.read_copies.groups.remove(&group);
+            continue;
+        };
+        let time = host.log_time(i, now);
+        host.replicas[i].machine.expire_read_copies(time);
+        note_read_copies(host, now, i);
+    }
+    let copies = &mut host.core.read_copies;
+    copies.sweep_at = (!copies.groups.is_empty()).then_some(now + SWEEP_EVERY);
+}

@@ -1,0 +1,133 @@
+//! However a script across groups ends, its groups free the copies on which they have run its commands. `a`, `b` and `c` lie in
+//! three groups.
+
+use sunstar::base::{ConnectionId, NodeId};
+use sunstar::kv::Limits;
+
+use super::across_scripts::{count_sent, eval, three_groups};
+use super::rivals::{QUIET, cluster, interrupt, warmed};
+use crate::front_door::Door;
+
+/// Writes to `a` and `b`, which are too large to be fetched.
+const WRITES: &str = "redis.call('setbit', 'a', 0, 1) redis.call('setbit', 'b', 0, 1)";
+
+const LIMIT: &str = "redis.call('get', string.rep('k', 70000))";
+
+fn with_large_keys(mut door: Door) -> (Door, ConnectionId) {
+    let client = door.connect_to(1);
+    door.call(client, "SETRANGE a 900000 x\r\nSETRANGE b 900000 x");
+    (door, client)
+}
+
+fn replicas_with_copies(door: &Door) -> usize {
+    let nodes = door.cluster.ids().into_iter();
+    nodes.map(|node| door.cluster.reactor(node).replicas_with_read_copies()).sum()
+}
+
+#[test]
+fn a_script_leaves_no_copy_however_it_ends() {
+    let (mut door, client) = with_large_keys(three_groups());
+    door.cluster.set_limits(Limits { work_max: 1_000_000, ..Limits::STANDARD });
+    for (end, reply) in [
+        ("return 1", ":1"),
+        ("error('no')", "-ERR"),
+        (LIMIT, "-ERR the key has"),
+        ("while true do end", "-ERR Script exceeded"),
+        (
+            "redis.call('setrange', 'a', 100000000, 'x') redis.call('bitop', 'not', 'a', 'a')",
+            "-ERR",
+        ),
+        // It begins again with all slots locked.
+        ("return redis.call('dbsize')", ":2"),
+        (&format!("redis.call('dbsize') {LIMIT}"), "-ERR the key has"),
+    ] {
+        let told = door.call(client, &eval(&format!("{WRITES} {end}"), "a b"));
+        assert!(told.starts_with(reply), "{end}: {told}");
+        door.pass(QUIET);
+        assert_eq!(replicas_with_copies(&door), 0, "{end}");
+    }
+}
+
+#[test]
+fn a_script_that_commits_needs_no_read_to_free_its_copies() {
+    let (mut door, client) = with_large_keys(three_groups());
+    door.frames.clear();
+    assert_eq!(door.call(client, &eval(WRITES, "a b")), "$-1");
+    door.pass(QUIET);
+    assert_eq!(count_sent(&door, b"\0ASK"), 4, "each key is described, and then written");
+}
+
+#[test]
+fn a_script_that_runs_again_leaves_no_copy_of_its_earlier_runs() {
+    let (mut door, other) = with_large_keys(three_groups());
+    let rival = eval("redis.call('append', 'b', 'y') redis.call('append', 'a', 'y')", "b a");
+    for end in ["", LIMIT] {
+        for step in 0..24 {
+            let client = interrupt(&mut door, &eval(&format!("{WRITES} {end}"), "a b"), step);
+            door.ask(other, &rival);
+            // The rival is stopped at its start, while it holds locks, or not at all.
+            door.pass([0, 14, QUIET][step % 3]);
+            door.stalled.clear();
+            door.await_replies(client, 1);
+            assert_eq!(door.await_replies(other, 1), "$-1");
+            door.pass(QUIET);
+            assert_eq!(replicas_with_copies(&door), 0, "step {step} of {end}");
+        }
+    }
+}
+
+#[test]
+fn a_script_whose_client_leaves_leaves_no_copy() {
+    let (mut door, _) = with_large_keys(three_groups());
+    let mut seen = 0;
+    for end in ["", LIMIT] {
+        for step in 0..24 {
+            let client = door.connect_to(3);
+            door.ask(client, &eval(&format!("{WRITES} {end}"), "a b"));
+            door.pass(step);
+            seen += replicas_with_copies(&door);
+            door.disconnect(client);
+            door.pass(2 * QUIET);
+            assert_eq!(replicas_with_copies(&door), 0, "step {step} of {end}");
+        }
+    }
+    assert!(seen > 0, "no client has left while there was a copy");
+}
+
+#[test]
+fn an_idle_group_frees_the_copy_of_a_gateway_that_has_died() {
+    let (mut door, _) = with_large_keys(three_groups());
+    let client = door.connect_to(3);
+    door.ask(client, &eval(WRITES, "a b"));
+    assert!((0..100).any(|_| {
+        door.pass(1);
+        replicas_with_copies(&door) > 0
+    }));
+    door.kill_gateway(NodeId(3), false);
+    door.pass(25_000);
+    assert!(replicas_with_copies(&door) > 0, "its gateway may only be slow");
+    door.pass(12_000);
+    assert_eq!(replicas_with_copies(&door), 0);
+}
+
+#[test]
+fn the_copies_of_a_core_share_one_room() {
+    let mut cluster = cluster(1, 3);
+    cluster.memory_max = 64 << 20;
+    cluster.crash(NodeId(1));
+    cluster.start(NodeId(1));
+    let (mut door, client) = with_large_keys(warmed(Door::on_every_node(cluster, 0)));
+    let fill = |key: &&str| {
+        format!(
+            "redis.call('setrange', '{key}', 50000000, 'x') redis.call('bitop', 'not', '{key}', '{key}') \
+             redis.call('setrange', '{key}', 120000000, 'x') "
+        )
+    };
+    let source = |keys: &[&str]| keys.iter().map(fill).collect::<String>() + LIMIT;
+    let one = door.call(client, &eval(&source(&["a"]), "a b"));
+    assert!(one.starts_with("-ERR the key has"), "{one}");
+    let both = door.call(client, &eval(&source(&["a", "b"]), "a b"));
+    assert!(both.starts_with("-OOM"), "{both}");
+    door.pass(QUIET);
+    assert_eq!(replicas_with_copies(&door), 0);
+}
