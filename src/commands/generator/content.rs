@@ -33,11 +33,41 @@ const CONTENTS: &[(&str, &str)] = &[
     ),
 ];
 
+/// The same for repeating draws.
+const LARGE_CONTENTS: &[(&str, &str)] = &[
+    ("string", "SET LARGE"),
+    ("bitmap", "SET LARGE"),
+    ("hyperloglog", "PFADD 1 2 3 N"),
+    ("list", "RPUSH LARGE 1 2 3 LARGE"),
+    ("hash", "HSET 1 LARGE"),
+    ("hash", "HSET 1 LARGE 2 N;HPEXPIREAT 7000000000000 FIELDS 1 1"),
+    ("set", "SADD 1 LARGE"),
+    ("sorted-set", "ZADD 1 1 2 LARGE"),
+    ("geo", "GEOADD 1 1 1 2 2 LARGE"),
+    (
+        "stream",
+        "XADD 1 a LARGE;XADD 2 b LARGE;XADD 3 c LARGE;XGROUP CREATE <key> g 0;XREADGROUP GROUP g 1 STREAMS <key> >;\
+         XADD 4 d LARGE",
+    ),
+];
+
 impl Content {
+    /// Bytes of the strings and elements that repeating draws meet.
+    pub const LARGE_BYTES: usize = 64 << 10;
+
     /// One that suits the command's group, or any if the group has no type.
     pub(super) fn for_command(command: &Command, random: &mut Rng) -> Self {
-        let suited: Vec<_> = CONTENTS.iter().filter(|it| it.0 == command.group).collect();
-        Self(random.choice(suited).or_else(|| random.choice(CONTENTS)).expect("there are some").1)
+        Self::choose(CONTENTS, command, random)
+    }
+
+    /// A content with large values that suits the command's group.
+    pub(super) fn large_for_command(command: &Command, random: &mut Rng) -> Self {
+        Self::choose(LARGE_CONTENTS, command, random)
+    }
+
+    fn choose(all: &[(&str, &'static str)], command: &Command, random: &mut Rng) -> Self {
+        let suited: Vec<_> = all.iter().filter(|it| it.0 == command.group).collect();
+        Self(random.choice(suited).or_else(|| random.choice(all)).expect("there are some").1)
     }
 
     /// One of another type.
@@ -50,7 +80,11 @@ impl Content {
     pub fn commands(self, key: &str, number: usize) -> Vec<Vec<String>> {
         let text = self.0.replace("LONG", LONG).replace('N', &(4 + number).to_string());
         let command = |line: &str| {
-            let mut words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+            let word = |it: &str| match it {
+                "LARGE" => "x".repeat(Self::LARGE_BYTES),
+                _ => it.to_owned(),
+            };
+            let mut words: Vec<_> = line.split(' ').map(word).collect();
             match words.iter_mut().find(|word| *word == FIRST_KEY) {
                 Some(word) => key.clone_into(word),
                 None => words.insert(1, key.to_owned()),

@@ -11,6 +11,9 @@ pub(super) const FIRST_KEY: &str = "<key>";
 pub(super) const LONG: &str =
     "1.000000000000000000000000000000000000000000000000000000000000000000000000000000";
 
+/// A field or member that every large content has. In a hash its value is large.
+pub(super) const LARGE_NAME: &str = "1";
+
 /// What `DUMP` makes of a string and of a set whose checksums happen to be text.
 const PAYLOADS: &[&str] =
     &["\0\x05v1045\x0b\x002~j\x0e?&'9", "\x02\x03\x01a\x01b\x05m1002\x0b\0\x13``.\x0bt\x1ah"];

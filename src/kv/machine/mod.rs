@@ -264,6 +264,14 @@ impl Machine {
         *read_reply_max = tables.bytes().saturating_add(reply_bytes);
     }
 
+    /// Reads have the room that an entry has now, and none for replies beyond the state.
+    #[cfg(test)]
+    pub(crate) fn limit_reads_as_entries(&mut self) {
+        let bytes = self.tables().bytes();
+        let room = Room::new(self.grant.allowance, &self.limits, (bytes, 0));
+        (self.state_mut().read_room, self.state_mut().read_reply_max) = (room, bytes);
+    }
+
     /// If commands were put off or refused for their allowance since this was last asked: the largest size that one of
     /// them had given the state when it was stopped. To run to its end it may need more.
     pub const fn take_wanted_bytes(&mut self) -> Option<u64> {

@@ -10,6 +10,8 @@
 
 mod gateway;
 mod groups;
+mod rehearsing;
+mod repeating;
 mod waiting;
 
 use std::collections::BTreeMap;

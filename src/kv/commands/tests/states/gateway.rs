@@ -24,7 +24,8 @@ const ROUNDS_MAX: usize = 12;
 /// run twice or in part.
 const WITNESS: &str = "{b}witness";
 
-const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply = redis.pcall(unpack(ARGV))
+const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
+    for _ = 1, TIMES do reply = redis.pcall(unpack(ARGV)) end
     redis.call('incr', KEYS[1]) return {1, reply, 2}";
 
 /// How a client wraps a command.
@@ -55,6 +56,8 @@ pub(super) enum Route {
 pub(super) struct Request {
     pub(super) sample: Sample,
     pub(super) form: Form,
+    /// How often a transaction or a script runs the command.
+    pub(super) times: usize,
     /// Whether its keys have lifetimes, and whether a transaction watches them.
     expires: bool,
     watches: bool,
@@ -77,7 +80,8 @@ impl Route {
 
 impl Request {
     pub(super) fn new(sample: Sample, form: Form, random: &mut Rng) -> Self {
-        Self { sample, form, expires: random.bool(), watches: form == Form::Multi && random.bool() }
+        let (expires, watches) = (random.bool(), form == Form::Multi && random.bool());
+        Self { sample, form, times: 1, expires, watches }
     }
 
     /// How many keys are there for it.
@@ -178,10 +182,11 @@ impl Request {
             Form::Multi => vec![
                 call_of(["EXEC", &(groups.watched.len() / 2).to_string()]),
                 call_of(&groups.watched),
-                call_of([&count, &own, &count]),
+                call_of([&count].into_iter().chain(vec![&own; self.times]).chain([&count])),
             ],
             Form::Script => vec![
-                call_of(["RUN", "", "", "", SCRIPT, &(1 + key_count).to_string(), WITNESS]),
+                call_of(["RUN", "", "", "", &SCRIPT.replace("TIMES", &self.times.to_string())]),
+                call_of([&(1 + key_count).to_string(), WITNESS]),
                 call_of(&KEYS[..key_count]),
                 call_of(words),
             ],

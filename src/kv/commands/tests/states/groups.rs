@@ -7,7 +7,9 @@ use fastrand::Rng;
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
-use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
+use sunstar_base::{
+    ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
+};
 use sunstar_commands::generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
@@ -64,6 +66,11 @@ pub(super) enum Shortage {
     Work(u64),
     Reply(usize),
     String(usize),
+    /// Bytes that a call may add to the state, and hold besides while it runs, and the instructions that it may take.
+    Room {
+        bytes: u64,
+        work: u64,
+    },
 }
 
 /// By name and database.
@@ -106,12 +113,20 @@ impl Shortage {
 impl Groups {
     /// Groups with all slots take long to make, so most have only those of the keys.
     pub(super) fn new(are_several: bool, have_all_slots: bool) -> Self {
+        Self::of_version(ClusterVersion::NEWEST, are_several, have_all_slots)
+    }
+
+    pub(super) fn of_version(
+        version: ClusterVersion,
+        are_several: bool,
+        have_all_slots: bool,
+    ) -> Self {
         let mut served = vec![SlotSet::new(); if are_several { SLOTS.len() } else { 1 }];
         for slot in if have_all_slots { Slot::all().collect() } else { SLOTS.to_vec() } {
             served[if are_several { group_of(slot) } else { 0 }].insert(slot);
         }
         let start = |(slots, number)| {
-            let mut machine = Machine::new(GroupId(number), slots);
+            let mut machine = Machine::of_version(version, GroupId(number), slots);
             machine.begin_entry(Index(1), Term(1), WallTime(START_MS * 1_000));
             let session = machine.open_session(0).expect("the first");
             (machine, session)
@@ -228,6 +243,22 @@ impl Groups {
         keys
     }
 
+    /// What all states count for.
+    pub(super) fn bytes(&self) -> u64 {
+        self.machines.iter().map(|(machine, _)| machine.bytes()).sum()
+    }
+
+    /// Frees what the turns of a core would.
+    pub(super) fn reclaim(&mut self) {
+        for (machine, _) in &mut self.machines {
+            while machine.reclaim(usize::MAX) {}
+        }
+    }
+
+    pub(super) fn have_read_copies(&self) -> bool {
+        self.machines.iter().any(|(machine, _)| machine.has_read_copies())
+    }
+
     /// Those that commands are drawn with.
     pub(super) fn named_keys(&self) -> Keys {
         self.keys().into_iter().filter(|((name, _), _)| KEYS.contains(&name.as_str())).collect()
@@ -282,9 +313,18 @@ impl Groups {
             }
             Some(Shortage::Work(instructions)) => limits.work_max = instructions,
             Some(Shortage::Reply(bytes)) => limits.long_reply_max = bytes,
+            Some(Shortage::Room { bytes, work }) => {
+                (limits.journal_max, limits.work_max) = (bytes, work);
+                // Nothing here fetches a reply in pieces.
+                limits.inline_reply_max = usize::MAX;
+                machine.allow(Allowance { bytes_max: machine.bytes() + bytes, is_final: true });
+            }
             Some(Shortage::String(_)) | None => {}
         }
         machine.set_limits(limits);
+        if let Some(Shortage::Room { .. }) = self.shortage {
+            machine.limit_reads_as_entries();
+        }
         machine
     }
 

@@ -1,0 +1,86 @@
+//! A gateway that rehearses one call, with the real coordinator and no delays.
+
+use std::collections::VecDeque;
+
+use sunstar_base::limits::CALL_MAX;
+use sunstar_base::{Micros, Slot, Time, WallTime};
+use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
+use sunstar_txn::rehearsal::{Bodies, Cue};
+use sunstar_txn::{SlotRanges, Transaction};
+
+use super::groups::{Groups, SLOTS};
+use crate::{Rehearsal, Setting, Situation};
+
+#[derive(Default)]
+struct Gateway {
+    /// Each with its slot, and whether it is a read.
+    steps: VecDeque<(Slot, Vec<u8>, bool)>,
+    rehearsal: Option<Rehearsal>,
+    nonces: u64,
+}
+
+/// Returns when the call's last step is answered, with its reply unless it has met a limit.
+pub(super) fn rehearse(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
+    let (mut gateway, mut told) = (Gateway::default(), None);
+    let how =
+        Start { since: WallTime(2), method: Method::Rehearsed, is_woken: false, is_shared: false };
+    let mut coordinator =
+        Coordinator::begin((Vec::new(), call), (&SLOTS[..1], None), how, &mut gateway);
+    while let Some((slot, step, is_read)) = gateway.steps.pop_front() {
+        let answer = match is_read {
+            _ if step.is_empty() => None,
+            true => groups.read(slot, &step),
+            false => groups.write(slot, &step),
+        };
+        let outcome = answer.filter(|it| !it.starts_with(b"-")).ok_or(Failure::Refused(()));
+        told = coordinator.take(slot, outcome, &mut gateway).or(told);
+    }
+    told.expect("the transaction has ended").ok()?;
+    gateway.rehearsal?.into_reply(&mut Vec::new())?.ok()
+}
+
+impl Host<Vec<u8>> for Gateway {
+    fn now(&self) -> Time {
+        Time(0)
+    }
+
+    fn patience(&self) -> Micros {
+        Micros(0)
+    }
+
+    fn nonce(&mut self) -> u64 {
+        self.nonces += 1;
+        self.nonces
+    }
+
+    fn choose_home(&self, slots: &[Slot]) -> Slot {
+        slots[0]
+    }
+
+    fn pause(&mut self, longest: Micros) -> Micros {
+        longest
+    }
+
+    fn send(&mut self, _: Micros, slot: Slot, call: Vec<u8>) {
+        self.steps.push_back((slot, call, false));
+    }
+
+    fn read(&mut self, _: Micros, slot: Slot, call: Vec<u8>) {
+        self.steps.push_back((slot, call, true));
+    }
+
+    fn begin_rehearsal(&mut self, call: &Vec<u8>, it: &Transaction, ranges: Option<&SlotRanges>) {
+        let (nonce, home, ranges) = (it.nonce, it.home, ranges.cloned());
+        let setting = Setting { nonce, home, ranges, string_max: usize::MAX, call_max: CALL_MAX };
+        self.rehearsal = Some(Rehearsal::new(call.clone(), setting));
+    }
+
+    fn rehearse(&mut self, receipts: Bodies, has_locks: bool) -> Cue {
+        let rehearsal = self.rehearsal.as_mut().expect("it has begun");
+        rehearsal.resume(receipts, Situation { now: Time(0), has_locks, room: 0 })
+    }
+
+    fn end_rehearsal(&mut self, has_committed: bool) -> Bodies {
+        self.rehearsal.as_mut().map(|it| it.release(has_committed)).unwrap_or_default()
+    }
+}
