@@ -257,17 +257,28 @@ fn leaderless(report: &NodeReport, is_empty: bool) -> Found {
     replicas.filter_map(|it| about(it.group, it.trouble())).collect()
 }
 
-/// A node without replicas has no leader to miss, so it is asked whether it reaches anybody.
+/// A node without replicas has no leader to miss, so it is asked whether it should have some, and reaches anybody.
 fn without_leaders(report: &NodeReport) -> Found {
     // Leaders no longer talk to a removed node, and starting members would not change that.
     if report.removed {
         return Vec::new();
     }
     let is_cut_off = !report.peers.is_empty() && report.peers.iter().all(|peer| !peer.up);
-    if is_cut_off && report.replicas().next().is_none() {
-        return vec![(report.node.to_string(), format!("{} reaches no other node", report.node))];
-    }
-    leaderless(report, false)
+    let node = report.node;
+    let was_here =
+        |group: &GroupInfo| group.founders.contains(&node) && group.members.contains(&node);
+    let message = if report.replicas().next().is_some() {
+        return leaderless(report, false);
+    } else if report.map.all_groups().any(was_here) {
+        format!(
+            "{node} has lost its replicas. If its data directory is new, let it in with `sunstar ctl member replace {node}`"
+        )
+    } else if is_cut_off {
+        format!("{node} reaches no other node")
+    } else {
+        return Vec::new();
+    };
+    vec![(node.to_string(), message)]
 }
 
 /// A replica that knows no leader cannot catch up, which other rules say.

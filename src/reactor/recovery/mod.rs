@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, SlotSet, Time};
 use sunstar_kv::Machine;
-use sunstar_placement::{GroupInfo, ShardMap};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
 use sunstar_raft::{
     self as raft, Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored,
 };
@@ -73,8 +73,13 @@ pub(crate) fn recover(
     for info in groups_of(&config, &newest, &logs, lost_any) {
         let snapshot = newest.remove(&info.id);
         let mut log = logs.remove(&info.id).unwrap_or_else(|| {
-            if has_joined && snapshot.is_none() && !lost_any && has_other_founder(&config, info) {
+            if snapshot.is_none() && !lost_any && has_begun_before(&config, info, has_joined) {
                 retired.push(info.id);
+                if info.members.contains(&config.node) {
+                    let log = losses::of_an_emptied_disk();
+                    found.extend(log.doubt.map(|record| (info.id, record)));
+                    return log;
+                }
                 let doubt = wal::DoubtRecord::of_retired(None);
                 return RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() };
             }
@@ -188,14 +193,20 @@ fn is_blank(
     is_founded_with_others(config, info) && snapshot.is_none() && *log == RecoveredGroup::default()
 }
 
-/// Whether the founder with this node's ID was another disk, as seen by one that joined later.
+/// Whether a group that this node has founded, and of which the disk knows nothing, began with data that is lost.
 ///
-/// Such a disk must not begin the group: as its only founder, or with other new disks under the other founders' IDs,
-/// it would form a second group of that name. It starts like one that has left, and a leader may take it in.
-fn has_other_founder(config: &ReactorConfig, info: &GroupInfo) -> bool {
+/// The disk must not begin such a group again: as its only founder, or with other new disks under the other founders'
+/// IDs, it would form a second group of that name. It starts like one that has left, and a leader may take it in.
+fn has_begun_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
     // Until its members change, the group may still be waiting for its first start.
     let has_changed = info.members_epoch > info.born || info.members != info.founders;
-    has_changed && info.incarnation_of(config.node) != Some(config.incarnation)
+    let is_first = info.born == FIRST_EPOCH;
+    if has_joined {
+        (is_first || has_changed) && info.incarnation_of(config.node) != Some(config.incarnation)
+    } else {
+        // A core's directory was emptied. Where there are other founders, the replica's doubt has them decide.
+        is_first && has_changed && !is_founded_with_others(config, info)
+    }
 }
 
 /// Whether others can tell what the replica here has said.
@@ -376,7 +387,7 @@ pub struct Recovered {
     pub snapshots: Vec<LoadedSnapshot>,
     /// Groups whose newest snapshot is damaged: see [`Self::lose_snapshot`].
     pub snapshots_lost: Vec<GroupId>,
-    /// The disk was formatted to join a running cluster, and not for a cluster's first start.
+    /// The disk was formatted to join a running cluster or to return to one, and not for a cluster's first start.
     pub has_joined: bool,
 }
 
