@@ -208,6 +208,8 @@ impl HealthCommand {
             findings.troubles.extend(troubles_at(address, &answer, &findings.roster));
             findings.statuses.extend(answer);
         }
+        let apart = status::different_clusters(&findings.statuses);
+        findings.troubles.extend(apart.map(|message| symptom("", message)));
         findings
     }
 }

@@ -10,7 +10,7 @@ use crate::base::GroupId;
 use crate::server::cli::is_json;
 use crate::server::cli::table::aligned;
 use crate::server::remote::master::Master;
-use crate::server::remote::status::{NodeStatus, ask};
+use crate::server::remote::status::{NodeStatus, ask, different_clusters};
 
 /// Asks the nodes that were named and shows their answers. Exit code 0: all are ready; 1: not; 3: one does
 /// not answer.
@@ -36,7 +36,8 @@ fn look(addresses: &[String], with_hash: bool, as_json: bool) -> Shown {
         Err(_) => 3,
     };
     let code = answers.iter().map(|(_, answer)| code_of(answer)).max().unwrap_or(0);
-    Shown { text, trouble: None, code }
+    let trouble = different_clusters(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
+    Shown { text, code: code.max(u8::from(trouble.is_some())), trouble }
 }
 
 fn object(address: &str, answer: &Result<NodeStatus, String>) -> Value {

@@ -1,5 +1,6 @@
 //! What a node says of itself on its administration port, as far as it is shown or waited for here.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -33,6 +34,29 @@ pub(crate) fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> 
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;
     let reason = String::from_utf8_lossy(&ready.body).lines().next().unwrap_or_default().to_owned();
     Ok(NodeStatus { json, is_ready: ready.code == 200, reason })
+}
+
+/// Says which nodes belong to which cluster, if they do not all belong to one.
+pub(crate) fn different_clusters<'a>(
+    nodes: impl IntoIterator<Item = &'a NodeStatus>,
+) -> Option<String> {
+    let mut members = BTreeMap::<&str, Vec<String>>::new();
+    for NodeStatus { json, .. } in nodes {
+        if let Some(cluster) = json["cluster"].as_str() {
+            members.entry(cluster).or_default().push(format!("n{}", json["node"]));
+        }
+    }
+    let clusters: Vec<String> = members
+        .iter()
+        .map(|(cluster, nodes)| format!("{} to {cluster}", nodes.join(",")))
+        .collect();
+    (clusters.len() > 1).then(|| {
+        format!(
+            "the nodes belong to different clusters: {}. Check --admin-addr. If a node has founded a cluster \
+             after losing its disk, stop it, move its data directory aside and start it again",
+            clusters.join("; ")
+        )
+    })
 }
 
 /// An administration port answers at once or not at all; hashing a large state takes a while.
