@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
+use sunstar_peering::Founding;
 use sunstar_placement::{Choices, NodeInfo, ShardMap};
 
 use super::archiver::Archiver;
@@ -18,6 +19,9 @@ pub struct NodeConfig {
     pub node: NodeId,
     /// The cluster it belongs to; never zero.
     pub cluster: ClusterId,
+    /// Set for one of the cluster's first nodes. If its data directory is empty, it finds out `cluster`, `groups` and
+    /// `shard_map` as it starts.
+    pub founding: Option<Founding>,
     /// Where everything durable lies; formatted at the first start.
     pub data_dir: PathBuf,
     /// Where clients connect.
@@ -169,6 +173,7 @@ impl Default for NodeConfig {
         Self {
             node: node.id,
             cluster: ClusterId(7),
+            founding: None,
             data_dir: PathBuf::new(),
             client_addr: any_port,
             peer_addr: any_port,

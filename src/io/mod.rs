@@ -44,6 +44,7 @@ pub use node::{
 };
 pub use reloading::{Reload, Reloader, Unchanged};
 pub use security::{Port, Security, TlsMode};
+pub use sunstar_peering::{Founders, Founding, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;
 

@@ -8,6 +8,9 @@
 
 use sunstar_base::{Micros, Time};
 
+/// The longest pause before a connection is made again.
+pub(crate) const PAUSE_MAX: Micros = Micros::from_secs(1);
+
 /// How far a connection is, and when it is made again if it is down. `S` names a socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<S> {
@@ -100,10 +103,9 @@ impl<S: Copy> Call<S> {
 
 impl Backoff {
     const FIRST: Micros = Micros::from_millis(50);
-    const LAST: Micros = Micros::from_secs(1);
 
     fn failed(&mut self, now: Time) {
-        let span = (Self::FIRST.0 << self.failures.min(10)).min(Self::LAST.0);
+        let span = (Self::FIRST.0 << self.failures.min(10)).min(PAUSE_MAX.0);
         self.failures += 1;
         self.at = now + Micros(span);
     }

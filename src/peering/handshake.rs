@@ -23,7 +23,7 @@ pub(super) enum Refusal {
     Protocol(u32),
     #[error(
         "cluster {theirs:016x}; this node belongs to cluster {ours:016x}: --cluster-name, --initial-nodes and \
-         --groups must be the same on all nodes at their first start"
+         --groups must be the same on all nodes at their first start, and each founding makes another cluster"
     )]
     Cluster { theirs: u64, ours: u64 },
     #[error("node {wanted} was meant; this is node {actual}")]

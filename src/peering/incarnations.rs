@@ -90,6 +90,11 @@ impl Incarnations {
         self.known.get(&node).copied()
     }
 
+    /// Whether no node was ever met or spoken of.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.known.is_empty()
+    }
+
     /// Whether no other incarnation of `node` is known to have been before.
     pub fn is_first(&self, node: NodeId) -> bool {
         self.known(node).is_none_or(|known| known.generation == 0)

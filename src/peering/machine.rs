@@ -26,6 +26,7 @@ use self::links::Link;
 use crate::clock_offset::ClockOffset;
 use crate::deadlines::Deadlines;
 use crate::detector::Detector;
+use crate::identity::Founders;
 use crate::incarnations::Incarnations;
 use crate::output::{Dial, Ending, Inbound, Output};
 use crate::registry::{Registry, Store};
@@ -35,6 +36,8 @@ use crate::registry::{Registry, Store};
 pub struct Settings {
     /// Its cluster.
     pub cluster: ClusterId,
+    /// The cluster's name and first nodes, if this data directory took part in the founding.
+    pub founders: Option<Founders>,
     /// Its node.
     pub node: NodeId,
     /// The node's data directory.
@@ -101,6 +104,8 @@ pub struct Peering<S> {
     digests: Digests,
     /// Used on core 0.
     registry: Registry,
+    /// On core 0: a rival was reported, and no node is admitted any more.
+    has_rival: bool,
     outputs: VecDeque<Output<S>>,
 }
 
@@ -149,6 +154,7 @@ impl<S: Copy + Ord> Peering<S> {
             dormancy: Dormancy::default(),
             digests: Digests::default(),
             registry: Registry::new(incarnations),
+            has_rival: false,
             outputs: VecDeque::new(),
         };
         peering.adopt_map(Time(0), map);
@@ -186,6 +192,7 @@ impl<S: Copy + Ord> Peering<S> {
         store: &mut dyn Store,
     ) -> Option<Inbound> {
         let taken = match *self.roles.get(&socket)? {
+            _ if self.has_rival => Err(Ending::Superseded),
             Role::Greeting => match self.greet_node(now, socket, frame, store) {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),

@@ -4,6 +4,7 @@
 //!
 //! | file | decides |
 //! |---|---|
+//! | `bootstrap.rs`, `identity.rs` | to which cluster a node with an empty data directory belongs |
 //! | `handshake.rs` | whether a greeting is acceptable |
 //! | `machine/greetings.rs` | what greetings hold, and how they are answered |
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
@@ -12,22 +13,26 @@
 //! | `machine/digests.rs` | when other nodes are asked for their parts of the status page |
 //! | `registry.rs`, `incarnations.rs` | which incarnation of a node is accepted |
 
+mod bootstrap;
 mod call;
 mod clock_offset;
 mod deadlines;
 mod detector;
 mod handshake;
+mod identity;
 mod incarnations;
 mod machine;
 mod output;
 mod registry;
 
+pub use bootstrap::{Bootstrap, Founding, InitialState, Origin, OtherGroups};
 pub use call::Call;
 pub use clock_offset::{ClockOffset, clocks_apart};
 pub use deadlines::Deadlines;
 pub use detector::{Detector, Wish, silence_max};
 pub use handshake::{check_batch, check_request};
+pub use identity::Founders;
 pub use incarnations::{Incarnations, Known, OtherIncarnation, REFUSED_FOR, REFUSED_MAX};
 pub use machine::{PeerNode, Peering, Settings};
-pub use output::{Dial, Ending, Inbound, News, Output, Reached};
+pub use output::{Dial, Ending, Inbound, News, Output, Reached, Rival};
 pub use registry::{NoRoom, Store};

@@ -1,6 +1,6 @@
 //! What a core's peering asks of its driver.
 
-use sunstar_base::{CoreId, Incarnation, NodeId, PeerCore};
+use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId, PeerCore};
 use sunstar_wire::WireError;
 
 /// One thing to do. `S` names a socket.
@@ -22,6 +22,20 @@ pub enum Output<S> {
     LinkReset(PeerCore),
     /// For the reactor: the epoch and bytes of a map from which this node was removed.
     MapTold(u64, Vec<u8>),
+    /// Stop serving at once: this node's cluster may have been founded by mistake, after a lost disk.
+    Rival(Rival),
+}
+
+/// Another cluster with the same founding settings, which knows this node as a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rival {
+    /// The other cluster.
+    pub cluster: ClusterId,
+    /// Its node that has called.
+    pub caller: NodeId,
+    /// This node's groups have other founders, and it has met none of them. So it has acknowledged nothing.
+    pub is_unformed: bool,
 }
 
 /// The purpose of an outgoing connection.
@@ -95,6 +109,8 @@ pub enum Ending {
     Refused(String),
     #[error("refused by the other side: {0}")]
     RefusedThere(String),
+    #[error("an inquiry was answered")]
+    Answered,
     #[error("no handshake in time")]
     Silent,
     #[error("nothing heard in time")]

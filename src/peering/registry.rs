@@ -112,8 +112,8 @@ pub(crate) mod tests {
     /// A disk with one file.
     #[derive(Default)]
     pub(crate) struct Disk {
-        text: String,
-        is_full: bool,
+        pub(crate) text: String,
+        pub(crate) is_full: bool,
     }
 
     impl Store for Disk {

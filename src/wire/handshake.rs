@@ -57,7 +57,7 @@ pub enum PeerPurpose {
 pub struct PeerHello {
     /// `PROTOCOL_VERSION`.
     pub protocol: u32,
-    /// The sender's cluster.
+    /// The sender's cluster; 0 in the inquiry of a node that has none yet.
     pub cluster: ClusterId,
     /// The sender.
     pub node: NodeId,
@@ -75,6 +75,8 @@ pub struct PeerHello {
     pub purpose: PeerPurpose,
     /// Of the sender's shard map.
     pub epoch: u64,
+    /// The sender's peer address in that map.
+    pub address: Option<String>,
 }
 
 /// First from the node that accepts.
@@ -92,12 +94,14 @@ pub struct PeerHelloReply {
     pub smp: u16,
     /// Why the connection is about to be closed.
     pub refusal: Option<String>,
-    /// With a refusal, to a node whose map is older and which was removed: a map's epoch and the map.
+    /// With a refusal, to a removed node whose map is older or to a member that inquires: a map's epoch and the map.
     pub map: Option<(u64, Vec<u8>)>,
     /// Where clients of Redis reach the sender, `host:port`, with commas between several.
     pub resp_address: Option<String>,
     /// The same of the listeners that serve every key.
     pub plain_address: Option<String>,
+    /// In the answer to an inquiry: the sender has met a data directory of the inquirer.
+    pub has_met: bool,
 }
 
 /// The failure detector's question; its answer bears the same number.
@@ -233,6 +237,7 @@ impl PeerHello {
             wanted_node: self.wanted_node.0,
             purpose: self.purpose as u8,
             epoch: self.epoch,
+            address: self.address.as_deref().map(|text| encoder.body().create_string(text)),
         };
         let root = schema::PeerHello::create(encoder.body(), &args);
         encoder.finish(FrameKind::PeerHello, root, out);
@@ -256,6 +261,7 @@ impl PeerHello {
             wanted_node: NodeId(hello.wanted_node()),
             purpose: PeerPurpose::from_number(hello.purpose())?,
             epoch: hello.epoch(),
+            address: hello.address().map(str::to_owned),
         })
     }
 }
@@ -276,6 +282,7 @@ impl PeerHelloReply {
             epoch: self.map.as_ref().map_or(0, |(epoch, _)| *epoch),
             resp_address: self.resp_address.as_deref().map(|text| body.create_string(text)),
             plain_address: self.plain_address.as_deref().map(|text| body.create_string(text)),
+            has_met: self.has_met,
         };
         let root = schema::PeerHelloReply::create(body, &args);
         encoder.finish(FrameKind::PeerHelloReply, root, out);
@@ -298,6 +305,7 @@ impl PeerHelloReply {
             map: reply.map().map(|map| (reply.epoch(), map.bytes().to_vec())),
             resp_address: reply.resp_address().map(str::to_owned),
             plain_address: reply.plain_address().map(str::to_owned),
+            has_met: reply.has_met(),
         })
     }
 }

@@ -218,6 +218,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         wanted_node: NodeId(2),
         purpose: PeerPurpose::Detector,
         epoch: 6,
+        address: Some("host:7401".to_owned()),
     };
     let map = Some((7, b"map".to_vec()));
     let reply = PeerHelloReply {
@@ -230,6 +231,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         map,
         resp_address: Some("host:6379".to_owned()),
         plain_address: Some("host:6380".to_owned()),
+        has_met: true,
     };
     let replaced = vec![Replaced { node, incarnation, generation: 1 }];
     let ping = Ping { number: 8, replaced, ..Ping::default() };

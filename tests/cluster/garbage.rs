@@ -62,6 +62,7 @@ fn the_peer_port_takes_no_harm() {
         wanted_node: NodeId(1),
         purpose: PeerPurpose::Link,
         epoch: 0,
+        address: None,
     };
     let mut attacks = on_any_port(&peer_hello(&stranger));
     attacks.extend([

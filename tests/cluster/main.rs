@@ -10,6 +10,7 @@ mod backup;
 mod cores;
 mod exactly_once;
 mod first_start;
+mod founding;
 mod garbage;
 mod gathering;
 mod history;

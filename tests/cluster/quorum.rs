@@ -3,9 +3,9 @@
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Node, Shape, wait_until};
+use sunstar_testbed::{Cluster, Node, Shape, wait_for, wait_until};
 
-use crate::support::{await_waiting_for, testbed};
+use crate::support::testbed;
 
 const FORCE: &str = "--i-understand-that-data-may-be-lost";
 
@@ -56,14 +56,14 @@ fn a_survivor_serves_what_it_had_after_the_others_are_lost() {
     assert_eq!(client.get(b"key").expect("a read").value.as_deref(), Some(&b"value"[..]));
 }
 
-/// By the map of the first start they are two of three. They elect nobody, and become members by the
+/// By the map of the first start they are two of three. They begin no group, and become members by the
 /// survivor's leave.
 fn two_blank_nodes_come_back(cluster: &mut Cluster) {
     cluster.nodes().iter_mut().skip(1).for_each(Node::start);
     for node in &cluster.all()[1..] {
-        await_waiting_for(node, "n1");
-        let status = node.status().expect("it runs");
-        assert!(status.groups().iter().all(|group| group.leader.is_none()), "{status:?}");
+        wait_until("it is refused", || node.log_since_start().contains("was known as incarnation"));
+        let status = wait_for("it runs", || node.status());
+        assert!(status.groups().is_empty(), "{status:?}");
     }
     let survivor = cluster.all()[0].ctl();
     survivor.done(&["member", "replace", "n2"]);

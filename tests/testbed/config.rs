@@ -10,6 +10,8 @@ use std::process::{Command, ExitStatus};
 use crate::address::free_address;
 use crate::process;
 
+const INITIAL_STATE: &str = "SUNSTAR_CLUSTER_INITIAL_STATE";
+
 /// What a node is started with. Any of it may change between two starts.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
@@ -61,7 +63,15 @@ impl NodeConfig {
         };
         config.set("overprovisioned", true).set("smp", 1).set("cluster-name", "tested");
         config.set("memory", "512MiB").set("log-segment-bytes", "32MiB");
+        // A first start then takes no pause. It is a variable, since older releases would refuse the flag.
+        config.environment.insert(INITIAL_STATE.to_owned(), "new".to_owned());
         config
+    }
+
+    /// Has it listen for former peers before it founds a cluster, as a node does by default.
+    pub fn listen_at_first_start(&mut self) -> &mut Self {
+        self.environment.remove(INITIAL_STATE);
+        self
     }
 
     /// Its name, such as `n1`.

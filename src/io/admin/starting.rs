@@ -50,27 +50,52 @@ pub(crate) struct Starting {
     began: Time,
     clock: Clock,
     /// Its loss ends the thread.
-    _ends: Sender<()>,
+    phases: Sender<Phase>,
+}
+
+/// What a node does before its cores are loaded.
+#[derive(PartialEq)]
+enum Phase {
+    /// It does not know its cluster yet. With what it waits for, unless it only listens for former peers.
+    Seeking(Option<String>),
+    /// It reads its data directory. `is_alone`: it is the whole cluster.
+    Loading { is_alone: bool },
 }
 
 impl Starting {
-    /// Begins to tell. `is_alone`: the node is the whole cluster.
+    /// Begins to tell.
     ///
     /// # Errors
     /// If the system refuses a thread.
     pub(crate) fn begin(
-        (node, is_alone): (NodeId, bool),
+        node: NodeId,
         cores: usize,
         clock: Clock,
         ports: Ports,
     ) -> io::Result<Self> {
         let progress = Arc::new(Progress::new(cores));
-        let (sender, ended) = channel();
+        let (phases, inbox) = channel();
         let began = clock.now();
-        let teller = Teller { node, is_alone, progress: progress.clone(), began, clock };
-        let tell = move || teller.tell(ports, &ended);
+        let teller = Teller {
+            node,
+            phase: Phase::Loading { is_alone: false },
+            progress: progress.clone(),
+            began,
+            clock,
+        };
+        let tell = move || teller.tell(ports, &inbox);
         threads::spawn("starting", tell)?;
-        Ok(Self { progress, began, clock, _ends: sender })
+        Ok(Self { progress, began, clock, phases })
+    }
+
+    /// The node does not know its cluster yet. `obstacle`: what it waits for, unless it only listens for former peers.
+    pub(crate) fn seeks_cluster(&self, obstacle: Option<String>) {
+        _ = self.phases.send(Phase::Seeking(obstacle));
+    }
+
+    /// The node knows its cluster, which has `nodes` nodes.
+    pub(crate) fn knows_cluster(&self, nodes: usize) {
+        _ = self.phases.send(Phase::Loading { is_alone: nodes == 1 });
     }
 
     /// A core has applied its log. The last one says what all of it came to.
@@ -92,34 +117,57 @@ impl Starting {
 /// What the thread has.
 struct Teller {
     node: NodeId,
-    is_alone: bool,
+    phase: Phase,
     progress: Arc<Progress>,
     began: Time,
     clock: Clock,
 }
 
 impl Teller {
-    fn tell(self, ports: Ports, ended: &Receiver<()>) {
-        let goes_on = || ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout);
-        let (mut told_at, mut clients) = (self.began, Vec::new());
+    fn tell(mut self, ports: Ports, phases: &Receiver<Phase>) {
+        let (mut told_at, mut clients, mut interval) = (self.began, Vec::new(), LINE_INTERVAL);
         service_manager::recovering(&self.standing());
-        while goes_on() && !self.progress.is_loaded() {
-            if self.is_due(&mut told_at, LINE_INTERVAL) {
+        while self.follow(phases) && !self.progress.is_loaded() {
+            let waits = matches!(self.phase, Phase::Seeking(Some(_)));
+            if self.is_due(&mut told_at, if waits { interval } else { LINE_INTERVAL }) {
                 tracing::info!(node = %self.node, "{}", self.standing());
-                service_manager::recovering(&self.standing());
+                if waits {
+                    interval = STILL_LINE_INTERVAL;
+                    service_manager::ready(&self.standing());
+                } else {
+                    service_manager::recovering(&self.standing());
+                }
             }
             self.answer_administrators(&ports);
             self.answer_clients(&ports, &mut clients);
         }
         drop(ports);
         if self.progress.is_loaded() {
-            self.tell_replay(told_at, goes_on);
+            self.tell_replay(told_at, || {
+                phases.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Disconnected)
+            });
         }
+    }
+
+    /// Waits a moment, and takes the newest phase. Returns whether the node still runs.
+    fn follow(&mut self, phases: &Receiver<Phase>) -> bool {
+        match phases.recv_timeout(INTERVAL) {
+            Ok(phase) => {
+                self.phase = phases.try_iter().last().unwrap_or(phase);
+                if matches!(self.phase, Phase::Loading { .. }) {
+                    self.began = self.clock.now();
+                }
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return false,
+        }
+        true
     }
 
     /// Only a node that needs no other lets systemd wait for its log to be applied, and only while that goes on.
     fn tell_replay(&self, mut told_at: Time, goes_on: impl Fn() -> bool) {
-        let (mut told_left, mut is_awaited) = (u64::MAX, self.is_alone);
+        let (mut told_left, mut is_awaited) =
+            (u64::MAX, self.phase == Phase::Loading { is_alone: true });
         if !is_awaited {
             service_manager::ready(&self.standing());
         }
@@ -154,8 +202,17 @@ impl Teller {
         is_due
     }
 
+    /// Programs know a node that has not started yet by the first word.
     fn standing(&self) -> String {
-        self.progress.at(self.clock.now().since(self.began)).to_string()
+        match &self.phase {
+            Phase::Seeking(Some(obstacle)) => format!("recovering: {obstacle}"),
+            Phase::Seeking(None) => {
+                "recovering: listening for former peers before founding a cluster".to_owned()
+            }
+            Phase::Loading { .. } => {
+                self.progress.at(self.clock.now().since(self.began)).to_string()
+            }
+        }
     }
 
     fn answer_administrators(&self, ports: &Ports) {
@@ -172,7 +229,9 @@ impl Teller {
 
     /// Gives each new Redis client a thread, until a core accepts them itself.
     fn answer_clients(&self, ports: &Ports, clients: &mut Vec<JoinHandle<()>>) {
-        if self.clock.now().since(self.began) < LOADING_AFTER || self.progress.is_first_start() {
+        // A new node is about to serve, and has nothing to load.
+        let is_new = self.phase == Phase::Seeking(None) || self.progress.is_first_start();
+        if self.clock.now().since(self.began) < LOADING_AFTER || is_new {
             return;
         }
         clients.retain(|client| !client.is_finished());
@@ -275,8 +334,7 @@ mod tests {
         listener.set_nonblocking(true).expect("possible");
         let admin = Some(listener.try_clone().expect("descriptors are left"));
         let ports = Ports { admin, resp: Vec::new(), security: Security::default() };
-        let starting =
-            Starting::begin((NodeId(1), false), 2, Clock::start(), ports).expect("a thread");
+        let starting = Starting::begin(NodeId(1), 2, Clock::start(), ports).expect("a thread");
         starting.progress.expect(3_000_000);
         starting.progress.advance(1_000_000);
         starting.progress.core_loaded();
@@ -299,8 +357,7 @@ mod tests {
         listener.set_nonblocking(true).expect("possible");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).expect("taken");
         let ports = Ports { admin: None, resp: vec![listener], security: Security::default() };
-        let starting =
-            Starting::begin((NodeId(1), true), 1, Clock::start(), ports).expect("a thread");
+        let starting = Starting::begin(NodeId(1), 1, Clock::start(), ports).expect("a thread");
         starting.progress.expect(1_000);
         starting.progress.advance(500);
         let error = "-LOADING Redis is loading the dataset in memory (10% done)\r\n";

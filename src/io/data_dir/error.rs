@@ -119,6 +119,19 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
+    /// Another cluster with the same founding settings knows the node as its member.
+    #[error(
+        "this node serves nothing: its cluster was founded on an empty data directory, but {rival}, has the same \
+         name and first nodes, and knows this node as a member. To return to that cluster, move the data directory \
+         aside and start again; writes that were acknowledged here stay behind. To keep this one, stop all nodes \
+         of the other and delete `{}`", path.display()
+    )]
+    Rival {
+        /// The file that says so.
+        path: PathBuf,
+        /// The other cluster, and its node that has called.
+        rival: String,
+    },
     /// The cluster has taken the node out.
     #[error(
         "{node} was removed from the cluster, says the shard map of epoch {epoch} in `{}`. To add it \

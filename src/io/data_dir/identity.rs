@@ -14,6 +14,7 @@ use sunstar_wal::{BLOCK, Superblock};
 use super::error::{DataDirError, at};
 use super::files::{create_directory, replace_file, sync_directory};
 use super::layout::{Layout, holds_log};
+use super::rival::check_no_rival;
 use crate::config::NodeConfig;
 
 /// An open, locked, formatted data directory.
@@ -31,31 +32,74 @@ pub(crate) struct DataDir {
 const LOCK: &str = "lock";
 const SUPERBLOCK: &str = "superblock";
 
-impl DataDir {
-    /// Locks the directory and reads its superblock, formatting it at the first start. Removes what an
-    /// interrupted change of layout left behind.
+/// A locked data directory, which may be empty.
+#[derive(Debug)]
+pub(crate) struct LockedDir {
+    lock: File,
+    found: Option<Superblock>,
+}
+
+impl LockedDir {
+    /// Locks the directory and reads its superblock.
     ///
     /// # Errors
     /// If the directory is another's, in use, damaged, or the file system fails.
-    pub(crate) fn open(config: &NodeConfig) -> Result<Self, DataDirError> {
+    pub(crate) fn new(config: &NodeConfig) -> Result<Self, DataDirError> {
         create_directory(&config.data_dir)?;
         let lock = lock(&config.data_dir)?;
-        let found = read_superblock(config)?;
-        let formatted = found.is_none();
-        let superblock = found.map_or_else(|| format(config), Ok)?;
+        Ok(Self { lock, found: read_superblock(config)? })
+    }
+
+    pub(crate) fn is_formatted(&self) -> bool {
+        self.found.is_some()
+    }
+
+    /// Formats the directory if it is empty. Removes what an interrupted change of layout left behind.
+    ///
+    /// # Errors
+    /// If it belongs to another cluster than `config` has by now, or the file system fails.
+    pub(crate) fn open(self, config: &NodeConfig) -> Result<DataDir, DataDirError> {
+        let formatted = self.found.is_none();
+        let superblock = self.found.map_or_else(|| format(config), Ok)?;
+        verify(config, &superblock)?;
         let path = config.data_dir.clone();
         // A process that died may have left names that only the cache knows: the superblock's, that of
         // what is known of other nodes. They count from now on, so they must stay.
         sync_directory(&path)?;
-        let data_dir = Self { _lock: lock, path, superblock, formatted };
+        let data_dir = DataDir { _lock: self.lock, path, superblock, formatted };
         data_dir.discard_other_layouts()?;
         Ok(data_dir)
+    }
+}
+
+impl DataDir {
+    #[cfg(test)]
+    pub(crate) fn open(config: &NodeConfig) -> Result<Self, DataDirError> {
+        LockedDir::new(config)?.open(config)
+    }
+
+    /// Undoes the formatting of this start. The superblock goes last, so a crash leaves a directory that starts.
+    ///
+    /// # Errors
+    /// If the file system fails.
+    pub(crate) fn unformat(self) -> Result<(), DataDirError> {
+        assert!(self.formatted, "only a directory of this start is known to hold nothing");
+        let remove = |path: &Path| fs::remove_file(path).map_err(at("remove", path));
+        for core in 0..self.cores() {
+            let directory = self.layout().core_dir(core);
+            for entry in fs::read_dir(&directory).map_err(at("read", &directory))? {
+                remove(&entry.map_err(at("read", &directory))?.path())?;
+            }
+            sync_directory(&directory)?;
+        }
+        remove(&self.path.join(SUPERBLOCK))?;
+        sync_directory(&self.path)
     }
 
     /// Locks a directory that was formatted before, and reads its superblock.
     ///
     /// # Errors
-    /// As `open`; and if it is blank.
+    /// As `LockedDir::new`; and if it is blank.
     pub(crate) fn open_formatted(config: &NodeConfig) -> Result<Self, DataDirError> {
         let path = config.data_dir.clone();
         let blank = || DataDirError::Blank { path: path.clone() };
@@ -67,10 +111,10 @@ impl DataDir {
         Ok(Self { _lock: lock, path, superblock, formatted: false })
     }
 
-    /// Whether `open` would succeed on what is there now; changes nothing.
+    /// Whether a node could start on what is there now; changes nothing.
     ///
     /// # Errors
-    /// As `open`.
+    /// As `LockedDir::new`; and if another cluster has claimed the node.
     pub(crate) fn check(config: &NodeConfig) -> Result<(), DataDirError> {
         if !config.data_dir.exists() {
             return Ok(());
@@ -78,6 +122,7 @@ impl DataDir {
         if config.data_dir.join(LOCK).exists() {
             lock(&config.data_dir)?;
         }
+        check_no_rival(&config.data_dir)?;
         read_superblock(config).map(drop)
     }
 

@@ -8,6 +8,7 @@
 //! <data>/disk.json     optional: the speed of the disk, from `sunstar check --save`
 //! <data>/users         the newest table of users (`kept_users`)
 //! <data>/skipped       optional: commands that are not executed (`kept_skips`)
+//! <data>/rival         optional: another cluster has claimed this node, which must not serve (`rival`)
 //! <data>/core-<c>/     one core's segments and snapshots (or elsewhere: `layout`)
 //! ```
 
@@ -24,12 +25,13 @@ mod progress;
 mod read_ahead;
 mod recover;
 mod rehoming;
+mod rival;
 
 pub(super) use error::LoadError;
 pub use error::{DataDirError, KeptMapError, RecoverFilesError};
 pub(super) use files::{create_directory, overwrite_in_place, replace_file};
-pub(super) use identity::DataDir;
 pub use identity::identity_of;
+pub(super) use identity::{DataDir, LockedDir, random};
 pub use kept_map::KeptMap;
 pub(super) use kept_map::{kept_map, newer, write_map};
 pub(super) use kept_skips::with_kept_skips;
@@ -40,3 +42,4 @@ pub(super) use peers_file::PeersFile;
 pub(super) use progress::Progress;
 pub(super) use recover::{Found, recover};
 pub(super) use rehoming::rehome;
+pub(super) use rival::{check_no_rival, note_rival};

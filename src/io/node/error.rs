@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use sunstar_base::CoreId;
+use sunstar_peering::OtherGroups;
 use sunstar_reactor::RecoverError;
 
 use super::preflight::PreflightError;
@@ -41,6 +42,12 @@ pub enum RunError {
         /// What it said.
         source: io::Error,
     },
+    /// The cluster that runs has another number of groups.
+    #[error(transparent)]
+    OtherGroups(#[from] OtherGroups),
+    /// The node had begun to found a cluster that exists already. Its data directory is empty again.
+    #[error("the cluster exists already: start this node again")]
+    StartOver,
     /// The system refused something the process needs.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),

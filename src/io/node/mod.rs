@@ -1,5 +1,6 @@
 //! Launches a node: checks, opens, recovers, runs its cores, and stops them in order.
 
+mod bootstrap;
 mod check;
 mod core_start;
 mod crash;
@@ -30,8 +31,8 @@ use sunstar_reactor::CommandId;
 use super::admin::{Ports, Starting};
 use super::config::NodeConfig;
 use super::data_dir::{
-    DataDir, DataDirError, KeptMap, PeersFile, create_directory, kept_map, newer, read_users,
-    rehome, with_kept_skips,
+    DataDirError, KeptMap, LockedDir, PeersFile, check_no_rival, create_directory, kept_map, newer,
+    read_users, rehome, with_kept_skips,
 };
 use super::ring::{Listeners, Node, Sleeper, mesh};
 use super::system::{Clock, is_disk_full};
@@ -59,7 +60,7 @@ pub fn run_skipping(config: NodeConfig, skipped: &[CommandId]) -> Result<(), Run
 /// Runs a node until it is told to stop. `started` is given the means to, and returns what is to be
 /// called at the end.
 fn serve<F: FnOnce()>(
-    config: NodeConfig,
+    mut config: NodeConfig,
     skipped: &[CommandId],
     started: impl FnOnce(Arc<Node>) -> io::Result<F>,
 ) -> Result<(), RunError> {
@@ -67,11 +68,8 @@ fn serve<F: FnOnce()>(
     check_system(&config)?;
     create_directory(&config.data_dir)?;
     check_disk(&config.data_dir).map_err(RunError::from)?;
-    let data_dir = DataDir::open(&config)?;
-    let config = with_kept_map(config)?;
-    let mut incarnations = PeersFile(&config.data_dir).read()?;
-    let users = read_users(&config.data_dir, config.cluster)?;
-    let skipped = with_kept_skips(&config.data_dir, skipped)?;
+    let locked = LockedDir::new(&config)?;
+    check_no_rival(&config.data_dir)?;
     let mut listeners = bind(&config)?;
     let clock = Clock::start();
     let ports = Ports {
@@ -79,15 +77,27 @@ fn serve<F: FnOnce()>(
         resp: listeners.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
         security: config.security.clone(),
     };
-    let is_alone = config.shard_map.nodes.len() == 1;
-    let starting = Starting::begin((config.node, is_alone), config.smp, clock, ports)?;
+    let starting = Starting::begin(config.node, config.smp, clock, ports)?;
+    let mut early_signals = None;
+    if let Some(founding) = bootstrap::wanted(&config, &locked)? {
+        early_signals = Some(signals::exit_at_once()?);
+        let peer_port = listeners.peer.as_ref().expect("no core has taken it");
+        config = bootstrap::run(config, founding, peer_port, (&starting, clock))?;
+    }
+    let data_dir = locked.open(&config)?;
+    let config = with_kept_map(config)?;
+    starting.knows_cluster(config.shard_map.nodes.len());
+    let mut incarnations = PeersFile(&config.data_dir).read()?;
+    let users = read_users(&config.data_dir, config.cluster)?;
+    let skipped = with_kept_skips(&config.data_dir, skipped)?;
     let data_dir = rehome(&config, data_dir, &starting.progress)?;
     let sleepers =
         (0..config.smp).map(|_| Sleeper::new()).collect::<io::Result<Arc<[Sleeper]>>>()?;
     let meshes = mesh(&sleepers);
-    let node = Arc::new(Node::new(config, data_dir.superblock(), clock, starting, sleepers));
-    announce(&node, &listeners, data_dir.formatted);
+    let node = Arc::new(Node::new(config, &data_dir, clock, starting, sleepers));
+    announce(&node, &listeners);
     let finished = started(node.clone())?;
+    early_signals.inspect(signal_hook::iterator::Handle::close);
     let writes_in_flight = disk_profile::log_writes_in_flight(&node.config.data_dir);
     let mut cores = Vec::new();
     for (id, mesh) in (0..).map(CoreId).zip(meshes) {
@@ -109,6 +119,10 @@ fn serve<F: FnOnce()>(
     let mut result = Ok(());
     for thread in cores {
         result = result.and(thread.join().expect("a panic ends the process"));
+    }
+    if node.starts_over() {
+        data_dir.unformat()?;
+        result = result.and(Err(RunError::StartOver));
     }
     finished();
     tracing::info!(node = %node.config.node, "stopped");
@@ -139,7 +153,7 @@ fn with_kept_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     Ok(NodeConfig { shard_map, ..config })
 }
 
-fn announce(node: &Node, listeners: &Listeners, formatted: bool) {
+fn announce(node: &Node, listeners: &Listeners) {
     let address = |listener: &TcpListener| {
         listener.local_addr().map_or_else(|error| error.to_string(), |address| address.to_string())
     };
@@ -154,7 +168,7 @@ fn announce(node: &Node, listeners: &Listeners, formatted: bool) {
         peer = listeners.peer.as_ref().map(address),
         admin = listeners.admin.as_ref().map_or_else(String::new, address),
         data_dir = %node.config.data_dir.display(),
-        formatted,
+        formatted = node.is_first_start,
         "starting"
     );
 }

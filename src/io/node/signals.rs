@@ -37,6 +37,22 @@ pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
     Ok(handle)
 }
 
+/// Ends the process at the first signal, until closed. For a node that has no data and no clients yet.
+///
+/// # Errors
+/// If the system refuses a thread or a handler.
+pub(super) fn exit_at_once() -> io::Result<Handle> {
+    let mut signals = Signals::new([SIGTERM, SIGINT])?;
+    let handle = signals.handle();
+    threads::spawn("signals", move || {
+        if let Some(signal) = signals.forever().next() {
+            tracing::info!(signal, "stopped before any core had begun");
+            process::exit(0);
+        }
+    })?;
+    Ok(handle)
+}
+
 /// Has `read_anew` called at every SIGHUP from now on. Without this it would end the process, and with it
 /// the answers of all who wait for one.
 ///

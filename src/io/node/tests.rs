@@ -166,6 +166,7 @@ impl Line {
             wanted_node: NodeId(1),
             purpose: PeerPurpose::Detector,
             epoch: 1,
+            address: None,
         };
         change(&mut hello);
         let mut bytes = Vec::new();

@@ -105,6 +105,7 @@ impl Core {
         let map = Rc::new(config.shard_map.clone());
         let settings = Settings {
             cluster: config.cluster,
+            founders: config.founding.filter(|_| config.groups > 0).map(|it| it.founders),
             node: config.node,
             incarnation: node.superblock.incarnation,
             core: id,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use sunstar_base::{CoreId, PeerCore};
-use sunstar_peering::{Inbound, Output, Reached};
+use sunstar_peering::{Inbound, Output, Reached, Rival};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, PeerSend};
 use sunstar_wire::frame::Frame;
@@ -16,7 +16,7 @@ use super::role::Role;
 use super::socket::Handed;
 use super::sockets::Token;
 use crate::admin::REMOVED;
-use crate::data_dir::PeersFile;
+use crate::data_dir::{PeersFile, note_rival};
 
 /// Bytes that wait for a link, at most; what exceeds it is dropped.
 const WAITING_MAX: usize = 64 << 20;
@@ -35,8 +35,23 @@ impl Core {
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.step(Input::PeerLinkReset { peer }),
                 Output::MapTold(epoch, bytes) => self.step(Input::MapTold { epoch, bytes: &bytes }),
+                Output::Rival(rival) => self.yield_to(rival),
             }
         }
+    }
+
+    /// Gives up a cluster that was probably founded by mistake. Only the operator can give up data.
+    fn yield_to(&self, Rival { cluster, caller, is_unformed, .. }: Rival) {
+        // The file of peers could have been lost before this start, so only a directory that is new is known to be empty.
+        if is_unformed && self.node.is_first_start {
+            let cluster = format!("{:016x}", cluster.0);
+            tracing::warn!(cluster, %caller, "the cluster exists already: this node starts over as its member");
+            return self.node.start_over();
+        }
+        let error = note_rival(&self.node.config.data_dir, cluster, caller);
+        tracing::error!("{error}");
+        // An orderly stop would go on acknowledging writes.
+        std::process::exit(1);
     }
 
     /// Sends to another node's core: now, once its link is up, or never.

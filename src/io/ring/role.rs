@@ -131,7 +131,9 @@ impl CloseReason {
             Self::Ended
             | Self::Revoked
             | Self::Login(LoginError::Outdated | LoginError::Throttled)
-            | Self::Protocol(Ending::Idle | Ending::Removed | Ending::Superseded) => true,
+            | Self::Protocol(
+                Ending::Answered | Ending::Idle | Ending::Removed | Ending::Superseded,
+            ) => true,
             // Clients of Redis say that they leave, and are answered first.
             Self::Reactor(_) => role == Role::Resp,
             Self::Io(error) if role.is_client() && is_hang_up(error) => true,

@@ -10,17 +10,22 @@ use sunstar_wal::Superblock;
 use super::mesh::Sleeper;
 use crate::admin::Starting;
 use crate::config::NodeConfig;
+use crate::data_dir::DataDir;
 use crate::system::{Bell, Clock};
 
 pub(crate) struct Node {
     pub(crate) config: NodeConfig,
     /// Whose data it has.
     pub(crate) superblock: Superblock,
+    /// This process has formatted the data directory.
+    pub(crate) is_first_start: bool,
     pub(crate) clock: Clock,
     /// How far the start is.
     pub(crate) starting: Starting,
     sleepers: Arc<[Sleeper]>,
     stopping: AtomicBool,
+    /// The node stops because it belongs to another cluster than the one that it has begun to found.
+    starts_over: AtomicBool,
     /// Cores that have nothing in flight any more.
     pub(super) quiescent_cores: AtomicUsize,
     pub(super) figures: Vec<CoreFigures>,
@@ -48,14 +53,26 @@ pub(super) struct CoreFigures {
 impl Node {
     pub(crate) fn new(
         config: NodeConfig,
-        superblock: Superblock,
+        data_dir: &DataDir,
         clock: Clock,
         starting: Starting,
         sleepers: Arc<[Sleeper]>,
     ) -> Self {
         let figures = sleepers.iter().map(|_| CoreFigures::default()).collect();
-        let (stopping, quiescent_cores) = Default::default();
-        Self { config, superblock, clock, starting, sleepers, stopping, quiescent_cores, figures }
+        let (stopping, starts_over, quiescent_cores) = Default::default();
+        let (superblock, is_first_start) = (data_dir.superblock(), data_dir.formatted);
+        Self {
+            config,
+            superblock,
+            is_first_start,
+            clock,
+            starting,
+            sleepers,
+            stopping,
+            starts_over,
+            quiescent_cores,
+            figures,
+        }
     }
 
     pub(crate) fn bell(&self, core: CoreId) -> &Arc<Bell> {
@@ -66,6 +83,16 @@ impl Node {
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
         self.ring_all();
+    }
+
+    /// Asks all cores to finish, so that the node can begin again with an empty data directory.
+    pub(super) fn start_over(&self) {
+        self.starts_over.store(true, Ordering::SeqCst);
+        self.stop();
+    }
+
+    pub(crate) fn starts_over(&self) -> bool {
+        self.starts_over.load(Ordering::SeqCst)
     }
 
     /// A core could not start: the others stop without waiting for it.

@@ -29,6 +29,7 @@ fn hello() -> PeerHello {
         wanted_node: NodeId(1),
         purpose: PeerPurpose::Link,
         epoch: 1,
+        address: None,
     }
 }
 
@@ -43,6 +44,7 @@ fn reply() -> PeerHelloReply {
         map: None,
         resp_address: None,
         plain_address: None,
+        has_met: false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The first frames of a connection, with a node or a client. Format: `schema/handshake.fbs`.
 
-use sunstar_base::{CoreId, GroupId, NodeId, PeerCore, Time};
+use sunstar_base::{ClusterId, CoreId, GroupId, NodeId, PeerCore, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{
@@ -9,7 +9,7 @@ use sunstar_wire::handshake::{
 
 use super::{Peering, Role, Settings};
 use crate::handshake::Local;
-use crate::output::{Dial, Ending, Inbound, Output};
+use crate::output::{Dial, Ending, Inbound, Output, Rival};
 use crate::registry::Store;
 
 impl<S: Copy + Ord> Peering<S> {
@@ -63,6 +63,7 @@ impl<S: Copy + Ord> Peering<S> {
             wanted_node: dial.to().node,
             wanted_core: dial.to().core,
             epoch: self.map.epoch,
+            address: self.map.node(node).map(|me| me.peer_address.clone()),
         };
         self.send(socket, |bytes| hello.encode(bytes));
     }
@@ -100,7 +101,14 @@ impl<S: Copy + Ord> Peering<S> {
         store: &mut dyn Store,
     ) -> Result<Option<Inbound>, Ending> {
         let hello = PeerHello::parse(frame)?;
+        if let Some(rival) = self.rival(&hello) {
+            self.has_rival = true;
+            self.outputs.push_back(Output::Rival(rival));
+        }
         let refusal = self.admit(now, &hello, store).err();
+        let is_inquiry = hello.cluster == ClusterId(0);
+        let gets_map =
+            if is_inquiry { self.map.node(hello.node).is_some() } else { self.was_removed(&hello) };
         let Settings { cluster, node, incarnation, smp, .. } = self.settings;
         let reply = PeerHelloReply {
             protocol: PROTOCOL_VERSION,
@@ -109,13 +117,14 @@ impl<S: Copy + Ord> Peering<S> {
             incarnation,
             smp,
             refusal,
-            map: self.map_for_removed(&hello),
+            map: gets_map.then(|| (self.map.epoch, (self.settings.encode_map)(&self.map))),
+            has_met: is_inquiry && self.incarnations().known(hello.node).is_some(),
             resp_address: self.settings.resp_address.clone(),
             plain_address: self.settings.plain_address.clone(),
         };
         self.send(socket, |bytes| reply.encode(bytes));
         if let Some(refusal) = reply.refusal {
-            return Err(Ending::Refused(refusal));
+            return Err(if is_inquiry { Ending::Answered } else { Ending::Refused(refusal) });
         }
         if hello.purpose == PeerPurpose::Detector {
             self.roles.insert(socket, Role::DetectorIn(hello.node));
@@ -153,10 +162,29 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// A node that was removed while it was cut off is admitted nowhere, so only a refusal can bring it the new map.
-    fn map_for_removed(&self, hello: &PeerHello) -> Option<(u64, Vec<u8>)> {
+    fn was_removed(&self, hello: &PeerHello) -> bool {
         let is_removed =
             hello.cluster == self.settings.cluster && self.map.node(hello.node).is_none();
-        let is_behind = (1..self.map.epoch).contains(&hello.epoch);
-        (is_removed && is_behind).then(|| (self.map.epoch, (self.settings.encode_map)(&self.map)))
+        is_removed && (1..self.map.epoch).contains(&hello.epoch)
+    }
+
+    /// The caller's cluster, if this node may have founded its own only because that one was out of reach.
+    ///
+    /// A caller under the ID of a node that was met is no rival, but a disk from before the cluster was rebuilt. Nor has
+    /// a cluster with a derived identity a rival: it is the older one.
+    fn rival(&self, hello: &PeerHello) -> Option<Rival> {
+        let Settings { cluster, node, .. } = self.settings;
+        let is_stranger = ![ClusterId(0), cluster].contains(&hello.cluster)
+            && hello.wanted_node == node
+            && self.incarnations().known(hello.node).is_none();
+        let founders = self.settings.founders.filter(|_| is_stranger)?;
+        let has_founders = self.map.all_groups().all(|group| group.founders.len() > 1);
+        (founders.groups_of(hello.cluster).is_some() && founders.have_drawn(cluster)).then_some(
+            Rival {
+                cluster: hello.cluster,
+                caller: hello.node,
+                is_unformed: has_founders && self.incarnations().is_empty(),
+            },
+        )
     }
 }

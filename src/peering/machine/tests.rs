@@ -36,6 +36,7 @@ fn map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
 fn node(id: u64, incarnation: u64) -> Peering<u32> {
     let settings = Settings {
         cluster: ClusterId(7),
+        founders: None,
         node: NodeId(id),
         incarnation: Incarnation(incarnation),
         core: CoreId(0),
@@ -99,6 +100,7 @@ impl Pair {
             Output::NodeDown(node) => self.told.push(format!("{node} down")),
             Output::LinkReset(peer) => self.told.push(format!("link to {}", peer.node)),
             Output::MapTold(epoch, _) => self.told.push(format!("epoch {epoch}")),
+            Output::Rival(rival) => panic!("{rival:?}"),
         }
     }
 }

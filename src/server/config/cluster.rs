@@ -1,9 +1,9 @@
-//! The cluster a node is started into: its initial nodes and the identity that follows from them.
+//! The cluster a node is started into: its initial nodes and their addresses.
 
 use sunstar_base::collections::ColdSort;
 
+use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
-use crate::base::{ClusterId, NodeId};
 use crate::placement::NodeInfo;
 
 /// Reads `n1=PEER/CLIENT,n2=…`; the answer is sorted by node id.
@@ -80,44 +80,6 @@ pub(crate) fn check_address(address: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The cluster's identity: the same on every node that was given the same name, nodes (in any
-/// order) and number of groups, at every start. Never zero, which means "any" in handshakes.
-///
-/// A cluster of one node without addresses of its own may change its ports.
-pub(crate) fn cluster_id(name: &str, nodes: &[(NodeId, &str)], groups: u32) -> ClusterId {
-    let mut nodes = nodes.to_vec();
-    nodes.cold_sort();
-    let mut hash = Fnv::default();
-    hash.field(name.as_bytes());
-    for (id, peer_address) in nodes {
-        hash.field(&id.0.to_le_bytes());
-        hash.field(peer_address.as_bytes());
-    }
-    hash.field(&groups.to_le_bytes());
-    ClusterId(hash.0.max(1))
-}
-
-/// FNV-1a, 64 bits: fixed for ever, as clusters' identities are.
-///
-/// Source: Fowler, Noll, Vo; draft-eastlake-fnv, section 2.
-struct Fnv(u64);
-
-impl Default for Fnv {
-    fn default() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl Fnv {
-    /// Takes a field in with its length, so that fields cannot flow into each other.
-    fn field(&mut self, bytes: &[u8]) {
-        let length = (bytes.len() as u64).to_le_bytes();
-        for byte in length.iter().chain(bytes) {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -147,19 +109,5 @@ mod tests {
             let error = parse_initial_nodes(text).expect_err(text);
             assert!(error.contains(cause), "{text}: {error}");
         }
-    }
-
-    #[test]
-    fn the_identity_is_stable_and_tells_clusters_apart() {
-        let nodes = [(NodeId(1), "a:1"), (NodeId(2), "b:1")];
-        let turned = [nodes[1], nodes[0]];
-        let id = cluster_id("sunstar", &nodes, 2);
-        // Data directories carry it: it must not change from release to release.
-        assert_eq!(id, ClusterId(15_293_610_326_011_907_914));
-        assert_eq!(id, cluster_id("sunstar", &turned, 2));
-        assert_ne!(id, cluster_id("other", &nodes, 2));
-        assert_ne!(id, cluster_id("sunstar", &nodes, 3));
-        assert_ne!(id, cluster_id("sunstar", &nodes[..1], 2));
-        assert_ne!(id, cluster_id("sunstar", &[(NodeId(1), "a:12"), (NodeId(2), "b:1")], 2));
     }
 }

@@ -57,8 +57,10 @@ pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitC
     let node = config.settings.node.node;
     match config.membership {
         Membership::First(first) => {
-            let FirstNodes { nodes, cluster, .. } = *first;
-            println!("{path}: valid; node {node} of {}, cluster {:016x}", nodes.len(), cluster.0);
+            let FirstNodes { nodes, founders, groups, .. } = *first;
+            // The first nodes of one cluster print the same number.
+            let (nodes, settings) = (nodes.len(), founders.derived(groups).0);
+            println!("{path}: valid; node {node} of {nodes}, cluster settings {settings:016x}");
         }
         Membership::Joining(joining) => {
             println!("{path}: valid; node {node}, joining through {}", joining.through);

@@ -3,7 +3,8 @@
 use super::cluster;
 use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
-use crate::base::{ClusterId, NodeId, SLOT_COUNT};
+use crate::base::NodeId;
+use crate::io::{Founders, InitialState};
 use crate::placement::{NodeInfo, ShardMap};
 
 /// How a node belongs to its cluster.
@@ -20,8 +21,8 @@ pub(crate) enum Membership {
 pub(crate) struct FirstNodes {
     /// All of them, sorted by id.
     pub(crate) nodes: Vec<NodeInfo>,
-    /// Which cluster it is: follows from name, nodes and groups.
-    pub(crate) cluster: ClusterId,
+    /// The hash of the cluster's name and these nodes.
+    pub(crate) founders: Founders,
     /// Raft groups.
     pub(crate) groups: u32,
     /// Nobody asked for that number: it follows from the CPUs of this machine.
@@ -56,19 +57,10 @@ impl FirstNodes {
             .iter()
             .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
             .collect();
-        let cluster = cluster::cluster_id(name, &named, groups);
+        let founders = Founders::new(name, &named);
         let shard_map =
             ShardMap::initial(nodes.clone(), groups).map_err(|error| error.to_string())?;
-        Ok(Self { nodes, cluster, groups, groups_follow_cpus: false, shard_map })
-    }
-
-    /// The cluster of this identity, if it has the same nodes and name, and only another number of groups.
-    pub(crate) fn with_groups_of(&self, cluster: ClusterId, name: &str) -> Option<Self> {
-        let named: Vec<(NodeId, &str)> =
-            self.nodes.iter().map(|node| (node.id, node.peer_address.as_str())).collect();
-        let groups = (1..=u32::from(SLOT_COUNT))
-            .find(|&groups| cluster::cluster_id(name, &named, groups) == cluster)?;
-        Self::new(self.nodes.clone(), false, name, groups).ok()
+        Ok(Self { nodes, founders, groups, groups_follow_cpus: false, shard_map })
     }
 }
 
@@ -148,7 +140,10 @@ fn first_nodes(
 
 /// A cluster that has started may have more nodes than it began with.
 fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<(), ConfigError> {
-    let is_new = || crate::io::identity_of(&settings.node.data_dir).is_none();
+    let is_new = || {
+        settings.initial_state != InitialState::Existing
+            && crate::io::identity_of(&settings.node.data_dir).is_none()
+    };
     match settings.node.policy.replicas {
         Some(replicas) if usize::from(replicas) > nodes && is_new() => {
             let cause = format!(

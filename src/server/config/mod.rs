@@ -33,9 +33,10 @@ use self::settings::{SETTINGS, Settings};
 use super::failure::Failure;
 use crate::base::ClusterId;
 use crate::client::Access;
-use crate::io::{KeptMap, NodeConfig, RespConfig, RespDoor, Security};
+use crate::io::{Founding, KeptMap, NodeConfig, RespConfig, RespDoor, Security, identity_of};
 use crate::placement::ShardMap;
 use crate::tls::NodeTls;
+use crate::wal::Superblock;
 
 /// A node's settings, checked.
 #[derive(Clone, Debug)]
@@ -110,7 +111,13 @@ impl Config {
         let data_dir = &self.settings.node.data_dir;
         self.node_in(match &self.membership {
             Membership::First(first) => {
-                let FirstNodes { cluster, groups, shard_map, .. } = *first.clone();
+                let FirstNodes { founders, groups, shard_map, .. } = *first.clone();
+                // `io` refuses a directory that does not fit, and finds out the cluster of an empty one.
+                let fits = |found: &Superblock| founders.groups_of(found.cluster).is_some();
+                let (cluster, groups) = match identity_of(data_dir).filter(fits) {
+                    Some(found) => (found.cluster, if found.groups == 0 { 0 } else { groups }),
+                    None => (founders.derived(groups), groups),
+                };
                 Home { cluster, groups, shard_map }
             }
             Membership::Joining(_) => {
@@ -166,7 +173,15 @@ impl Config {
             plain_doors: plain_doors.collect(),
             ..*resp
         });
-        Ok(NodeConfig { cluster, data_dir, shard_map, groups, resp, ..node.clone() })
+        let founding = match &self.membership {
+            Membership::First(first) => Some(Founding {
+                founders: first.founders,
+                groups: (!first.groups_follow_cpus).then_some(first.groups),
+                state: self.settings.initial_state,
+            }),
+            Membership::Joining(_) => None,
+        };
+        Ok(NodeConfig { cluster, founding, data_dir, shard_map, groups, resp, ..node.clone() })
     }
 }
 

@@ -13,7 +13,7 @@ use super::types::{
 use crate::base::SLOT_COUNT;
 use crate::base::limits::CORES_MAX;
 use crate::io::TlsMode::{self, Allow, Prefer, Require};
-use crate::io::{CommandId, CrossGroup, NodeConfig, RespConfig, Security};
+use crate::io::{CommandId, CrossGroup, InitialState, NodeConfig, RespConfig, Security};
 use crate::placement::NodeInfo;
 
 /// The values of all settings. A row writes straight into the struct that its user is given, where there is one.
@@ -31,6 +31,7 @@ pub(crate) struct Settings {
     pub(super) resp_advertised: Vec<String>,
     pub(super) resp_plain_advertised: Vec<String>,
     pub(super) initial_nodes: Vec<NodeInfo>,
+    pub(super) initial_state: InitialState,
     pub(super) join: Option<String>,
     pub(super) join_as: Option<(String, String)>,
     pub(crate) cluster_name: String,
@@ -279,6 +280,24 @@ pub static SETTINGS: &[Setting] = &[
         help: "The nodes of a new cluster, the same list on every node: \
                n1=host:7401/host:7400,n2=… (peer address, then client address, as others reach \
                them). Default: a single-node cluster",
+    },
+    Setting {
+        name: "cluster.initial_state",
+        flag: "initial-cluster-state",
+        placeholder: "STATE",
+        value: &Field(
+            Choice(&[
+                ("auto", InitialState::Auto),
+                ("new", InitialState::New),
+                ("existing", InitialState::Existing),
+            ]),
+            |it| &mut it.initial_state,
+        ),
+        default: "auto",
+        reloads: false,
+        help: "What a node with an empty data directory assumes. auto: it listens for former peers, and then \
+               founds a cluster. new: it does not listen. existing: it never founds one; set this once the \
+               cluster runs",
     },
     Setting {
         name: "cluster.join",

@@ -59,14 +59,14 @@ fn a_quota_bounds_the_cores_and_shares_the_cpus_unless_somebody_says_otherwise()
 fn a_lone_node_may_change_its_ports_and_a_cluster_has_one_identity() {
     let here = read(&[]).expect("valid");
     let there = read(&[("network.peer_addr", "127.0.0.1:9")]).expect("valid");
-    assert_eq!(first(&here).cluster, first(&there).cluster);
+    assert_eq!(first(&here).founders, first(&there).founders);
 
     let one = read(&[("cluster.initial_nodes", THREE)]).expect("valid");
     let two = read(&[("cluster.initial_nodes", THREE), ("node.id", "n2")]).expect("valid");
-    assert_eq!(first(&one).cluster, first(&two).cluster);
+    assert_eq!(first(&one).founders, first(&two).founders);
     assert_eq!(first(&one).shard_map, first(&two).shard_map);
     assert_eq!(first(&one).groups, 9);
-    assert_ne!(first(&one).cluster, first(&here).cluster);
+    assert_ne!(first(&one).founders, first(&here).founders);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn what_is_printed_means_the_same() {
         again.add_file(Path::new("printed"), &printed).expect("reads back");
         let reread = Config::read(&again, &machine()).expect("valid again");
         let strip = |text: String| text.replace(" # file printed", "");
-        assert_eq!(first(&reread).cluster, first(&config).cluster);
+        assert_eq!(first(&reread).founders, first(&config).founders);
         assert_eq!(reread.settings.node.memory, config.settings.node.memory);
         for line in strip(reread.to_toml(&again)).lines() {
             let value = line.split("  #").next().expect("one part");
@@ -239,7 +239,7 @@ fn an_empty_value_is_printed_where_it_overrides_a_default() {
         assert_eq!(reread.to_toml(&given), printed, "{}", setting.name);
     }
     let unnamed = read(&[("cluster.name", "")]).expect("valid");
-    assert_ne!(first(&unnamed).cluster, first(&read(&[]).expect("valid")).cluster);
+    assert_ne!(first(&unnamed).founders, first(&read(&[]).expect("valid")).founders);
 }
 
 /// A row that was copied, and still names the other's field, would overwrite that setting.

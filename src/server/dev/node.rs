@@ -50,7 +50,7 @@ impl Node {
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
         let mut command = Command::new(std::env::current_exe()?);
         command
-            .args(["start", "--config"])
+            .args(["start", "--initial-cluster-state=new", "--config"])
             .arg(&plan.config_path)
             .arg(format!("--{EXIT_WITH_PARENT}={}", std::process::id()))
             .stdin(Stdio::null())

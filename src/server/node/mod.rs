@@ -1,7 +1,6 @@
 //! The subcommands that take a node's settings: they run the node, check its machine, or repair its data.
 
 pub(crate) mod check;
-mod first_contact;
 mod joining;
 mod logging;
 pub(crate) mod recover_password;

@@ -1,14 +1,15 @@
 //! `sunstar start`: one node, until a signal ends it.
 
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{self, ExitCode};
 
 use clap::{Arg, ArgMatches, Command};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 
 use super::reloading::Running;
-use super::{first_contact, joining, logging};
-use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader};
+use super::{joining, logging};
+use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
@@ -67,12 +68,11 @@ pub(crate) fn run(
         Err(error) => tracing::error!(error, "SIGHUP: the settings stay as they were"),
     })
     .map_err(Failure::failed)?;
-    let config = &first_contact::agreed(&config)?;
     let node = match &config.membership {
         Membership::First(_) => config.node_config()?,
-        Membership::Joining(joining) => joining::join(config, joining)?,
+        Membership::Joining(joining) => joining::join(&config, joining)?,
     };
-    io::run_skipping(
+    let ended = io::run_skipping(
         NodeConfig {
             security,
             reloader,
@@ -81,9 +81,22 @@ pub(crate) fn run(
             ..node
         },
         &config.settings.skip_commands,
-    )
-    .map_err(Failure::failed)?;
-    Ok(ExitCode::SUCCESS)
+    );
+    match ended {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(error @ RunError::StartOver) => {
+            Err(Failure::failed(format!("{error}: {}", start_again())))
+        }
+        Err(error) => Err(Failure::failed(error)),
+    }
+}
+
+/// Replaces this process by a new start with the same arguments. Returns only if that fails.
+fn start_again() -> std::io::Error {
+    match std::env::current_exe() {
+        Ok(program) => process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
 }
 
 /// Has the kernel send SIGTERM when the parent dies.

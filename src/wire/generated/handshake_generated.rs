@@ -540,6 +540,7 @@ impl<'a> PeerHello<'a> {
   pub const VT_WANTED_NODE: ::flatbuffers::VOffsetT = 18;
   pub const VT_PURPOSE: ::flatbuffers::VOffsetT = 20;
   pub const VT_EPOCH: ::flatbuffers::VOffsetT = 22;
+  pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 24;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -548,7 +549,7 @@ impl<'a> PeerHello<'a> {
   #[allow(unused_mut)]
   pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
     _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-    args: &'args PeerHelloArgs
+    args: &'args PeerHelloArgs<'args>
   ) -> ::flatbuffers::WIPOffset<PeerHello<'bldr>> {
     let mut builder = PeerHelloBuilder::new(_fbb);
     builder.add_epoch(args.epoch);
@@ -556,6 +557,7 @@ impl<'a> PeerHello<'a> {
     builder.add_incarnation(args.incarnation);
     builder.add_node(args.node);
     builder.add_cluster(args.cluster);
+    if let Some(x) = args.address { builder.add_address(x); }
     builder.add_protocol(args.protocol);
     builder.add_smp(args.smp);
     builder.add_wanted_core(args.wanted_core);
@@ -635,6 +637,13 @@ impl<'a> PeerHello<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(PeerHello::VT_EPOCH, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn address(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(PeerHello::VT_ADDRESS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerHello<'_> {
@@ -653,11 +662,12 @@ impl ::flatbuffers::Verifiable for PeerHello<'_> {
      .visit_field::<u64>("wanted_node", Self::VT_WANTED_NODE, false)?
      .visit_field::<u8>("purpose", Self::VT_PURPOSE, false)?
      .visit_field::<u64>("epoch", Self::VT_EPOCH, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("address", Self::VT_ADDRESS, false)?
      .finish();
     Ok(())
   }
 }
-pub struct PeerHelloArgs {
+pub struct PeerHelloArgs<'a> {
     pub protocol: u32,
     pub cluster: u64,
     pub node: u64,
@@ -668,8 +678,9 @@ pub struct PeerHelloArgs {
     pub wanted_node: u64,
     pub purpose: u8,
     pub epoch: u64,
+    pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
-impl<'a> Default for PeerHelloArgs {
+impl<'a> Default for PeerHelloArgs<'a> {
   #[inline]
   fn default() -> Self {
     PeerHelloArgs {
@@ -683,6 +694,7 @@ impl<'a> Default for PeerHelloArgs {
       wanted_node: 0,
       purpose: 0,
       epoch: 0,
+      address: None,
     }
   }
 }
@@ -733,6 +745,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerHelloBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(PeerHello::VT_EPOCH, epoch, 0);
   }
   #[inline]
+  pub fn add_address(&mut self, address: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerHello::VT_ADDRESS, address);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerHelloBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerHelloBuilder {
@@ -760,6 +776,7 @@ impl ::core::fmt::Debug for PeerHello<'_> {
       ds.field("wanted_node", &self.wanted_node());
       ds.field("purpose", &self.purpose());
       ds.field("epoch", &self.epoch());
+      ds.field("address", &self.address());
       ds.finish()
   }
 }
@@ -789,6 +806,7 @@ impl<'a> PeerHelloReply<'a> {
   pub const VT_EPOCH: ::flatbuffers::VOffsetT = 18;
   pub const VT_RESP_ADDRESS: ::flatbuffers::VOffsetT = 20;
   pub const VT_PLAIN_ADDRESS: ::flatbuffers::VOffsetT = 22;
+  pub const VT_HAS_MET: ::flatbuffers::VOffsetT = 24;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -810,6 +828,7 @@ impl<'a> PeerHelloReply<'a> {
     if let Some(x) = args.refusal { builder.add_refusal(x); }
     builder.add_protocol(args.protocol);
     builder.add_smp(args.smp);
+    builder.add_has_met(args.has_met);
     builder.finish()
   }
 
@@ -884,6 +903,13 @@ impl<'a> PeerHelloReply<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(PeerHelloReply::VT_PLAIN_ADDRESS, None)}
   }
+  #[inline]
+  pub fn has_met(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(PeerHelloReply::VT_HAS_MET, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
@@ -902,6 +928,7 @@ impl ::flatbuffers::Verifiable for PeerHelloReply<'_> {
      .visit_field::<u64>("epoch", Self::VT_EPOCH, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("resp_address", Self::VT_RESP_ADDRESS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("plain_address", Self::VT_PLAIN_ADDRESS, false)?
+     .visit_field::<bool>("has_met", Self::VT_HAS_MET, false)?
      .finish();
     Ok(())
   }
@@ -917,6 +944,7 @@ pub struct PeerHelloReplyArgs<'a> {
     pub epoch: u64,
     pub resp_address: Option<::flatbuffers::WIPOffset<&'a str>>,
     pub plain_address: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub has_met: bool,
 }
 impl<'a> Default for PeerHelloReplyArgs<'a> {
   #[inline]
@@ -932,6 +960,7 @@ impl<'a> Default for PeerHelloReplyArgs<'a> {
       epoch: 0,
       resp_address: None,
       plain_address: None,
+      has_met: false,
     }
   }
 }
@@ -982,6 +1011,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PeerHelloReplyBuilder<'a, 'b,
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(PeerHelloReply::VT_PLAIN_ADDRESS, plain_address);
   }
   #[inline]
+  pub fn add_has_met(&mut self, has_met: bool) {
+    self.fbb_.push_slot::<bool>(PeerHelloReply::VT_HAS_MET, has_met, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PeerHelloReplyBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     PeerHelloReplyBuilder {
@@ -1009,6 +1042,7 @@ impl ::core::fmt::Debug for PeerHelloReply<'_> {
       ds.field("epoch", &self.epoch());
       ds.field("resp_address", &self.resp_address());
       ds.field("plain_address", &self.plain_address());
+      ds.field("has_met", &self.has_met());
       ds.finish()
   }
 }

@@ -21,6 +21,7 @@ fn hellos_arrive_as_they_were_sent() {
             wanted_node: NodeId(random.u64(..)),
             purpose: if random.bool() { PeerPurpose::Link } else { PeerPurpose::Detector },
             epoch: random.u64(..),
+            address: random.bool().then(|| "host:7401".to_owned()),
         };
         let buffer = encoded(|out| hello.encode(out));
         assert_eq!(PeerHello::parse(&sole_frame(&buffer)), Ok(hello.clone()));
@@ -38,6 +39,7 @@ fn hellos_arrive_as_they_were_sent() {
             map,
             resp_address: Some("host:6379".to_owned()),
             plain_address: Some("host:6380".to_owned()),
+            has_met: random.bool(),
         };
         let buffer = encoded(|out| reply.encode(out));
         assert_eq!(PeerHelloReply::parse(&sole_frame(&buffer)), Ok(reply.clone()));
@@ -108,6 +110,7 @@ fn the_bytes_are_those_written_down() {
         wanted_node: NodeId(7),
         purpose: PeerPurpose::Detector,
         epoch: 6,
+        address: None,
     };
     let map = Some((7, vec![1, 2, 3]));
     let to_peer = PeerHelloReply {
@@ -120,6 +123,7 @@ fn the_bytes_are_those_written_down() {
         map,
         resp_address: None,
         plain_address: None,
+        has_met: false,
     };
     let replaced = vec![Replaced { node: NodeId(3), incarnation, generation: 1 }];
     let ping = Ping { number: 9, replaced, ..Ping::default() };

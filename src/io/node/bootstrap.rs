@@ -1,0 +1,200 @@
+//! Drives [`Bootstrap`] on the peer port, before the data directory is formatted and the cores run.
+//!
+//! Each call and each inquiry has a thread of its own, which blocks for at most [`ANSWER_TIME`] at a time.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream, ToSocketAddrs};
+use std::sync::mpsc::{Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
+use sunstar_base::{AlignedBuf, NodeId};
+use sunstar_peering::{Bootstrap, Founding, InitialState, Origin};
+use sunstar_placement::ShardMap;
+use sunstar_reactor::map_bytes::decode_map;
+use sunstar_tls::{HANDSHAKE_BYTE, Stream};
+use sunstar_wire::WireError;
+use sunstar_wire::frame::{Frame, Scan, scan};
+use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
+
+use super::error::RunError;
+use crate::admin::Starting;
+use crate::config::NodeConfig;
+use crate::data_dir::{KeptMap, LockedDir, random};
+use crate::security::{Port, Security};
+use crate::system::{Clock, threads};
+
+/// How often the peer port is looked at.
+const TICK: Duration = Duration::from_millis(10);
+/// How long another node may take to accept a connection, or to send the next bytes.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The most calls that are read at once. Further ones wait in the listener's queue.
+const CALLS_MAX: usize = 64;
+
+enum Event {
+    Called(PeerHello),
+    Answered(NodeId, Result<PeerHelloReply, String>),
+}
+
+/// How the node is to find its cluster, unless its data directory says all that it needs.
+///
+/// # Errors
+/// If the kept map cannot be read.
+pub(super) fn wanted(
+    config: &NodeConfig,
+    directory: &LockedDir,
+) -> Result<Option<Founding>, RunError> {
+    let Some(founding) = config.founding else { return Ok(None) };
+    if !directory.is_formatted() {
+        return Ok(Some(founding));
+    }
+    // A first node that has returned on a new disk knows its peers only by the kept map.
+    let lacks_map = config.groups == 0 && KeptMap::read(&config.data_dir)?.is_none();
+    Ok(lacks_map.then_some(Founding { state: InitialState::Existing, ..founding }))
+}
+
+/// Waits until the node knows its cluster, and returns `config` with that cluster's identity, groups and map.
+///
+/// # Errors
+/// If the cluster does not fit the settings, or the system refuses a thread.
+pub(super) fn run(
+    mut config: NodeConfig,
+    founding: Founding,
+    peer_port: &TcpListener,
+    (starting, clock): (&Starting, Clock),
+) -> Result<NodeConfig, RunError> {
+    let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
+    let mut bootstrap =
+        Bootstrap::new(clock.now(), config.node, listed, founding, config.election_timeout);
+    let ((report, events), mut calls) = (channel(), Vec::new());
+    tracing::info!(node = %config.node, "the data directory names no cluster: looking for one");
+    loop {
+        if let Some(security) = config.reloader.poll() {
+            config.security = security;
+        }
+        accept_calls(peer_port, &config.security, &report, &mut calls)?;
+        for (address, inquiry) in bootstrap.tick(clock.now()) {
+            let (security, report) = (config.security.clone(), report.clone());
+            threads::spawn("inquiry", move || {
+                let reply = inquire(&address, &inquiry, &security);
+                let reply = reply.map_err(|error| format!("{address}: {error}"));
+                _ = report.send(Event::Answered(inquiry.wanted_node, reply));
+            })?;
+        }
+        for event in events.recv_timeout(TICK).into_iter().chain(events.try_iter()) {
+            match event {
+                Event::Called(hello) => bootstrap.called(clock.now(), hello),
+                Event::Answered(node, reply) => bootstrap.answered(clock.now(), node, reply),
+            }
+        }
+        if let Some(origin) = bootstrap.origin()? {
+            return with_origin(config, founding, origin);
+        }
+        starting.seeks_cluster(bootstrap.obstacle());
+    }
+}
+
+fn with_origin(
+    config: NodeConfig,
+    founding: Founding,
+    origin: Origin,
+) -> Result<NodeConfig, RunError> {
+    let (cluster, groups, shard_map) = match origin {
+        Origin::Founder if config.version_max.has_identity() => {
+            let random = u32::try_from(random()? >> 32).expect("half of the bits");
+            (founding.founders.drawn(config.groups, random), config.groups, config.shard_map)
+        }
+        // An older release must be able to take this node's place.
+        Origin::Founder => {
+            (founding.founders.derived(config.groups), config.groups, config.shard_map)
+        }
+        Origin::FirstStart(cluster, groups) => {
+            let map =
+                ShardMap::initial(config.shard_map.nodes, groups).map_err(io::Error::other)?;
+            // A directory that is marked as a later one stays so.
+            (cluster, if config.groups == 0 { 0 } else { groups }, map)
+        }
+        Origin::Member(cluster, map) => {
+            let node = config.node;
+            tracing::warn!(
+                "the cluster knows {node} by another data directory. If that one is lost, let this one in with \
+                 `sunstar ctl member replace {node}`, or wait for --replace-after"
+            );
+            (cluster, 0, decode_map(&map).map_err(io::Error::other)?)
+        }
+    };
+    Ok(NodeConfig { cluster, groups, shard_map, ..config })
+}
+
+fn accept_calls(
+    peer_port: &TcpListener,
+    security: &Security,
+    report: &Sender<Event>,
+    calls: &mut Vec<JoinHandle<()>>,
+) -> io::Result<()> {
+    calls.retain(|call| !call.is_finished());
+    while calls.len() < CALLS_MAX
+        && let Ok((stream, address)) = peer_port.accept()
+    {
+        let (security, report) = (security.clone(), report.clone());
+        calls.push(threads::spawn("call", move || match read_call(stream, &security) {
+            Ok(hello) => _ = report.send(Event::Called(hello)),
+            Err(error) => tracing::debug!(%address, %error, "peer connection closed"),
+        })?);
+    }
+    Ok(())
+}
+
+fn read_call(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
+    limit_waits(&stream)?;
+    let mut first = [0];
+    stream.peek(&mut first)?;
+    let stream: Box<dyn Stream> = match &security.tls {
+        Some(tls) if first == [HANDSHAKE_BYTE] => tls.accept_node().over(stream),
+        _ if security.accepts_plain(Port::Peer) => Box::new(stream),
+        _ => return Err(ErrorKind::PermissionDenied.into()),
+    };
+    read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)
+}
+
+fn inquire(address: &str, inquiry: &PeerHello, security: &Security) -> io::Result<PeerHelloReply> {
+    let mut connected = Err(ErrorKind::NotFound.into());
+    for candidate in address.to_socket_addrs()? {
+        connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, ANSWER_TIME));
+    }
+    let stream = connected?;
+    limit_waits(&stream)?;
+    let mut stream: Box<dyn Stream> = match security.outgoing() {
+        Some(tls) => tls.connect(address)?.over(stream),
+        None => Box::new(stream),
+    };
+    let mut bytes = Vec::new();
+    inquiry.encode(&mut bytes);
+    stream.write_all(&bytes)?;
+    stream.flush()?;
+    read_frame(stream, PEER_FRAME_BODY_MAX, PeerHelloReply::parse)
+}
+
+fn limit_waits(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(ANSWER_TIME))?;
+    stream.set_write_timeout(Some(ANSWER_TIME))
+}
+
+fn read_frame<T>(
+    mut stream: impl Read,
+    body_max: usize,
+    parse: impl Fn(&Frame<'_>) -> Result<T, WireError>,
+) -> io::Result<T> {
+    let (mut received, mut bytes) = (AlignedBuf::new(), [0; 4_096]);
+    loop {
+        if let Scan::Frame(frame) = scan(&received, body_max).map_err(io::Error::other)? {
+            return parse(&frame).map_err(io::Error::other);
+        }
+        match stream.read(&mut bytes)? {
+            0 => return Err(io::Error::other("it does not know its cluster yet")),
+            count => received.extend_from_slice(&bytes[..count]),
+        }
+    }
+}

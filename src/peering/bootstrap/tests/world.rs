@@ -1,0 +1,422 @@
+//! Five nodes, of which one or three found a cluster and later lose their disks, amid kills, pauses and partitions.
+//!
+//! Each runs the real [`Bootstrap`] and [`Peering`]. The test acts on their decisions as `io` does.
+
+use std::rc::Rc;
+
+use fastrand::Rng;
+use sunstar_base::{AlignedBuf, CoreId, Incarnation, WallTime};
+use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_wire::frame::trusted_frames;
+
+use super::*;
+use crate::registry::tests::Disk;
+use crate::{Incarnations, Output, Peering, Settings};
+
+const NODES: usize = 5;
+const STEP: Micros = Micros::from_millis(20);
+/// A failure detector calls at least this often.
+const BETWEEN_CALLS: Micros = Micros::from_millis(2_100);
+
+#[derive(Default)]
+enum Process {
+    #[default]
+    Down,
+    Seeking(Bootstrap),
+    Running(Box<Peering<u32>>),
+}
+
+struct Directory {
+    cluster: ClusterId,
+    incarnation: Incarnation,
+    /// Formatted for a first start, so its node begins the first groups.
+    is_founder: bool,
+    /// The cluster with the data was founded on it.
+    is_original: bool,
+    /// Formatted by the process that runs.
+    is_new: bool,
+    has_rival: bool,
+    peers: Disk,
+}
+
+#[derive(Default)]
+struct Machine {
+    process: Process,
+    directory: Option<Directory>,
+    is_paused: bool,
+    is_cut_off: bool,
+    /// For how long the process has run within reach of a node that has joined the first cluster.
+    reachable_for: Micros,
+    /// At some moment the process was out of such reach.
+    was_out_of_reach: bool,
+}
+
+struct World {
+    random: Rng,
+    now: Time,
+    machines: [Machine; NODES],
+    founders: usize,
+    state: InitialState,
+    /// The cluster that has the data, once all nodes are in it.
+    first: Option<ClusterId>,
+    /// The two ends of each connection, by its number.
+    sockets: Vec<[usize; 2]>,
+    /// How often a node returned, founded a second cluster, started over, and stopped for a rival.
+    seen: [usize; 4],
+}
+
+fn id(at: usize) -> NodeId {
+    NodeId(at as u64 + 1)
+}
+
+fn position(address: &str) -> usize {
+    address[1..].parse::<usize>().unwrap() - 1
+}
+
+fn map(nodes: usize) -> Rc<ShardMap> {
+    let info = |at| NodeInfo {
+        id: id(at),
+        client_address: format!("c{at}"),
+        peer_address: id(at).to_string(),
+    };
+    Rc::new(ShardMap::initial((0..nodes).map(info).collect(), 1).unwrap())
+}
+
+impl World {
+    fn hash(&self) -> Founders {
+        founders(self.founders as u64)
+    }
+
+    fn start(&mut self, at: usize) {
+        let (hash, count) = (self.hash(), self.founders);
+        let machine = &mut self.machines[at];
+        (machine.reachable_for, machine.was_out_of_reach) = (Micros(0), false);
+        machine.process = match &machine.directory {
+            None => Process::Seeking(blank(id(at), count as u64, self.state, self.now)),
+            Some(directory) if directory.has_rival => Process::Down,
+            Some(directory) => {
+                let settings = Settings {
+                    cluster: directory.cluster,
+                    founders: directory.is_founder.then_some(hash),
+                    node: id(at),
+                    incarnation: directory.incarnation,
+                    core: CoreId(0),
+                    smp: 1,
+                    election_timeout: SECOND,
+                    resp_address: None,
+                    plain_address: None,
+                    encode_map: |_| vec![7],
+                };
+                let nodes = if self.first == Some(directory.cluster) { NODES } else { count };
+                let met = Incarnations::parse(&directory.peers.text).unwrap();
+                Process::Running(Box::new(Peering::new(settings, map(nodes), met)))
+            }
+        };
+    }
+
+    fn kill(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        (machine.process, machine.is_paused) = (Process::Down, false);
+        if let Some(directory) = &mut machine.directory {
+            directory.is_new = false;
+        }
+    }
+
+    fn format(&mut self, at: usize, cluster: ClusterId, is_founder: bool) {
+        let (incarnation, peers) = (Incarnation(self.random.u64(1..)), Disk::default());
+        self.machines[at].directory = Some(Directory {
+            cluster,
+            incarnation,
+            is_founder,
+            is_original: self.first.is_none(),
+            is_new: true,
+            has_rival: false,
+            peers,
+        });
+        self.start(at);
+    }
+
+    fn is_connected(&self, ends: [usize; 2]) -> bool {
+        let is_there =
+            |it: &Machine| !it.is_paused && !it.is_cut_off && !matches!(it.process, Process::Down);
+        ends.iter().all(|&at| is_there(&self.machines[at]))
+    }
+
+    fn run(&mut self, millis: u64) {
+        for _ in 0..Micros::from_millis(millis).0 / STEP.0 {
+            self.now = self.now + STEP;
+            for at in 0..NODES {
+                if !self.machines[at].is_paused {
+                    self.tick(at);
+                }
+            }
+            while let Some((at, output)) =
+                (0..NODES).find_map(|at| Some((at, self.peering(at)?.poll()?)))
+            {
+                self.perform(at, output);
+            }
+            self.check();
+        }
+    }
+
+    fn peering(&mut self, at: usize) -> Option<&mut Peering<u32>> {
+        match &mut self.machines[at].process {
+            Process::Running(peering) => Some(peering),
+            _ => None,
+        }
+    }
+
+    fn tick(&mut self, at: usize) {
+        let now = self.now;
+        let inquiries = match &mut self.machines[at].process {
+            Process::Down => return,
+            Process::Running(peering) => return peering.tick(now),
+            Process::Seeking(bootstrap) => bootstrap.tick(now),
+        };
+        let ask = |(address, hello): (String, PeerHello)| {
+            (hello.wanted_node, self.inquire([at, position(&address)], &hello))
+        };
+        let replies: Vec<_> = inquiries.into_iter().map(ask).collect();
+        let Process::Seeking(bootstrap) = &mut self.machines[at].process else { unreachable!() };
+        for (node, reply) in replies {
+            bootstrap.answered(now, node, reply.ok_or_else(String::new));
+        }
+        match bootstrap.origin().unwrap() {
+            None => {}
+            Some(Origin::Founder) => {
+                if self.first.is_some() {
+                    assert!(
+                        self.machines[at].was_out_of_reach,
+                        "it founds within reach of its cluster"
+                    );
+                    assert_eq!(self.state, InitialState::Auto, "founding is forbidden");
+                    self.seen[1] += 1;
+                }
+                let cluster = self.hash().drawn(1, self.random.u32(..));
+                self.format(at, cluster, true);
+            }
+            Some(Origin::FirstStart(cluster, _)) => self.format(at, cluster, true),
+            Some(Origin::Member(cluster, _)) => {
+                self.seen[0] += 1;
+                self.format(at, cluster, false);
+            }
+        }
+    }
+
+    fn inquire(&mut self, ends @ [_, to]: [usize; 2], hello: &PeerHello) -> Option<PeerHelloReply> {
+        self.peering(to)?;
+        let (socket, mut bytes) = (self.connect(ends)?, Vec::new());
+        hello.encode(&mut bytes);
+        self.deliver(to, socket, &bytes);
+        while let Some(output) = self.peering(to)?.poll() {
+            match output {
+                Output::Send(on, bytes) if on == socket => {
+                    let bytes = AlignedBuf::copy_of(&bytes);
+                    return PeerHelloReply::parse(&trusted_frames(&bytes).next()?).ok();
+                }
+                output => self.perform(to, output),
+            }
+        }
+        None
+    }
+
+    /// Opens a connection. Returns its number, unless nothing gets through.
+    fn connect(&mut self, ends @ [_, to]: [usize; 2]) -> Option<u32> {
+        let (now, socket) = (self.now, u32::try_from(self.sockets.len()).unwrap());
+        self.sockets.push(ends);
+        self.is_connected(ends).then_some(())?;
+        if let Some(peering) = self.peering(to) {
+            peering.accepted(now, socket);
+        }
+        Some(socket)
+    }
+
+    fn deliver(&mut self, to: usize, socket: u32, bytes: &[u8]) {
+        let (now, machine) = (self.now, &mut self.machines[to]);
+        for frame in trusted_frames(&AlignedBuf::copy_of(bytes)) {
+            match (&mut machine.process, &mut machine.directory, PeerHello::parse(&frame)) {
+                (Process::Running(peering), Some(directory), _) => {
+                    peering.frame((now, WallTime(now.0)), socket, &frame, &mut directory.peers);
+                }
+                (Process::Seeking(bootstrap), _, Ok(hello)) => bootstrap.called(now, hello),
+                _ => {}
+            }
+        }
+    }
+
+    fn perform(&mut self, from: usize, output: Output<u32>) {
+        let now = self.now;
+        let other_end = |socket: u32| {
+            let ends @ [one, other] = self.sockets[socket as usize];
+            self.is_connected(ends).then_some(one + other - from)
+        };
+        match output {
+            Output::Dial(dial, address) => {
+                let socket = u32::try_from(self.sockets.len()).unwrap();
+                // A call that does not get through is refused at once, or never answered.
+                let seems_open =
+                    self.connect([from, position(&address)]).is_some() || self.random.bool();
+                self.peering(from).unwrap().dialled(now, dial, seems_open.then_some(socket));
+            }
+            Output::Send(socket, bytes) if let Some(to) = other_end(socket) => {
+                self.deliver(to, socket, &bytes)
+            }
+            Output::Close(socket, _) if let Some(to) = other_end(socket) => {
+                if let Some(peering) = self.peering(to) {
+                    peering.closed(now, socket);
+                }
+            }
+            Output::Rival(rival) => {
+                let directory = self.machines[from].directory.as_mut().unwrap();
+                assert!(!directory.is_original, "the cluster with the data yields");
+                if rival.is_unformed && directory.is_new {
+                    assert!(
+                        self.founders > 1 && directory.peers.text.is_empty(),
+                        "it may have data"
+                    );
+                    self.machines[from].directory = None;
+                    self.seen[2] += 1;
+                } else {
+                    directory.has_rival = true;
+                    self.seen[3] += 1;
+                }
+                self.kill(from);
+                self.start(from);
+            }
+            _ => {}
+        }
+    }
+
+    fn check(&mut self) {
+        let Some(first) = self.first else { return };
+        for at in 0..self.founders {
+            let is_reachable = (self.founders..NODES).any(|joined| self.is_connected([at, joined]));
+            let machine = &mut self.machines[at];
+            machine.reachable_for =
+                Micros(if is_reachable { machine.reachable_for.0 + STEP.0 } else { 0 });
+            machine.was_out_of_reach |= !is_reachable;
+            let is_astray =
+                machine.directory.as_ref().is_some_and(|it| it.cluster != first && it.is_founder);
+            assert!(
+                !is_astray || machine.reachable_for <= BETWEEN_CALLS,
+                "a second cluster serves"
+            );
+        }
+        let begins_again = |it: &Machine| {
+            it.directory
+                .as_ref()
+                .is_some_and(|it| it.cluster == first && it.is_founder && !it.is_original)
+        };
+        assert!(
+            !self.machines[..self.founders].iter().all(begins_again),
+            "the first groups begin again"
+        );
+    }
+
+    /// The first nodes start in any order, and the others join them.
+    fn grow(&mut self) {
+        let mut order: Vec<usize> = (0..self.founders).collect();
+        self.random.shuffle(&mut order);
+        for at in order {
+            self.start(at);
+            let millis = self.random.u64(..3_000);
+            self.run(millis);
+        }
+        self.run(4_000);
+        let cluster = self.clusters()[0].expect("the first node has founded");
+        assert_eq!(self.clusters()[..self.founders], vec![Some(cluster); self.founders]);
+        assert_ne!(cluster, self.hash().derived(1));
+        self.first = Some(cluster);
+        for at in 0..self.founders {
+            let directory = self.machines[at].directory.as_ref().unwrap();
+            assert!(directory.is_founder, "a first start was taken for a lost disk");
+            self.start(at);
+        }
+        (self.founders..NODES).for_each(|at| self.format(at, cluster, false));
+        self.run(1_000);
+    }
+
+    fn clusters(&self) -> Vec<Option<ClusterId>> {
+        self.machines.iter().map(|it| Some(it.directory.as_ref()?.cluster)).collect()
+    }
+
+    fn harm(&mut self) {
+        let (at, founder) = (self.random.usize(..NODES), self.random.usize(..self.founders));
+        match self.random.u8(..8) {
+            0 => self.kill(at),
+            1 => self.machines[at].is_paused ^= true,
+            2 => self.machines[at].is_cut_off ^= true,
+            3 => {
+                let is_cut_off = self.random.bool();
+                self.machines[self.founders..].iter_mut().for_each(|it| it.is_cut_off = is_cut_off);
+            }
+            4 if let Some(directory) = &mut self.machines[at].directory => {
+                directory.peers.is_full ^= true
+            }
+            5 => self.wipe(founder),
+            6 => {
+                (0..self.founders).for_each(|at| self.kill(at));
+                (0..self.founders).for_each(|at| self.wipe(at));
+            }
+            _ if matches!(self.machines[at].process, Process::Down) => self.start(at),
+            _ => {}
+        }
+    }
+
+    fn wipe(&mut self, at: usize) {
+        self.kill(at);
+        self.machines[at].directory = None;
+        self.start(at);
+    }
+
+    /// Ends all faults. The operator empties the directories of the nodes that have stopped for a rival, or that have
+    /// returned to a second cluster.
+    fn heal(&mut self) {
+        for machine in &mut self.machines {
+            (machine.is_paused, machine.is_cut_off) = (false, false);
+        }
+        for _ in 0..3 {
+            for at in 0..NODES {
+                let is_astray = |it: &Directory| !it.is_founder && Some(it.cluster) != self.first;
+                if self.machines[at].directory.as_ref().is_some_and(is_astray) {
+                    self.wipe(at);
+                } else if matches!(self.machines[at].process, Process::Down) {
+                    self.machines[at].directory.take_if(|it| it.has_rival);
+                    self.start(at);
+                }
+            }
+            self.run(2_500);
+        }
+    }
+}
+
+#[test]
+fn a_wiped_founder_serves_nothing_of_its_own_while_its_cluster_can_reach_it() {
+    let mut seen = [0; 4];
+    for seed in 0..200 {
+        println!("seed {seed}");
+        let mut world = World {
+            random: Rng::with_seed(seed),
+            now: Time(0),
+            machines: Default::default(),
+            founders: if seed % 2 == 0 { 1 } else { 3 },
+            state: InitialState::Auto,
+            first: None,
+            sockets: Vec::new(),
+            seen,
+        };
+        world.grow();
+        if seed % 5 == 0 {
+            world.state = InitialState::Existing;
+        }
+        for _ in 0..20 {
+            world.harm();
+            let millis = world.random.u64(..3_000);
+            world.run(millis);
+        }
+        world.heal();
+        assert_eq!(world.clusters(), [world.first; NODES]);
+        seen = world.seen;
+    }
+    assert!(seen.iter().all(|&count| count >= 10), "a case is too rare: {seen:?}");
+}

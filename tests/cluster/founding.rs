@@ -1,0 +1,172 @@
+//! Founders that lose their disks: none founds a second cluster that serves.
+
+use sunstar::client::Options;
+use sunstar::client::blocking::Client;
+use sunstar_testbed::{Cluster, Ctl, Node, Shape, wait_for, wait_until};
+
+use crate::support::testbed;
+
+const EXISTING: (&str, &str) = ("initial-cluster-state", "existing");
+
+/// A cluster that began with `founders` nodes and has grown to `nodes`. It has one key.
+fn grown(founders: usize, nodes: u64, flags: &[&str]) -> Cluster {
+    let mut cluster = testbed().prepare(Shape { nodes: founders, smp: 1 });
+    cluster.pass(flags);
+    cluster.start_all();
+    for id in founders as u64 + 1..=nodes {
+        cluster.join(id, 1);
+    }
+    cluster.ctl().await_health();
+    client_of(&cluster.all()[0]).put(b"balance", b"100").expect("a write");
+    cluster
+}
+
+fn client_of(node: &Node) -> Client {
+    Client::connect(&[node.config().client.to_string()], Options::default()).expect("it serves")
+}
+
+fn assert_has_the_key(node: &Node) {
+    let found = client_of(node).get(b"balance").expect("a read").value;
+    assert_eq!(found.as_deref(), Some(&b"100"[..]));
+}
+
+fn identity(node: &Node) -> String {
+    let status = wait_for("the node runs", || {
+        node.status()?;
+        serde_json::from_str::<serde_json::Value>(&node.get("/status").1).ok()
+    });
+    status["cluster"].as_str().expect("a text").to_owned()
+}
+
+fn wipe(node: &mut Node) {
+    if node.is_started() {
+        node.kill();
+    }
+    std::fs::remove_dir_all(&node.config().data_dir).expect("it was there");
+}
+
+fn await_line(node: &Node, line: &str) {
+    wait_until(line, || node.log_since_start().contains(line));
+}
+
+/// Lets n1 in with its new directory, and checks that it is a full member again.
+fn replace_first(cluster: &Cluster) {
+    await_line(&cluster.all()[1], "was known as incarnation");
+    cluster.all()[1].ctl().done(&["member", "replace", "n1"]);
+    cluster.ctl().await_health();
+    assert_has_the_key(&cluster.all()[0]);
+}
+
+#[test]
+fn a_wiped_founder_returns_to_the_nodes_that_joined_it() {
+    // With the flag, the identity is the one that older releases gave their clusters.
+    for flags in [&[][..], &["--cluster-version-max=5"]] {
+        let mut cluster = grown(1, 3, flags);
+        wipe(cluster.node(0));
+        cluster.node(0).config_mut().listen_at_first_start();
+        cluster.node(0).start();
+        assert_eq!(identity(&cluster.all()[0]), identity(&cluster.all()[1]));
+        assert!(!cluster.all()[0].is_ready() && cluster.ctl().json(&["health"]).0 != 0);
+        assert_has_the_key(&cluster.all()[1]);
+        replace_first(&cluster);
+
+        // Its usual settings still do, also without the map.
+        cluster.node(0).kill();
+        std::fs::remove_file(cluster.node(0).config().data_dir.join("map")).expect("it was kept");
+        cluster.node(0).start();
+        cluster.ctl().await_health();
+    }
+}
+
+#[test]
+fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
+    let mut cluster = grown(1, 3, &[]);
+    let first = identity(&cluster.all()[0]);
+    cluster.all()[1..].iter().for_each(Node::pause);
+    wipe(cluster.node(0));
+    cluster.node(0).start();
+    cluster.node(0).await_ready();
+    assert_ne!(identity(&cluster.all()[0]), first);
+    cluster.all()[1..].iter().for_each(Node::resume);
+    assert_has_the_key(&cluster.all()[1]);
+    for _ in 0..2 {
+        assert_eq!(cluster.node(0).await_exit().code(), Some(1));
+        let log = cluster.all()[0].log_since_start();
+        assert!(log.contains("serves nothing") && log.contains(&first), "{log}");
+        cluster.node(0).start();
+    }
+    wipe(cluster.node(0));
+    cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
+    cluster.node(0).start();
+    replace_first(&cluster);
+}
+
+#[test]
+fn a_setting_forbids_founding() {
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    cluster.set(EXISTING.0, EXISTING.1);
+    let node = cluster.node(0);
+    node.start();
+    await_line(node, "--initial-cluster-state is `existing`");
+    let (code, why) = node.get("/readyz");
+    assert!(code == 503 && why.contains("Mount the data volume"), "{why}");
+    assert_eq!(node.get("/livez").0, 200);
+    assert!(node.terminate().success());
+    assert!(!node.config().data_dir.join("superblock").exists());
+}
+
+#[test]
+fn a_wiped_founder_that_starts_before_its_peers_starts_over() {
+    let mut cluster = grown(3, 3, &[]);
+    let first = identity(&cluster.all()[0]);
+    cluster.kill_all();
+    wipe(cluster.node(0));
+    cluster.node(0).start();
+    assert_ne!(identity(&cluster.all()[0]), first);
+    cluster.nodes()[1..].iter_mut().for_each(Node::start);
+    await_line(&cluster.all()[0], "the cluster knows n1 by another data directory");
+    replace_first(&cluster);
+}
+
+#[test]
+fn founders_that_are_all_wiped_begin_no_group_again() {
+    let mut cluster = grown(2, 3, &[]);
+    for node in &mut cluster.nodes()[..2] {
+        wipe(node);
+        node.config_mut().listen_at_first_start();
+    }
+    cluster.nodes()[..2].iter_mut().for_each(Node::start);
+    for node in &cluster.all()[..2] {
+        assert_eq!(identity(node), identity(&cluster.all()[2]));
+        let status = node.status().expect("it runs");
+        assert!(status.groups().is_empty() && !node.is_ready(), "{status:?}");
+    }
+}
+
+#[test]
+fn a_founder_whose_core_was_emptied_fetches_its_replicas() {
+    let mut cluster = grown(1, 3, &[]);
+    cluster.kill_all();
+    let core = cluster.node(0).config().data_dir.join("core-0");
+    std::fs::remove_dir_all(&core).and_then(|()| std::fs::create_dir(&core)).expect("it was there");
+    cluster.node(0).start();
+    let status = wait_for("it runs", || cluster.all()[0].status());
+    assert!(status.groups().is_empty(), "it begins its groups again: {status:?}");
+    cluster.nodes()[1..].iter_mut().for_each(Node::start);
+    cluster.ctl().await_health();
+    assert_has_the_key(&cluster.all()[0]);
+}
+
+#[test]
+fn ctl_tells_clusters_with_the_same_settings_apart() {
+    let [one, other] = [(); 2].map(|()| testbed().start(Shape { nodes: 1, smp: 1 }));
+    let admins = [&one, &other].map(|cluster| cluster.all()[0].config().admin);
+    let ctl = Ctl::new(&one.all()[0].config().program, admins);
+    for command in ["health", "status"] {
+        let said = ctl.command(&[command]).output().expect("it runs");
+        assert!(
+            said.status.code() == Some(1) && format!("{said:?}").contains("different clusters"),
+            "{said:?}"
+        );
+    }
+}
