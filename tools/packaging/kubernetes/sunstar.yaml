@@ -103,6 +103,9 @@ spec:
                 set -- --join "sunstar.$POD_NAMESPACE.svc:7402" --join-as "$(addresses "$ordinal")"
               fi
               exec sunstar start --node-id "n$((ordinal + 1))" "$@"
+          # Create it once the cluster runs, so that pods with lost volumes found no other: see docs/install.md.
+          envFrom:
+            - configMapRef: {name: sunstar-founded, optional: true}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
