@@ -1,5 +1,6 @@
 //! The settings of one core's reactor, and what it starts from.
 
+use sunstar_base::limits::ENTRY_BYTES_MAX;
 use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Time, WallTime,
 };
@@ -64,6 +65,14 @@ impl ReactorConfig {
             segment_bytes: self.segment_bytes,
             seed: self.log_seed,
         }
+    }
+
+    /// Bytes that are gathered into one entry, at most. An entry must fit an empty segment, and simulated segments are
+    /// smaller than the bound in service.
+    #[inline]
+    pub(crate) fn entry_bytes_max(&self) -> usize {
+        usize::try_from(self.segment_bytes / 2)
+            .map_or(ENTRY_BYTES_MAX, |it| it.min(ENTRY_BYTES_MAX))
     }
 
     /// Whose log and snapshots these are.

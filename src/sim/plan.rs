@@ -230,8 +230,8 @@ fn lanes(seed: u64) -> u16 {
     [1, 1, 1, 1, 2, 3][fastrand::Rng::with_seed(seed ^ 0x006c_616e_6573).usize(0..6)]
 }
 
-/// Bytes of a log segment. A batch of the log may hold what a leader sends in one turn, and must fit into
-/// one: `io` refuses segments for which that is not certain, here it is as good as certain.
+/// Bytes of a log segment. Reactors gather at most half of that into an entry, so only a single frame of these clients
+/// has to fit.
 fn segment_bytes(random: &mut fastrand::Rng, habits: &Habits) -> u64 {
     let least = if habits.value_max > 1_000 { 2 << 20 } else { 256 << 10 };
     least << random.u32(0..3)

@@ -415,9 +415,14 @@ impl Log {
         header.encode(&mut bytes);
         let preamble = self.issue(bytes, &records, writes);
         assert_eq!(preamble, header.first_batch, "a segment's header names another batch");
+        assert!(
+            length <= self.room(),
+            "{length} bytes do not fit an empty segment of {} bytes, whose preamble has {} records",
+            self.config.segment_bytes,
+            records.len()
+        );
         records.clear();
         self.preamble = records;
-        assert!(length <= self.room(), "{length} bytes do not fit an empty segment");
         true
     }
 

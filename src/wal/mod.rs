@@ -99,7 +99,7 @@ pub const BLOCK: usize = 4096;
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes a segment should have at least in service: any entry that a frame from a peer can carry
-/// fits an empty segment beside its preamble. [`Log`] itself takes less, for tests.
+/// fits an empty segment beside the preamble of 100,000 groups, those that have left included. [`Log`] itself takes less, for tests.
 pub const SEGMENT_BYTES_MIN: u64 = 2 * PEER_FRAME_BODY_MAX as u64;
 
 /// One segment file of one core's log: `segment-<id>.log`; the number is the file's, not the order's.

@@ -1,7 +1,7 @@
 //! How segments of the log become free: by snapshots, or by writing again what little is needed of them.
 
 use sunstar::base::{GroupId, Index};
-use sunstar::wire::client::OperationKind;
+use sunstar::wire::client::{OperationKind, Outcome};
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -47,4 +47,23 @@ fn what_a_snapshot_says_shorter_is_not_written_again() {
     cluster.run_until(5_000, Cluster::is_settled_and_up);
     assert_eq!(rare.0.get(&mut cluster, &rare.1), Some(vec![7; 10]));
     cluster.assert_replicas_agree();
+}
+
+/// A leader that was elected while its clients sent their frames again meets as many in one turn.
+#[test]
+fn the_frames_of_one_turn_may_exceed_a_segment() {
+    let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, 1);
+    cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some() && cluster.is_settled());
+    let (mut client, key) = (Client::open(&mut cluster, 1, BUSY), key_of(&cluster, BUSY, "k"));
+    let (leader, value) = (cluster.leader(BUSY).expect("it has one"), vec![7; SEGMENT_BYTES / 5]);
+    client.sequence += 1;
+    let frame = client.frame(OperationKind::Put, &key, &value);
+    let copies: Vec<_> = (0..8).map(|_| client.send(&mut cluster, leader, &frame)).collect();
+    for connection in copies {
+        let reply = Client::answer(&mut cluster, connection, 2_000).expect("it is answered");
+        assert_eq!(reply.outcome, Outcome::Ok);
+    }
+    cluster.restart_all();
+    cluster.run_until(5_000, Cluster::is_settled_and_up);
+    assert_eq!(client.get(&mut cluster, &key), Some(value));
 }

@@ -69,7 +69,7 @@ pub(crate) fn forwarded_frame(
     } else if let Some(i) =
         admit_write(host, now, waiting, group, &frame, is_too_much(host, group, &frame))
     {
-        host.enqueue(i, |queue| queue.push_owned(&[waiting], bytes));
+        host.enqueue(i, |queue, max| queue.push_owned(&[waiting], bytes, max));
     }
 }
 
@@ -111,7 +111,7 @@ pub(super) fn route_write(
     too_much: bool,
 ) {
     if let Some(i) = admit_write(host, now, waiting, group, frame, too_much) {
-        host.enqueue(i, |queue| queue.push(waiting, frame.bytes));
+        host.enqueue(i, |queue, max| queue.push(waiting, frame.bytes, max));
     }
 }
 

@@ -33,7 +33,7 @@ impl Host {
         if !replica.has_to_propose() {
             self.queued.push(i);
         }
-        replica.orders.push_unawaited(frame);
+        replica.orders.push_unawaited(frame, self.core.config.entry_bytes_max());
         self.count(i);
     }
 
@@ -65,14 +65,15 @@ impl Host {
         if self.is_crowded(length) || replica.requests.queue.is_full(length) {
             return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
         }
-        self.enqueue(i, |queue| queue.push_owned(&draft.waiting, draft.payload));
+        self.enqueue(i, |queue, max| queue.push_owned(&draft.waiting, draft.payload, max));
     }
 
-    pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue)) {
+    /// `push` gets a replica's queue of commands, and the bytes that one entry may gather.
+    pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue, usize)) {
         if !self.replicas[i].has_to_propose() {
             self.queued.push(i);
         }
-        push(&mut self.replicas[i].requests.queue);
+        push(&mut self.replicas[i].requests.queue, self.core.config.entry_bytes_max());
         self.count(i);
     }
 }

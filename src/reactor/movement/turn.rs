@@ -207,7 +207,7 @@ impl Movement {
             room,
             disk_full,
             is_hurried,
-            piece_bytes: config.piece_bytes,
+            piece_bytes: config.piece_bytes.min(config.entry_bytes_max()),
             time,
             map_epoch,
             in_force,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::disk::{Disk, config};
 use crate::{
     BLOCK, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError, RecoveredGroup,
-    SegmentId, SnapshotMark, Transcript, TranscriptStep,
+    SEGMENT_BYTES_MIN, SegmentId, SnapshotMark, Transcript, TranscriptStep,
 };
 
 type Groups = BTreeMap<GroupId, RecoveredGroup>;
@@ -117,4 +118,22 @@ fn damage_anywhere_in_a_transcript_is_reported() {
     disk.files.pop_first();
     let error = disk.recover(&config).expect_err("a file is missing");
     assert!(matches!(error, LogError::Missing { .. }), "{error}");
+}
+
+#[test]
+fn the_longest_entry_fits_the_smallest_segment_beside_very_many_groups() {
+    let config = config(SEGMENT_BYTES_MIN / BLOCK as u64);
+    // A group that has left keeps its hard state, its retirement and its doubt in every preamble.
+    let left = groups().into_values().find(|found| found.retired).unwrap();
+    let mut groups: Groups = (0..100_000).map(|number| (GroupId(number), left.clone())).collect();
+    let entries = vec![entry(1, PEER_FRAME_BODY_MAX), entry(2, PEER_FRAME_BODY_MAX)];
+    groups.insert(GroupId(100_000), RecoveredGroup { entries, ..RecoveredGroup::default() });
+    let writes = Transcript::new(config, groups).filter_map(|step| match step {
+        TranscriptStep::Write(write) if write.bytes.len() > PEER_FRAME_BODY_MAX => Some(write),
+        _ => None,
+    });
+    let ends = writes.map(|write| (write.segment, write.offset + write.bytes.len() as u64));
+    let [first, second] = ends.collect::<Vec<_>>()[..] else { panic!("a batch for each entry") };
+    assert_ne!(first.0, second.0, "the second follows a preamble of all groups");
+    assert!((28_000_000..SEGMENT_BYTES_MIN).contains(&second.1), "{second:?}");
 }

@@ -13,7 +13,6 @@
 use std::collections::VecDeque;
 
 use sunstar_base::AlignedBuf;
-use sunstar_base::limits::ENTRY_BYTES_MAX;
 
 use crate::messages::requests::{Draft, Waiting};
 
@@ -92,16 +91,16 @@ impl Queue {
         self.bytes + length > QUEUE_BYTES_MAX
     }
 
-    /// Adds a frame to the newest draft, or to a new one if that would grow past the bound.
-    pub(crate) fn push(&mut self, waiting: Waiting, frame: &[u8]) {
-        self.push_unawaited(frame);
+    /// Adds a frame to the newest draft, or to a new one if that would grow past `entry_max` bytes.
+    pub(crate) fn push(&mut self, waiting: Waiting, frame: &[u8], entry_max: usize) {
+        self.push_unawaited(frame, entry_max);
         let parts = self.drafts.back_mut().expect("pushed to just now");
         parts.draft.waiting.push(waiting);
     }
 
     /// Adds a frame whose fate nobody awaits. Either all of a queue's are awaited or none.
-    pub(crate) fn push_unawaited(&mut self, frame: &[u8]) {
-        let parts = self.make_room(frame.len());
+    pub(crate) fn push_unawaited(&mut self, frame: &[u8], entry_max: usize) {
+        let parts = self.make_room(frame.len(), entry_max);
         if parts.appends(frame.len()) {
             parts.draft.payload.extend_from_slice(frame);
         } else {
@@ -110,8 +109,8 @@ impl Queue {
     }
 
     /// Adds frames in a buffer of their own: another core's frame, or another queue's draft.
-    pub(crate) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf) {
-        let parts = self.make_room(frames.len());
+    pub(crate) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf, entry_max: usize) {
+        let parts = self.make_room(frames.len(), entry_max);
         if parts.appends(frames.len()) {
             parts.draft.payload.extend_from_slice(&frames);
         } else {
@@ -128,8 +127,8 @@ impl Queue {
     }
 
     /// The draft that takes `length` bytes more, which are counted.
-    fn make_room(&mut self, length: usize) -> &mut Parts {
-        if self.drafts.back().is_none_or(|last| last.bytes + length > ENTRY_BYTES_MAX) {
+    fn make_room(&mut self, length: usize, entry_max: usize) -> &mut Parts {
+        if self.drafts.back().is_none_or(|last| last.bytes + length > entry_max) {
             self.drafts.push_back(Parts::default());
         }
         let parts = self.drafts.back_mut().expect("pushed above if there was none");
@@ -144,6 +143,7 @@ mod tests {
     use sunstar_base::Bytes;
 
     use sunstar_base::ConnectionId;
+    use sunstar_base::limits::ENTRY_BYTES_MAX;
 
     use super::*;
     use crate::messages::requests::Origin;
@@ -156,7 +156,7 @@ mod tests {
     fn a_large_frame_from_another_core_becomes_the_entry_without_a_copy() {
         let (mut queue, frame) = (Queue::default(), payload_of(&[1; 16 << 10]));
         let address = frame.as_ptr();
-        queue.push_owned(&[waiting(1)], frame);
+        queue.push_owned(&[waiting(1)], frame, ENTRY_BYTES_MAX);
         let mut payload = queue.pop().expect("a draft").payload;
         payload.extend_from_slice(&[2; ALLOWANCE_BYTES]);
         assert_eq!(Bytes::from(payload).as_ptr(), address);
@@ -170,9 +170,9 @@ mod tests {
         let mut queue = Queue::default();
         for (request, frame) in (0..).zip(&frames) {
             if request % 2 == 0 {
-                queue.push(waiting(request), frame);
+                queue.push(waiting(request), frame, ENTRY_BYTES_MAX);
             } else {
-                queue.push_owned(&[waiting(request)], payload_of(frame));
+                queue.push_owned(&[waiting(request)], payload_of(frame), ENTRY_BYTES_MAX);
             }
         }
         for range in [0..6, 6..8, 8..9] {
