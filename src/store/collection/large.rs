@@ -21,8 +21,8 @@ use sunstar_rdb::StreamId;
 
 use super::deadlines::UNINDEXED_MAX;
 use super::element::{Element, Kind};
-use super::trail::{Trail, Trailing};
-use super::{deadlines, score};
+use super::trail::Step;
+use super::{deadlines, score, trail};
 use crate::allocation::STEP_MAX;
 use crate::encoding::content_hash;
 use crate::tree::{Item, Key, LazyFree, Leaf, New, Node, Tree, Unfinished, hash_of_name};
@@ -72,6 +72,18 @@ pub(crate) enum Held<'a> {
     Shared(&'a Large),
     InPlace(&'a mut Large),
     Owned(Box<Large>),
+}
+
+pub(crate) type Trail = trail::Trail<Large>;
+
+/// The trail that a collection leaves, if one is wanted. A clone of the collection leaves none.
+#[derive(Default)]
+struct Trailing(Option<Box<Trail>>);
+
+impl Clone for Trailing {
+    fn clone(&self) -> Self {
+        Self(None)
+    }
 }
 
 /// Sums over `items`.
@@ -171,7 +183,24 @@ impl Large {
         self.trailing.0.take()
     }
 
-    pub(super) fn charge_change(&self, size: usize) {
+    /// Takes back the steps of a trail, whose last one has left it as it is. Items that an earlier trail has
+    /// [copied](trail::Copied) are right again only once that trail is undone too.
+    pub(crate) fn undo(&mut self, trail: Trail) {
+        for step in trail.into_steps() {
+            match step {
+                Step::Added { order, name } => _ = self.remove((order, &name)),
+                Step::Dropped { order, name_size, bytes } => {
+                    let (name, value) = bytes.split_at(name_size);
+                    self.put(Item { order, name, value });
+                }
+                // Undoing a waiter's command counts towards the work of its call, and released entries replay by that count.
+                Step::Repeated { size } => self.charge_change(size),
+                Step::Rebuilt(old) => *self = *old,
+            }
+        }
+    }
+
+    fn charge_change(&self, size: usize) {
         let work = if self.grows_at_ends() { CHANGE_WORK / 4 } else { CHANGE_WORK * self.trees() };
         meter::charge_bytes(work, 2 * size);
     }
@@ -260,7 +289,8 @@ impl Large {
         kept.lazy_free = self.lazy_free.clone();
         let mut old = std::mem::replace(self, kept);
         if let Some(mut trail) = old.take_trail() {
-            trail.rebuilt(old, self);
+            let old_cost = old.cost();
+            trail.rebuilt((old, old_cost), self.cost());
             self.trailing.0 = Some(trail);
         }
     }

@@ -23,12 +23,12 @@ mod validation;
 mod value;
 
 pub use self::element::{Element, Kind};
-pub(crate) use self::large::{Held, Large};
+pub(crate) use self::large::{Held, Large, Trail};
 pub use self::parts::{Form, Progress};
 pub(crate) use self::parts::{PART_MAX, hash_of_string, hash_under, part_of_string};
 pub use self::stream::{Consumer, ConsumerId, Counters, Delivery, Group, Header, Update};
 pub use self::timed::Field;
-pub(crate) use self::trail::{Copied, Trail};
+pub(crate) use self::trail::Copied;
 pub use self::value::Collection;
 pub(crate) use self::value::Storage;
 

@@ -9,7 +9,6 @@
 use sunstar_base::collections::Set;
 use sunstar_meter as meter;
 
-use super::large::Large;
 use crate::tree::Item;
 
 /// What a step costs besides an item's bytes, about.
@@ -21,10 +20,9 @@ const SEARCHED_FROM: u64 = 1 << 20;
 /// A copy of an item up to this size takes no more memory than remembering its key.
 const SMALL_ITEM_BYTES: usize = 128;
 
-/// The steps of one command.
-#[derive(Default)]
-pub(crate) struct Trail {
-    steps: Vec<Step>,
+/// The steps of one command in a collection of the type `C`.
+pub(crate) struct Trail<C> {
+    steps: Vec<Step<C>>,
     /// What it counts for, by content alone. Entries are refused by this count, so it includes copies that were saved.
     bytes: u64,
     /// What the call's journal counted for when this trail began.
@@ -36,7 +34,7 @@ pub(crate) struct Trail {
 #[derive(Default)]
 pub(crate) struct Copied(Set<(u64, Box<[u8]>)>);
 
-enum Step {
+pub(super) enum Step<C> {
     /// There was no item of this key.
     Added { order: u64, name: Box<[u8]> },
     /// This item was removed or replaced. Its name is the first `name_size` bytes.
@@ -44,17 +42,7 @@ enum Step {
     /// An item that is [`Copied`] was replaced by one of the same size.
     Repeated { size: usize },
     /// All items were replaced by copies of some.
-    Rebuilt(Box<Large>),
-}
-
-/// The trail that a collection leaves, if one is wanted. A clone of the collection leaves none.
-#[derive(Default)]
-pub(super) struct Trailing(pub(super) Option<Box<Trail>>);
-
-impl Clone for Trailing {
-    fn clone(&self) -> Self {
-        Self(None)
-    }
+    Rebuilt(Box<C>),
 }
 
 impl Copied {
@@ -64,7 +52,7 @@ impl Copied {
     }
 }
 
-impl Trail {
+impl<C> Trail<C> {
     /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
     pub(crate) const fn after(earlier_bytes: u64, copied: Copied) -> Self {
         Self { steps: Vec::new(), bytes: 0, earlier_bytes, copied }
@@ -104,27 +92,15 @@ impl Trail {
     }
 
     /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
-    pub(super) fn rebuilt(&mut self, old: Large, new: &Large) {
-        let went = old.cost().saturating_sub(new.cost());
-        self.bytes += STEP_BYTES + went + new.cost().saturating_sub(went / 7);
+    pub(super) fn rebuilt(&mut self, (old, old_cost): (C, u64), new_cost: u64) {
+        let went = old_cost.saturating_sub(new_cost);
+        self.bytes += STEP_BYTES + went + new_cost.saturating_sub(went / 7);
         self.steps.push(Step::Rebuilt(Box::new(old)));
     }
 
-    /// Takes back its steps in `large`, which is as the last one left it. Items that an earlier trail has [`Copied`] are
-    /// right again only once that trail is undone too.
-    pub(crate) fn undo(self, large: &mut Large) {
-        for step in self.steps.into_iter().rev() {
-            match step {
-                Step::Added { order, name } => _ = large.remove((order, &name)),
-                Step::Dropped { order, name_size, bytes } => {
-                    let (name, value) = bytes.split_at(name_size);
-                    large.put(Item { order, name, value });
-                }
-                // Undoing a waiter's command counts towards the work of its call, and released entries replay by that count.
-                Step::Repeated { size } => large.charge_change(size),
-                Step::Rebuilt(old) => *large = *old,
-            }
-        }
+    /// Newest first.
+    pub(super) fn into_steps(self) -> impl Iterator<Item = Step<C>> {
+        self.steps.into_iter().rev()
     }
 
     /// Frees it in slices.

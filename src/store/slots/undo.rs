@@ -149,7 +149,7 @@ fn undo_change(entry: &mut Entry, step: Step) {
         Step::Appended { length, version } => entry.truncate(length, version),
         Step::Overwritten { at, bytes, version } => entry.overwrite(at, &bytes, version),
         Step::Edited { trail, version } => {
-            trail.undo(entry.large_in_place().expect("it was large"));
+            entry.large_in_place().expect("it was large").undo(*trail);
             entry.set_version(version);
         }
         Step::Inserted | Step::Removed(_) | Step::Cleared(_) | Step::Offset(_) => {
