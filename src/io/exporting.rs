@@ -6,17 +6,21 @@ use std::io::{self, Read, Seek};
 use flume::{Receiver, Sender, TryRecvError};
 
 use crate::archiver::Source;
-use crate::system::threads;
+use crate::system::{allocator, threads};
 
 /// Bytes of a chunk, and chunks that wait for their core.
 const CHUNK_BYTES: u64 = 512 << 10;
 const CHUNKS_MAX: usize = 8;
 
 /// Writes one moment of a cluster to a temporary file, or says why it cannot.
-pub type Exporter = fn(Source) -> Result<File, String>;
+pub type Exporter = fn(&Source) -> Result<File, String>;
 
 /// One file on its way. Dropping it ends the thread, once the file is made.
-pub(crate) struct Export(Receiver<Chunk>);
+pub(crate) struct Export {
+    chunks: Receiver<Chunk>,
+    /// Its sender is dropped when the file is made, or cannot be.
+    making: Receiver<()>,
+}
 
 /// What the client is to get next.
 pub(crate) enum Chunk {
@@ -29,16 +33,25 @@ impl Export {
     pub(crate) fn start(
         make: impl FnOnce() -> Result<File, String> + Send + 'static,
     ) -> io::Result<Self> {
-        let (sender, chunks) = flume::bounded(CHUNKS_MAX);
+        let ((sender, chunks), (maker, making)) = (flume::bounded(CHUNKS_MAX), flume::bounded(0));
         let run = move || {
-            let result = make().and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
+            let made = make();
+            // The thread may now wait long for its client.
+            allocator::purge();
+            drop(maker);
+            let result = made.and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
             _ = sender.send(Chunk::End(result));
         };
-        threads::spawn("export", run).map(|_| Self(chunks))
+        threads::spawn("export", run).map(|_| Self { chunks, making })
+    }
+
+    /// Whether the thread still reads the cluster.
+    pub(crate) fn is_making(&self) -> bool {
+        !self.making.is_disconnected()
     }
 
     pub(crate) fn poll(&self) -> Option<Chunk> {
-        match self.0.try_recv() {
+        match self.chunks.try_recv() {
             Err(TryRecvError::Empty) => None,
             chunk => {
                 Some(chunk.expect("the thread ends with a chunk, and its panic ends the process"))

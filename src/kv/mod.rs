@@ -63,6 +63,7 @@ pub use sunstar_store::indexes::{KeyLock, LockMode};
 pub use sunstar_store::slots::{Arrival, IMAGE_PAGES, SlotCounts, SlotState};
 pub use sunstar_store::transfer::{
     PieceError, PiecePlace, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
+    WholeRound, round_begun_by,
 };
 
 pub use self::api::allowance::Allowance;

@@ -6,8 +6,7 @@ use std::iter;
 use sunstar_meter::extend;
 
 use crate::input::Input;
-use crate::writer::{push_length, push_string};
-use crate::{Error, StreamState, Value, fields, packed, stream};
+use crate::{Element, Error, Outline, StreamId, StreamState, Value, fields, packed};
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,8 +87,8 @@ impl Collection {
 
     /// Makes all deadlines later by so many milliseconds, within what Redis accepts.
     pub fn postpone(&mut self, by_ms: i64) {
-        for deadline in self.deadlines.iter_mut().filter(|it| **it != 0) {
-            *deadline = deadline.saturating_add_signed(by_ms).clamp(1, fields::DEADLINE_MAX);
+        for deadline in &mut self.deadlines {
+            *deadline = fields::postponed(*deadline, by_ms);
         }
     }
 
@@ -111,13 +110,23 @@ impl Collection {
         self.state = (state != StreamState::EMPTY).then(|| Box::new(state));
     }
 
-    /// The code of the oldest encoding that holds all of it.
-    pub(crate) fn code(&self) -> u8 {
-        match self.kind {
-            Type::Stream => self.stream_state().code(),
-            _ if self.has_deadlines() => fields::OF_REDIS,
-            kind => kind as u8,
+    /// Its elements with their deadlines; of a stream, only the entries.
+    pub(crate) fn run(&self) -> impl Iterator<Item = Element<'_>> {
+        let all = self.elements().zip(self.deadlines());
+        all.skip(usize::from(self.kind == Type::Stream)).map(|([name, value], deadline)| Element {
+            name,
+            value,
+            deadline,
+        })
+    }
+
+    pub(crate) fn outline(&self) -> Outline {
+        let mut outline = Outline::new(self.kind);
+        outline.add(self.run());
+        if let (Type::Stream, Some([_, last])) = (self.kind, self.elements().next()) {
+            outline.set_last(StreamId::from_bytes(last));
         }
+        outline
     }
 
     /// The score that the value of a sorted set's element stands for.
@@ -127,30 +136,12 @@ impl Collection {
 
     /// Whether Redis 8.8 and other versions need different encodings of it. Neither reads the other's.
     pub fn is_disputed(&self) -> bool {
-        self.kind == Type::Stream && stream::is_disputed(self)
+        self.kind == Type::Stream && self.run().any(|entry| entry.is_disputed())
     }
 
     pub(crate) fn first_value_mut(&mut self) -> &mut [u8] {
         let [name, value] = self.sizes[0];
         &mut self.bytes[name..name + value]
-    }
-
-    pub(crate) fn write(&self, code: u8, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
-        if self.kind == Type::Stream {
-            return stream::write(self, code, out, is_for_redis_8_8);
-        }
-        if self.has_deadlines() {
-            return fields::write(self, code, out);
-        }
-        push_length(out, self.sizes.len());
-        for [name, value] in self.elements() {
-            push_string(out, if self.kind == Type::List { value } else { name });
-            match self.kind {
-                Type::Hash => push_string(out, value),
-                Type::SortedSet => out.extend_from_slice(value),
-                _ => {}
-            }
-        }
     }
 }
 

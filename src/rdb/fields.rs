@@ -13,8 +13,8 @@ use sunstar_base::decimal;
 
 use crate::collection::PACKED_MAX;
 use crate::input::Input;
-use crate::writer::{push_length, push_number, push_string};
-use crate::{Collection, Error, Type, VALKEY_VERSION, Value};
+use crate::output::{Output, push_number, push_string};
+use crate::{Collection, Element, Error, Type, VALKEY_VERSION, Value};
 
 pub(crate) const OF_VALKEY: u8 = 22;
 pub(crate) const OF_REDIS: u8 = 24;
@@ -88,21 +88,20 @@ fn checked(date: Option<u64>) -> Option<u64> {
     date.filter(|&date| date <= DEADLINE_MAX).map(|date| date.max(1))
 }
 
-/// Writes [`OF_REDIS`] or [`OF_VALKEY`].
-pub(crate) fn write(hash: &Collection, code: u8, out: &mut Vec<u8>) {
-    let earliest = hash.deadlines().filter(|&it| it != 0).min().unwrap_or(0);
+/// A field's deadline, later by so many milliseconds and within what Redis accepts. 0 stays, which stands for none.
+pub fn postponed(deadline: u64, by_ms: i64) -> u64 {
+    if deadline == 0 { 0 } else { deadline.saturating_add_signed(by_ms).clamp(1, DEADLINE_MAX) }
+}
+
+/// Writes a field of [`OF_REDIS`] or [`OF_VALKEY`].
+pub(crate) fn write(field: Element<'_>, (code, earliest): (u8, u64), out: &mut impl Output) {
+    let Element { name, value, deadline } = field;
     if code == OF_REDIS {
-        out.extend(earliest.to_le_bytes());
+        push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });
     }
-    push_length(out, hash.elements().len());
-    for ([name, value], deadline) in hash.elements().zip(hash.deadlines()) {
-        if code == OF_REDIS {
-            push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });
-        }
-        push_string(out, name);
-        push_string(out, value);
-        if code == OF_VALKEY {
-            out.extend(if deadline == 0 { -1 } else { deadline.cast_signed() }.to_le_bytes());
-        }
+    push_string(out, name);
+    push_string(out, value);
+    if code == OF_VALKEY {
+        out.put(&if deadline == 0 { -1 } else { deadline.cast_signed() }.to_le_bytes());
     }
 }

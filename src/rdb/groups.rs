@@ -12,9 +12,9 @@ use std::io::Read;
 use sunstar_meter as meter;
 
 use crate::input::Input;
+use crate::output::{Output, push_length, push_number, push_string};
 use crate::value::Field::{self, Bytes, Lengths, Repeated, Text};
 use crate::value::skip;
-use crate::writer::{push_length, push_number, push_string};
 use crate::{Error, StreamId};
 
 /// The codes of the encodings of Redis 5, 7.0, 7.2, 8.6 and 8.8.
@@ -260,7 +260,7 @@ pub(crate) fn write(
     state: &StreamState,
     (code, length): (u8, u64),
     first: StreamId,
-    out: &mut Vec<u8>,
+    out: &mut impl Output,
 ) {
     if code >= WITH_COUNTERS {
         push_numbers(out, [first.parts(), state.deleted.parts()].as_flattened());
@@ -276,7 +276,7 @@ pub(crate) fn write(
 }
 
 /// An encoding without releases needs an owner for each entry, so those go to the consumer with the empty name.
-fn write_group(group: &ConsumerGroup, code: u8, out: &mut Vec<u8>) {
+fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     push_string(out, &group.name);
     push_numbers(out, &group.last.parts());
     push_number(out, group.entries_read.unwrap_or(UNKNOWN));
@@ -291,8 +291,8 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut Vec<u8>) {
     push_length(out, group.pending.len());
     for entry in &group.pending {
         meter::charge(PENDING_WORK);
-        out.extend(entry.id.to_bytes());
-        out.extend(entry.time_ms.to_le_bytes());
+        out.buffer().extend(entry.id.to_bytes());
+        out.buffer().extend(entry.time_ms.to_le_bytes());
         push_number(out, entry.count);
         if let Some(owner) = entry.owner.or(heir) {
             consumers[owner].1.push(entry.id);
@@ -301,8 +301,8 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut Vec<u8>) {
     push_length(out, consumers.len());
     for (consumer, owned) in consumers {
         push_string(out, &consumer.name);
-        out.extend(consumer.seen_ms.to_le_bytes());
-        out.extend(consumer.active_ms.unwrap_or(UNKNOWN).to_le_bytes());
+        out.buffer().extend(consumer.seen_ms.to_le_bytes());
+        out.buffer().extend(consumer.active_ms.unwrap_or(UNKNOWN).to_le_bytes());
         push_ids(out, &owned);
     }
     if code >= WITH_RELEASES {
@@ -310,15 +310,15 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut Vec<u8>) {
     }
 }
 
-fn push_ids(out: &mut Vec<u8>, ids: &[StreamId]) {
+fn push_ids(out: &mut impl Output, ids: &[StreamId]) {
     push_length(out, ids.len());
     for id in ids {
         meter::charge(1);
-        out.extend(id.to_bytes());
+        out.buffer().extend(id.to_bytes());
     }
 }
 
-fn push_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
+fn push_numbers(out: &mut impl Output, numbers: &[u64]) {
     for &number in numbers {
         push_number(out, number);
     }

@@ -5,7 +5,7 @@
 //! payload:  type value   version (2 bytes)   CRC-64
 //! ```
 //!
-//! [`Reader`] and [`Writer`] stream, and hold one key at a time. Strings and collections are decoded. Other types carry no
+//! [`Reader`] and [`Writer`] stream: the first holds one key at a time, the second one run of elements. Strings and collections are decoded. Other types carry no
 //! total length, so `value.rs` walks their structure to skip them. To support such a type, give [`Value`] a variant and
 //! decode it there; the compiler then points at `RESTORE` and the importer.
 //!
@@ -18,6 +18,8 @@ mod error;
 mod fields;
 mod groups;
 mod input;
+mod outline;
+mod output;
 mod packed;
 pub mod payload;
 mod reader;
@@ -28,11 +30,13 @@ mod writer;
 
 pub use collection::{Collection, Type};
 pub use error::Error;
+pub use fields::postponed;
 pub use groups::{Consumer, ConsumerGroup, PendingEntry, StreamState};
+pub use outline::{Element, Outline};
 pub use reader::{Item, Reader, Record};
 pub use stream_id::StreamId;
 pub use value::{Kind, Value};
-pub use writer::Writer;
+pub use writer::{OpenCollection, Writer};
 
 /// The version of Redis 7.4.
 pub const REDIS_7_4: u16 = 12;

@@ -2,6 +2,8 @@
 
 use sunstar_base::decimal::Decimal;
 
+use crate::output::{Output, push_length};
+
 pub(crate) type Take<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
 pub(crate) type Unpack = fn(&[u8], Take<'_>) -> Option<()>;
 
@@ -84,17 +86,22 @@ fn repeated(size: usize, width: usize) -> impl Iterator<Item = u8> {
     (0..width).rev().map(move |at: usize| (size >> (7 * at)).to_le_bytes()[0] | more(at))
 }
 
+/// A listpack that is being written borrows strings from this length on.
+const COPIED_MAX: usize = 1 << 10;
+
 /// A listpack that is being written.
-pub(crate) struct Listpack {
+pub(crate) struct Listpack<'a> {
     entries: Vec<u8>,
+    /// The strings that are too long to be copied there, each with its place in `entries`.
+    long: Vec<(usize, &'a [u8])>,
     /// The highest count stands for any higher one.
     count: u16,
     is_for_redis_8_8: bool,
 }
 
-impl Listpack {
+impl<'a> Listpack<'a> {
     pub(crate) const fn new(is_for_redis_8_8: bool) -> Self {
-        Self { entries: Vec::new(), count: 0, is_for_redis_8_8 }
+        Self { entries: Vec::new(), long: Vec::new(), count: 0, is_for_redis_8_8 }
     }
 
     pub(crate) fn numbers(&mut self, numbers: &[u64]) {
@@ -108,7 +115,7 @@ impl Listpack {
         }
     }
 
-    pub(crate) fn strings<'a>(&mut self, strings: impl Iterator<Item = &'a &'a [u8]>) {
+    pub(crate) fn strings(&mut self, strings: impl Iterator<Item = &'a [u8]>) {
         for string in strings {
             let length = string.len().to_le_bytes();
             match string.len() {
@@ -118,16 +125,31 @@ impl Listpack {
         }
     }
 
-    pub(crate) fn finish(self) -> Vec<u8> {
-        let size = 6 + self.entries.len() + END.len();
-        [&size.to_le_bytes()[..4], &self.count.to_le_bytes(), &self.entries, END].concat()
+    /// Writes it as a string.
+    pub(crate) fn write(self, out: &mut impl Output) {
+        let long: usize = self.long.iter().map(|(_, string)| string.len()).sum();
+        let (size, mut written) = (6 + self.entries.len() + long + END.len(), 0);
+        push_length(out, size);
+        out.put(&size.to_le_bytes()[..4]);
+        out.put(&self.count.to_le_bytes());
+        for (at, string) in self.long {
+            out.put(&self.entries[written..at]);
+            out.put(string);
+            written = at;
+        }
+        out.put(&self.entries[written..]);
+        out.put(END);
     }
 
-    fn push(&mut self, tag: u8, number: &[u8], string: &[u8]) {
+    fn push(&mut self, tag: u8, number: &[u8], string: &'a [u8]) {
         self.count = self.count.saturating_add(1);
         self.entries.push(tag);
         self.entries.extend_from_slice(number);
-        self.entries.extend_from_slice(string);
+        if string.len() < COPIED_MAX {
+            self.entries.extend_from_slice(string);
+        } else {
+            self.long.push((self.entries.len(), string));
+        }
         let size = 1 + number.len() + string.len();
         self.entries.extend(repeated(size, width_of(size, self.is_for_redis_8_8)));
     }

@@ -9,7 +9,7 @@ use sunstar_meter::{self as meter, STEP_BYTES};
 
 use crate::groups::WITH_RELEASES;
 use crate::input::Input;
-use crate::writer::{push_length, push_string};
+use crate::output::{push_length, push_string};
 use crate::{
     CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code, fields,
     packed, value,
@@ -49,9 +49,12 @@ pub fn write_long_string<'a>(
 
 /// The payload of a collection. If `XNACK` has released entries, it is one of Redis 8.8, and if fields expire one of 7.4.
 pub fn of_collection(collection: &Collection) -> Vec<u8> {
-    let code = collection.code();
+    let (outline, state) = (collection.outline(), collection.stream_state());
+    let code = outline.code(state);
     let (mut payload, needs_redis_8_8) = (vec![code], code == WITH_RELEASES);
-    collection.write(code, &mut payload, needs_redis_8_8);
+    outline.write_start(code, &mut payload);
+    outline.write_run(code, collection.run(), &mut payload, needs_redis_8_8);
+    outline.write_end(code, state, &mut payload);
     let version = match code {
         WITH_RELEASES => REDIS_8_8,
         fields::OF_REDIS => REDIS_7_4,

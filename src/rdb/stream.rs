@@ -13,16 +13,16 @@ use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
+use crate::output::{Output, push_string};
 use crate::packed::{self, Listpack};
-use crate::writer::{push_length, push_number, push_string};
-use crate::{Collection, Error, Kind, StreamId, Type, Value, groups};
+use crate::{Collection, Element, Error, Kind, StreamId, Type, Value, groups};
 
 // An entry's flags.
 const DELETED: u64 = 1;
 const SAME_FIELDS: u64 = 2;
 
 /// A node that is written ends after so many bytes. One that is read has room for any entry that fits a value.
-const NODE_BYTES: usize = 4 << 10;
+pub(crate) const NODE_BYTES: usize = 4 << 10;
 const NODE_BYTES_MAX: usize = 4 * VALUE_MAX;
 
 const INVALID: Error = Error::Invalid("stream");
@@ -126,54 +126,49 @@ fn counted<'a>(texts: &mut &'a [&'a [u8]], each: usize) -> Option<&'a [&'a [u8]]
     texts.split_off(..count)
 }
 
-pub(crate) fn is_disputed(stream: &Collection) -> bool {
-    let entries = stream.elements().skip(1).filter_map(|[_, fields]| arguments_of(fields));
-    entries.flatten().any(packed::is_disputed)
+/// Whether Redis 8.8 and other versions differ on an entry with these fields.
+pub(crate) fn is_disputed(fields: &[u8]) -> bool {
+    arguments_of(fields).into_iter().flatten().any(packed::is_disputed)
 }
 
-pub(crate) fn write(stream: &Collection, code: u8, out: &mut Vec<u8>, is_for_redis_8_8: bool) {
-    let mut entries = stream.elements();
-    let last = entries.next().map_or(StreamId::ZERO, |[_, last]| StreamId::from_bytes(last));
-    let (length, mut nodes, mut count) = (entries.len(), Vec::new(), 0);
-    while entries.len() > 0 {
+/// Writes as many nodes as [`Outline::add`](crate::Outline::add) has counted for these entries.
+pub(crate) fn write_nodes<'a>(
+    entries: impl Iterator<Item = Element<'a>>,
+    out: &mut impl Output,
+    is_for_redis_8_8: bool,
+) {
+    let mut entries = entries.peekable();
+    while entries.peek().is_some() {
         let (mut node, mut size) = (Vec::new(), 0);
         while size < NODE_BYTES
-            && let Some([id, fields]) = entries.next()
+            && let Some(Element { name: id, value: fields, .. }) = entries.next()
         {
             size += id.len() + fields.len();
             node.push((StreamId::from_bytes(id), arguments_of(fields).unwrap_or_default()));
         }
-        push_string(&mut nodes, &node[0].0.to_bytes());
-        push_string(&mut nodes, &node_of(&node, Listpack::new(is_for_redis_8_8)));
-        count += 1;
+        push_string(out, &node[0].0.to_bytes());
+        node_of(&node, is_for_redis_8_8).write(out);
     }
-    push_length(out, count);
-    out.append(&mut nodes);
-    let [ms, sequence] = last.parts();
-    for number in [length as u64, ms, sequence] {
-        push_number(out, number);
-    }
-    let first = stream.elements().nth(1).map_or(StreamId::ZERO, |[id, _]| StreamId::from_bytes(id));
-    groups::write(stream.stream_state(), (code, length as u64), first, out);
 }
 
-fn node_of(entries: &[(StreamId, Vec<&[u8]>)], mut node: Listpack) -> Vec<u8> {
+fn node_of<'a>(entries: &[(StreamId, Vec<&'a [u8]>)], is_for_redis_8_8: bool) -> Listpack<'a> {
+    let mut node = Listpack::new(is_for_redis_8_8);
     let ([base_ms, base_sequence], names) = (entries[0].0.parts(), entries[0].1.iter().step_by(2));
     node.numbers(&[entries.len() as u64, 0, names.len() as u64]);
-    node.strings(names.clone());
+    node.strings(names.clone().copied());
     node.numbers(&[0]);
     for (id, fields) in entries {
         let ([ms, sequence], pairs) = (id.parts(), fields.len() as u64 / 2);
         let (ms, sequence) = (ms.wrapping_sub(base_ms), sequence.wrapping_sub(base_sequence));
         if fields.iter().step_by(2).eq(names.clone()) {
             node.numbers(&[SAME_FIELDS, ms, sequence]);
-            node.strings(fields.iter().skip(1).step_by(2));
+            node.strings(fields.iter().skip(1).step_by(2).copied());
             node.numbers(&[3 + pairs]);
         } else {
             node.numbers(&[0, ms, sequence, pairs]);
-            node.strings(fields.iter());
+            node.strings(fields.iter().copied());
             node.numbers(&[4 + 2 * pairs]);
         }
     }
-    node.finish()
+    node
 }

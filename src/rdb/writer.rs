@@ -2,17 +2,13 @@
 
 use std::io::{self, Read, Seek, Write};
 
-use sunstar_base::decimal;
-
 use crate::groups::{WITH_ACTIVITY, WITH_RELEASES};
-use crate::{CRC, Collection, Digest, code, fields};
+use crate::output::{Output, push_length, push_string};
+use crate::{CRC, Collection, Digest, Element, Outline, StreamState, code, fields};
 
 /// Writes version 9, which Redis 5 and later and every Valkey load. It buffers its output.
 pub struct Writer<W> {
-    sink: W,
-    /// Of the bytes that have left `buffer`.
-    digest: Digest,
-    buffer: Vec<u8>,
+    out: Buffered<W>,
     database: u8,
     is_for_redis_8_8: bool,
     is_for_valkey: bool,
@@ -27,9 +23,7 @@ impl<W: Write> Writer<W> {
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
         Self {
-            sink,
-            digest: CRC.digest(),
-            buffer,
+            out: Buffered { sink, digest: CRC.digest(), buffer, result: Ok(()) },
             database: 0,
             is_for_redis_8_8: false,
             is_for_valkey: false,
@@ -45,7 +39,7 @@ impl<W: Write> Writer<W> {
             push_string(&mut start, code);
         }
         if !start.is_empty() {
-            writer.buffer = [&b"REDIS0010"[..], &start, &[code::DATABASE, 0]].concat();
+            writer.out.buffer = [&b"REDIS0010"[..], &start, &[code::DATABASE, 0]].concat();
         }
         writer
     }
@@ -65,8 +59,8 @@ impl<W: Write> Writer<W> {
     /// Puts the keys that follow into this database. Redis accepts any order.
     pub fn select(&mut self, database: u8) {
         if std::mem::replace(&mut self.database, database) != database {
-            self.buffer.push(code::DATABASE);
-            push_length(&mut self.buffer, database.into());
+            self.out.put(&[code::DATABASE]);
+            push_length(&mut self.out, database.into());
         }
     }
 
@@ -75,10 +69,27 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> io::Result<()> {
-        self.record((code::STRING, key), expiry_ms, |out| push_string(out, value))
+        self.begin_record(code::STRING, key, expiry_ms);
+        push_string(&mut self.out, value);
+        self.out.check()
     }
 
-    /// Adds a collection in the same way. If it has consumer groups or deadlines, end with [`Self::finish_file`].
+    /// Begins a string of `length` bytes, all of which must follow by [`Self::string_bytes`].
+    pub fn begin_string(&mut self, key: &[u8], length: usize, expiry_ms: Option<i64>) {
+        self.begin_record(code::STRING, key, expiry_ms);
+        push_length(&mut self.out, length);
+    }
+
+    /// Adds the next bytes of the string that was begun.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn string_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.out.put(bytes);
+        self.out.check()
+    }
+
+    /// Adds a collection, with its expiry. If it has consumer groups or deadlines, end with [`Self::finish_file`].
     ///
     /// # Errors
     /// If the sink fails.
@@ -88,33 +99,40 @@ impl<W: Write> Writer<W> {
         value: &Collection,
         expiry_ms: Option<i64>,
     ) -> io::Result<()> {
-        let is_for_redis_8_8 = self.is_for_redis_8_8;
-        let (code, header) = match value.code() {
+        let (outline, state) = (value.outline(), value.stream_state());
+        let mut open = self.begin_collection(key, (&outline, state), expiry_ms);
+        open.add(value.run())?;
+        open.end(state)
+    }
+
+    /// Begins a collection that is not in memory as a whole. `state` is that of a stream, and empty otherwise.
+    pub fn begin_collection<'a>(
+        &'a mut self,
+        key: &[u8],
+        (outline, state): (&'a Outline, &StreamState),
+        expiry_ms: Option<i64>,
+    ) -> OpenCollection<'a, W> {
+        let (code, header) = match outline.code(state) {
             fields::OF_REDIS if self.is_for_valkey => (fields::OF_VALKEY, Some(b"VALKEY080")),
             fields::OF_REDIS => (fields::OF_REDIS, Some(b"REDIS0012")),
             // A stream's counters alone are not worth a file that older servers refuse.
-            _ if value.stream_state().groups.is_empty() => (value.kind() as u8, None),
-            WITH_RELEASES if is_for_redis_8_8 => (WITH_RELEASES, Some(b"REDIS0014")),
+            _ if state.groups.is_empty() => (outline.kind() as u8, None),
+            WITH_RELEASES if self.is_for_redis_8_8 => (WITH_RELEASES, Some(b"REDIS0014")),
             _ => (WITH_ACTIVITY, Some(b"REDIS0011")),
         };
         self.later_header = self.later_header.max(header);
-        self.record((code, key), expiry_ms, |out| value.write(code, out, is_for_redis_8_8))
+        self.begin_record(code, key, expiry_ms);
+        outline.write_start(code, &mut self.out);
+        OpenCollection { writer: self, outline, code }
     }
 
-    fn record(
-        &mut self,
-        (kind, key): (u8, &[u8]),
-        expiry_ms: Option<i64>,
-        write_value: impl FnOnce(&mut Vec<u8>),
-    ) -> io::Result<()> {
+    fn begin_record(&mut self, kind: u8, key: &[u8], expiry_ms: Option<i64>) {
         if let Some(expiry_ms) = expiry_ms {
-            self.buffer.push(code::EXPIRY_MS);
-            self.buffer.extend(expiry_ms.to_le_bytes());
+            self.out.put(&[code::EXPIRY_MS]);
+            self.out.put(&expiry_ms.to_le_bytes());
         }
-        self.buffer.push(kind);
-        push_string(&mut self.buffer, key);
-        write_value(&mut self.buffer);
-        if self.buffer.len() < BUFFER_BYTES { Ok(()) } else { self.drain() }
+        self.out.put(&[kind]);
+        push_string(&mut self.out, key);
     }
 
     /// Ends the snapshot and returns the sink.
@@ -122,17 +140,11 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn finish(mut self) -> io::Result<W> {
-        self.buffer.push(code::END);
-        self.drain()?;
-        self.sink.write_all(&self.digest.finalize().to_le_bytes())?;
-        Ok(self.sink)
-    }
-
-    fn drain(&mut self) -> io::Result<()> {
-        self.digest.update(&self.buffer);
-        self.sink.write_all(&self.buffer)?;
-        self.buffer.clear();
-        Ok(())
+        self.out.drain(&[code::END]);
+        let Buffered { mut sink, digest, result, .. } = self.out;
+        result?;
+        sink.write_all(&digest.finalize().to_le_bytes())?;
+        Ok(sink)
     }
 }
 
@@ -144,48 +156,90 @@ impl<W: Read + Write + Seek> Writer<W> {
     /// If the sink fails.
     pub fn finish_file(mut self) -> io::Result<W> {
         if let Some(header) = self.later_header {
-            self.drain()?;
-            self.sink.rewind()?;
-            self.sink.write_all(header)?;
-            self.digest = CRC.digest();
-            self.digest.update(header);
-            while (&mut self.sink).take(BUFFER_BYTES as u64).read_to_end(&mut self.buffer)? > 0 {
-                self.digest.update(&self.buffer);
-                self.buffer.clear();
+            self.out.drain(&[]);
+            self.out.check()?;
+            let Buffered { sink, digest, buffer, .. } = &mut self.out;
+            sink.rewind()?;
+            sink.write_all(header)?;
+            *digest = CRC.digest();
+            digest.update(header);
+            while (&mut *sink).take(BUFFER_BYTES as u64).read_to_end(buffer)? > 0 {
+                digest.update(buffer);
+                buffer.clear();
             }
         }
         self.finish()
     }
 }
 
-/// Encodes as Redis does with `rdbcompression no`. Sessions remember the replies to `DUMP`, so these bytes are
-/// replicated state and must not depend on a compressor's version.
-pub(crate) fn push_string(out: &mut Vec<u8>, text: &[u8]) {
-    if let Some(number) = decimal::read(text).and_then(|number| i32::try_from(number).ok()) {
-        let (tag, width) = match number {
-            -0x80..0x80 => (0xC0, 1),
-            _ if i16::try_from(number).is_ok() => (0xC1, 2),
-            _ => (0xC2, 4),
-        };
-        out.push(tag);
-        out.extend(&number.to_le_bytes()[..width]);
-        return;
+/// A collection whose elements are being written.
+pub struct OpenCollection<'a, W> {
+    writer: &'a mut Writer<W>,
+    outline: &'a Outline,
+    code: u8,
+}
+
+impl<W: Write> OpenCollection<'_, W> {
+    /// Adds the next of the runs that the outline was given.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn add<'e>(&mut self, run: impl Iterator<Item = Element<'e>>) -> io::Result<()> {
+        let Writer { out, is_for_redis_8_8, .. } = &mut *self.writer;
+        self.outline.write_run(self.code, run, out, *is_for_redis_8_8);
+        out.check()
     }
-    push_length(out, text.len());
-    sunstar_meter::extend(out, text);
+
+    /// Follows the last run.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    pub fn end(self, state: &StreamState) -> io::Result<()> {
+        self.outline.write_end(self.code, state, &mut self.writer.out);
+        self.writer.out.check()
+    }
 }
 
-pub(crate) fn push_length(out: &mut Vec<u8>, length: usize) {
-    push_number(out, length as u64);
+/// The sink behind its buffer.
+struct Buffered<W> {
+    sink: W,
+    /// Of the bytes that have left `buffer`.
+    digest: Digest,
+    buffer: Vec<u8>,
+    /// The first failure since the last `check`. Nothing is written after it.
+    result: io::Result<()>,
 }
 
-pub(crate) fn push_number(out: &mut Vec<u8>, number: u64) {
-    let Ok(length) = u32::try_from(number) else {
-        return out.extend([0x81].into_iter().chain(number.to_be_bytes()));
-    };
-    match length.to_be_bytes() {
-        [0, 0, 0, low @ ..0x40] => out.push(low),
-        [0, 0, high @ ..0x40, low] => out.extend([0x40 | high, low]),
-        bytes => out.extend([0x80].into_iter().chain(bytes)),
+impl<W: Write> Buffered<W> {
+    fn check(&mut self) -> io::Result<()> {
+        std::mem::replace(&mut self.result, Ok(()))
+    }
+
+    /// Writes the buffer, and then `more`.
+    fn drain(&mut self, more: &[u8]) {
+        for bytes in [&self.buffer[..], more] {
+            self.digest.update(bytes);
+            if self.result.is_ok() {
+                self.result = self.sink.write_all(bytes);
+            }
+        }
+        self.buffer.clear();
+    }
+}
+
+impl<W: Write> Output for Buffered<W> {
+    fn buffer(&mut self) -> &mut Vec<u8> {
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.drain(&[]);
+        }
+        &mut self.buffer
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        if bytes.len() < BUFFER_BYTES {
+            self.buffer().extend_from_slice(bytes);
+        } else {
+            self.drain(bytes);
+        }
     }
 }

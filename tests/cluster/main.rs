@@ -9,6 +9,7 @@ mod across;
 mod backup;
 mod cores;
 mod exactly_once;
+mod exporting;
 mod first_start;
 mod founding;
 mod garbage;

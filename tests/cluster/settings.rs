@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::wait::TIMEOUT;
-use sunstar_testbed::{Shape, wait_until};
+use sunstar_testbed::{Shape, http, wait_until};
 
 use crate::resp::start;
 use crate::support::testbed;
@@ -56,6 +56,22 @@ fn a_first_password_holds_although_settings_were_stored_before() {
         let replies = Connection::try_connect(doors[0]).and_then(|mut it| it.ask_all(&commands));
         replies.is_ok_and(|it| it[0].starts_with("-NOAUTH") && it[2] == "maxmemory-samples 7")
     });
+}
+
+#[test]
+fn the_admin_port_stores_only_what_config_set_would() {
+    let (cluster, doors) = start(Shape { nodes: 1, smp: 1 }, true);
+    let configure = |settings: &str| {
+        let body = format!(r#"{{"operation":"configure","settings":{{{settings}}}}}"#);
+        http::post(cluster.all()[0].config().admin, "/users", &body).unwrap()
+    };
+    let mut redis = Connection::connect(doors[0]);
+    assert_eq!(redis.ask("CONFIG SET hz 7"), "+OK");
+    let (status, refusal) = configure(r#""hz":"8","maxmemory-samples":"4294967295""#);
+    assert!(status == 400 && refusal.contains("between 1 and 64"), "{status}: {refusal}");
+    assert_eq!(configure(r#""maxmemory":"1gb""#).0, 200);
+    let values = redis.ask_all(&["CONFIG GET hz", "CONFIG GET maxmemory"]).unwrap();
+    assert_eq!(values, ["hz 7", "maxmemory 1073741824"]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::authentication::Authentication;
 use super::buffers::clients_max;
 use super::dealer::Dealer;
 use super::dialling::Dialler;
-use super::exports::Sending;
+use super::exports::Download;
 use super::gather::Gather;
 use super::keeper::Keeper;
 use super::listeners::{Listeners, Listening};
@@ -54,7 +54,7 @@ pub(crate) struct Core {
     /// For Redis clients, if the node serves them. Otherwise from when `lookout` asks for it.
     pub(super) resp: Option<Box<RespListener>>,
     pub(super) lookout: Lookout,
-    pub(super) sending: Option<Sending>,
+    pub(super) downloads: Vec<Download>,
     pub(super) purging: Purging,
     pub(super) gather: Gather<(Token, Role)>,
     /// Until all cores have applied their logs.
@@ -133,7 +133,7 @@ impl Core {
                 .as_ref()
                 .map(|resp| Box::new(RespListener::new(&node, resp, id.0, map.clone(), &auth))),
             lookout: Lookout::default(),
-            sending: None,
+            downloads: Vec::new(),
             purging: Purging::default(),
             peering: Peering::new(settings, map, incarnations),
             gather: Gather::new(),

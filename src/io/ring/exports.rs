@@ -1,11 +1,13 @@
 //! Sends a Redis client the RDB file that it has asked for, as fast as it takes it.
+//!
+//! A core makes one file at a time, which does not depend on any client. It sends several at once, so no client waits for
+//! another to read.
 
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
 use super::core::Core;
 use super::role::CloseReason;
-use super::socket::Socket;
 use super::sockets::Token;
 use crate::archiver::{Roster, Source};
 use crate::exporting::{Chunk, Export};
@@ -16,33 +18,79 @@ const BACKLOG_MAX: usize = 4 << 20;
 /// While the file is made, the client gets an empty line so often, as from Redis: proxies close silent connections.
 const SIGN_OF_LIFE: Micros = Micros::from_secs(1);
 
-/// A core's only export. It lasts as long as its thread has work, also if the client has left.
-pub(super) struct Sending {
-    export: Export,
+/// A core's clients that wait for a file or get one, at most. Each of the latter holds a thread, a file and some chunks.
+const DOWNLOADS_MAX: usize = 8;
+
+/// A client that takes nothing for this long is closed, as by Redis' `repl-timeout`. A newcomer that finds no place
+/// displaces one after the shorter time.
+const STALL_MAX: Micros = Micros::from_secs(60);
+const CROWDED_STALL_MAX: Micros = Micros::from_secs(2);
+
+/// One client's `SYNC`. It lasts while its file is being made, also if the client has left.
+pub(super) struct Download {
+    /// `None` while it waits for its turn.
+    export: Option<Export>,
     ticket: u64,
     connection: ConnectionId,
     /// When the last sign of life was sent; `None` once the file has begun.
     signed_at: Option<Time>,
+    stall: Stall,
+}
+
+/// Since when a client has taken nothing.
+struct Stall {
+    backlog: usize,
+    since: Time,
+}
+
+impl Stall {
+    /// The socket holds `backlog` bytes. Nothing is added to a full one, so there any change means that the client reads.
+    fn observe(&mut self, backlog: usize, now: Time) {
+        if std::mem::replace(&mut self.backlog, backlog) != backlog || backlog < BACKLOG_MAX {
+            self.since = now;
+        }
+    }
+
+    fn has_lasted(&self, time: Micros, now: Time) -> bool {
+        now.since(self.since) >= time
+    }
+}
+
+impl Download {
+    fn is_making(&self) -> bool {
+        self.export.as_ref().is_some_and(Export::is_making)
+    }
 }
 
 impl Core {
     pub(super) fn begin_export(&mut self, ticket: u64, connection: ConnectionId) {
-        match self.start_export() {
-            Ok(export) => {
-                self.sending =
-                    Some(Sending { export, ticket, connection, signed_at: Some(self.now) });
-            }
-            Err(cause) => self.tell_exported(ticket, Err(cause)),
+        let now = self.now;
+        if self.downloads.len() >= DOWNLOADS_MAX {
+            let is_stalled =
+                |it: &Download| !it.is_making() && it.stall.has_lasted(CROWDED_STALL_MAX, now);
+            let Some(at) = self.downloads.iter().position(is_stalled) else {
+                let cause =
+                    format!("{DOWNLOADS_MAX} other clients are getting one: try again later");
+                return self.tell_exported(ticket, Err(cause));
+            };
+            let stalled = self.downloads.remove(at);
+            self.close_stalled(&stalled);
+            self.tell_exported(stalled.ticket, Ok(()));
         }
+        let stall = Stall { backlog: 0, since: now };
+        self.downloads.push(Download {
+            export: None,
+            ticket,
+            connection,
+            signed_at: Some(now),
+            stall,
+        });
     }
 
     fn start_export(&self) -> Result<Export, String> {
         let exporter = self.node.config.exporter.ok_or("this node makes none")?;
-        if self.sending.is_some() {
-            return Err("another client is getting one: try again later".to_owned());
-        }
         let source = self.source();
-        Export::start(move || exporter(source)).map_err(|error| error.to_string())
+        Export::start(move || exporter(&source)).map_err(|error| error.to_string())
     }
 
     /// How a thread of this node reads the cluster.
@@ -57,40 +105,100 @@ impl Core {
     }
 
     /// At each tick.
-    pub(super) fn pump_export(&mut self) {
-        while let Some(sending) = &mut self.sending {
-            let (connection, token) = (sending.connection, Token(sending.connection.0));
-            let backlog = self.sockets.get(token).map(Socket::backlog);
-            let is_quiet = sending.signed_at.is_some_and(|at| self.now.since(at) >= SIGN_OF_LIFE);
-            let result =
-                match (backlog.unwrap_or(0) < BACKLOG_MAX).then(|| sending.export.poll()).flatten()
-                {
-                    Some(Chunk::Bytes(bytes)) if backlog.is_some() => {
-                        sending.signed_at = None;
-                        self.reply(connection, bytes);
-                        continue;
+    pub(super) fn pump_exports(&mut self) {
+        let mut is_making = self.downloads.iter().any(Download::is_making);
+        for mut download in std::mem::take(&mut self.downloads) {
+            match self.pump_export(&mut download, is_making) {
+                None => {
+                    is_making |= download.is_making();
+                    self.downloads.push(download);
+                }
+                Some(result) => {
+                    if result.is_err() && download.signed_at.is_none() {
+                        let reason =
+                            CloseReason::Gateway("its RDB file could not be read to the end");
+                        self.close(Token(download.connection.0), &reason);
                     }
-                    Some(Chunk::Bytes(_)) => Ok(()),
-                    Some(Chunk::End(result)) => result,
-                    None if is_quiet => {
-                        sending.signed_at = Some(self.now);
-                        return self.reply(connection, b"\n".to_vec());
-                    }
-                    None => return,
-                };
-            let Sending { ticket, signed_at, .. } = self.sending.take().expect("looked at above");
-            if result.is_err() && signed_at.is_none() {
-                self.close(
-                    token,
-                    &CloseReason::Gateway("its RDB file could not be read to the end"),
-                );
+                    self.tell_exported(download.ticket, result);
+                }
             }
-            self.tell_exported(ticket, result);
         }
+    }
+
+    /// Returns how the download has ended, if it has. `must_wait`: some file is being made.
+    fn pump_export(
+        &mut self,
+        download: &mut Download,
+        must_wait: bool,
+    ) -> Option<Result<(), String>> {
+        loop {
+            let Some(socket) = self.sockets.get(Token(download.connection.0)) else {
+                return (!download.is_making()).then_some(Ok(()));
+            };
+            download.stall.observe(socket.unsent(), self.now);
+            if socket.unsent() >= BACKLOG_MAX {
+                if !download.stall.has_lasted(STALL_MAX, self.now) {
+                    return None;
+                }
+                self.close_stalled(download);
+                continue;
+            }
+            if download.export.is_none() && !must_wait {
+                match self.start_export() {
+                    Ok(export) => download.export = Some(export),
+                    Err(cause) => return Some(Err(cause)),
+                }
+            }
+            match download.export.as_ref().and_then(Export::poll) {
+                Some(Chunk::Bytes(bytes)) => {
+                    download.signed_at = None;
+                    self.reply(download.connection, bytes);
+                }
+                Some(Chunk::End(result)) => return Some(result),
+                None => {
+                    if download.signed_at.is_some_and(|at| self.now.since(at) >= SIGN_OF_LIFE) {
+                        download.signed_at = Some(self.now);
+                        self.reply(download.connection, b"\n".to_vec());
+                    }
+                    return None;
+                }
+            }
+        }
+    }
+
+    fn close_stalled(&mut self, download: &Download) {
+        let reason = CloseReason::Gateway("it has stopped reading its RDB file");
+        self.close(Token(download.connection.0), &reason);
     }
 
     fn tell_exported(&mut self, ticket: u64, result: Result<(), String>) {
         let listener = self.resp.as_mut().expect("it has asked");
         listener.transport.gateway.exported(ticket, result, self.now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_socket_from_which_nothing_is_taken_stalls() {
+        let mut stall = Stall { backlog: 0, since: Time(0) };
+        let full = BACKLOG_MAX + 9;
+        let seen = [
+            (100, 0),
+            (200, 5),
+            (300, 5),
+            (301, full),
+            (360, full - 1),
+            (419, full - 1),
+            (420, full - 1),
+        ];
+        let stalled = seen.into_iter().filter(|&(seconds, backlog)| {
+            let now = Time(seconds * 1_000_000);
+            stall.observe(backlog, now);
+            stall.has_lasted(STALL_MAX, now)
+        });
+        assert_eq!(stalled.collect::<Vec<_>>(), [(420, full - 1)]);
     }
 }

@@ -238,7 +238,7 @@ impl Core {
         self.pump_peering();
         // What failed for want of descriptors or disk space is tried again.
         self.take_rare_events();
-        self.pump_export();
+        self.pump_exports();
         if self.purging.is_period_over(self.now)
             && self.purging.is_due(self.now, self.meters.busy(), self.reactor.held_bytes())
         {

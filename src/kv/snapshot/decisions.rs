@@ -47,8 +47,13 @@ impl Decisions {
         }
     }
 
-    /// Runs the requests of the slot's holds whose transactions have committed.
-    pub fn complete(&self, content: &mut SlotContent) {
+    /// Whether [`Self::complete`] would change a slot that has these records.
+    pub fn concerns(&self, records: &SlotContent) -> bool {
+        !self.decided(records).is_empty()
+    }
+
+    /// The transactions that have committed, and still hold something in the slot.
+    fn decided(&self, content: &SlotContent) -> Vec<Transaction> {
         let slot = content.slot();
         let is_hold = |it: &&Entry| {
             it.is_record()
@@ -58,7 +63,12 @@ impl Decisions {
         let is_decided = |it: &Transaction| {
             self.slots.get(&decision_name(it.nonce)[..]).is_some_and(|slots| slots.contains(&slot))
         };
-        let decided: Vec<_> = holders.filter(is_decided).collect();
+        holders.filter(is_decided).collect()
+    }
+
+    /// Runs the requests of the slot's holds whose transactions have committed.
+    pub fn complete(&self, content: &mut SlotContent) {
+        let (slot, decided) = (content.slot(), self.decided(content));
         if decided.is_empty() || makes(Mistake::BackupIgnoresDecisions) {
             return;
         }

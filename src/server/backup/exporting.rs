@@ -1,24 +1,28 @@
 //! `sunstar export` and `SYNC`: one cut, as an RDB file.
 
-use std::fs::File;
-use std::io;
+use std::fs::{File, Permissions};
+use std::io::{self, Seek};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use rustix::fs::{AtFlags, CWD, linkat};
+use sunstar_backup::Cut;
 use sunstar_rdb::Writer;
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
 use super::choosing::{self, Origin};
 use super::links::Links;
-use super::outage::Retries;
-use super::progress::{date, note};
-use super::reading::{Choice, Totals, Unpacked};
-use super::store::Store;
+use super::progress::{Ticker, date, note};
+use super::reading::Totals;
+use super::spool::Spool;
+use super::spooling::spool_cut;
 use super::summary::{Summary, report};
-use super::taking::{Job, take_by};
+use crate::base::SLOT_COUNT;
 use crate::io::Source;
 use crate::server::failure::Failure;
 use crate::server::remote::master::governing;
@@ -65,7 +69,7 @@ pub(crate) fn export_command() -> Command {
         .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())
-        .after_help("The cluster keeps serving. TMPDIR needs room for twice the size of a backup.")
+        .after_help("The cluster keeps serving. TMPDIR needs room for all of its data.")
 }
 
 pub(crate) fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
@@ -84,96 +88,76 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {name}: {error}"));
     let directory = path.with_file_name(".");
-    let file = NamedTempFile::new_in(&directory).map_err(unwritable)?;
+    let file = tempfile::tempfile_in(&directory).map_err(unwritable)?;
     let dialect = Dialect {
         has_functions: !matches.get_flag("without-functions"),
         is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
         is_for_valkey: matches.get_flag("for-valkey"),
     };
-    let (mut backup, origin) = unpack(matches)?;
-    let (totals, cut) = (convert(&mut backup, file.as_file(), dialect, unwritable)?, backup.cut);
-    publish(file, path, &directory).map_err(unwritable)?;
+    let (spool, cut, origin) = unpack(matches)?;
+    let totals = convert((spool, &cut), &file, dialect, unwritable)?;
+    publish(&file, path, &directory).map_err(unwritable)?;
     let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
     let summary = Summary { text, json: totals.json(&cut) };
-    Ok(if matches.contains_id("backup") { origin.added_to(summary) } else { summary })
+    Ok(if let Some(origin) = origin { origin.added_to(summary) } else { summary })
 }
 
 /// The file for a node's answer to `SYNC`. It has no name.
-pub(crate) fn export_for_sync(source: Source) -> Result<File, String> {
+pub(crate) fn export_for_sync(source: &Source) -> Result<File, String> {
     let make = || {
-        let (directory, location) = temporary_location()?;
-        let links = Links::of_node(&source);
-        take_by(links, &location, Job::plain(0, SYNC_TIMEOUT))?;
-        let store = Store::open(&location, &Retries::within(SYNC_TIMEOUT))?;
-        let mut backup = Unpacked::read(&store, Choice::Newest)?;
-        drop(directory);
+        let (spool, cut) = spool_cut(Links::of_node(source), 0, SYNC_TIMEOUT)?;
         let file = tempfile::tempfile().map_err(no_room)?;
         let dialect =
             Dialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
-        convert(&mut backup, &file, dialect, no_room).map(|_| file)
+        convert((spool, &cut), &file, dialect, no_room).map(|_| file)
     };
     make().map_err(|failure| failure.text)
 }
 
 fn convert(
-    backup: &mut Unpacked,
+    (mut spool, cut): (Spool, &Cut),
     file: &File,
     Dialect { has_functions, is_for_redis_8_8, is_for_valkey }: Dialect,
     unwritable: impl Fn(io::Error) -> Failure,
 ) -> Result<Totals, Failure> {
-    let (mut writer, mut is_warned) = (None, false);
-    let cut = backup.cut.clone();
-    let totals = backup.for_each_slot("exporting", |content| {
-        let ahead = cut.dates.of(content.slot());
-        let date = |expiry| (expiry != 0).then(|| ahead.saturating_add_unsigned(expiry));
+    let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
+    let (mut totals, mut ticker) = (Totals { keys: 0, digest: 0 }, Ticker::new());
+    let mut warn = |key: &[u8]| {
+        if std::mem::take(&mut needs_warning) {
+            note(&format!(
+                "warning: Redis 8.8 cannot load this file, because of the stream \"{}\": for that version, add --for-redis-8.8",
+                key.escape_ascii()
+            ));
+        }
+    };
+    spool.for_each_round(|slot, round| {
         // The first slot has the libraries, which decide the version in the header.
         let writer = writer.get_or_insert_with(|| {
-            let libraries = content.libraries().into_iter().filter(|_| has_functions);
+            let libraries = round.records().libraries().into_iter().filter(|_| has_functions);
             Writer::with_libraries(file, libraries)
                 .for_redis_8_8(is_for_redis_8_8)
                 .for_valkey(is_for_valkey)
         });
-        for database in content.databases() {
-            writer.select(database);
-            for (key, value, expiry) in content.strings(database) {
-                writer.string(key, &value, date(expiry)).map_err(&unwritable)?;
-            }
-            for (key, mut value, expiry) in content.collections(database) {
-                value.postpone(ahead);
-                if !is_for_redis_8_8 && !is_warned && value.is_disputed() {
-                    is_warned = true;
-                    note(&format!(
-                        "warning: Redis 8.8 cannot load this file, because of the stream \"{}\": for that version, add --for-redis-8.8",
-                        key.escape_ascii()
-                    ));
-                }
-                writer.collection(key, &value, date(expiry)).map_err(&unwritable)?;
-            }
-        }
+        round.write(writer, cut.dates.of(slot), &mut warn).map_err(&unwritable)?;
+        totals.keys += round.key_count();
+        totals.digest = totals.digest.wrapping_add(round.digest());
+        let (slots, keys) = (slot.number(), totals.keys);
+        ticker.tick(|| format!("exporting: {slots} of {SLOT_COUNT} slots, {keys} keys"));
         Ok(())
     })?;
     writer.unwrap_or_else(|| Writer::new(file)).finish_file().map_err(&unwritable)?;
     Ok(totals)
 }
 
-/// The named backup, or a temporary one of the cluster.
-fn unpack(matches: &ArgMatches) -> Result<(Unpacked, Origin), Failure> {
-    let read = |location| choosing::read(matches, &arguments::store(matches, location)?);
-    if let Some(location) = matches.get_one::<String>("backup") {
-        return read(location.as_str());
-    }
-    let (_directory, location) = temporary_location()?;
-    let job = Job::plain(arguments::rate(matches), arguments::timeout(matches));
-    take_by(Links::new(matches)?, &location, job)?;
-    read(&location)
-}
-
-/// A directory that goes when it is dropped, and a place for a backup in it.
-fn temporary_location() -> Result<(TempDir, String), Failure> {
-    let directory = TempDir::with_prefix("sunstar-export-").map_err(no_room)?;
-    // The store creates this one, for its owner only.
-    let location = directory.path().join("backup").to_string_lossy().into_owned();
-    Ok((directory, location))
+/// A cut of the named backup, or of the cluster.
+fn unpack(matches: &ArgMatches) -> Result<(Spool, Cut, Option<Origin>), Failure> {
+    let Some(location) = matches.get_one::<String>("backup") else {
+        let (rate, timeout) = (arguments::rate(matches), arguments::timeout(matches));
+        let (spool, cut) = spool_cut(Links::new(matches)?, rate, timeout)?;
+        return Ok((spool, cut, None));
+    };
+    let (backup, origin) = choosing::read(matches, &arguments::store(matches, location)?)?;
+    Ok((backup.spool, backup.cut, Some(origin)))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -181,8 +165,23 @@ fn no_room(error: io::Error) -> Failure {
     Failure::failed(format!("{error}; set TMPDIR to a writable directory with room"))
 }
 
-fn publish(file: NamedTempFile, path: &Path, directory: &Path) -> io::Result<()> {
-    file.as_file().sync_all()?;
-    file.persist(path)?;
+/// Gives its name to a file that has had none, so that a kill could leave nothing behind.
+fn publish(mut file: &File, path: &Path, directory: &Path) -> io::Result<()> {
+    file.sync_all()?;
+    let link = |name: &Path| -> io::Result<()> {
+        file.set_permissions(Permissions::from_mode(0o600))?;
+        let open = format!("/proc/self/fd/{}", file.as_raw_fd());
+        Ok(linkat(CWD, open.as_str(), CWD, name, AtFlags::SYMLINK_FOLLOW)?)
+    };
+    if let Ok(linked) = Builder::new().make_in(directory, link) {
+        linked.persist(path)?;
+    } else {
+        // Some file systems cannot name such a file.
+        let mut copy = NamedTempFile::new_in(directory)?;
+        file.rewind()?;
+        io::copy(&mut file, copy.as_file_mut())?;
+        copy.as_file().sync_all()?;
+        copy.persist(path)?;
+    }
     File::open(directory)?.sync_all()
 }

@@ -21,6 +21,7 @@ mod restoring;
 mod roster;
 mod scheduled;
 mod spool;
+mod spooling;
 mod store;
 mod summary;
 mod taking;

@@ -125,7 +125,7 @@ pub(super) struct Unpacked {
     pub(super) roster: Option<Roster>,
     /// Why the cut is not the state at the time that was asked for.
     pub(super) warning: Option<String>,
-    spool: Spool,
+    pub(super) spool: Spool,
 }
 
 impl Unpacked {
@@ -211,9 +211,9 @@ fn shortfall(choice: Choice, cut: &Cut, next: Option<WallTime>) -> Option<String
 
 /// What a cut holds.
 pub(super) struct Totals {
-    keys: usize,
+    pub(super) keys: usize,
     /// The same for the same data in any cluster.
-    digest: u64,
+    pub(super) digest: u64,
 }
 
 impl Totals {

@@ -1,44 +1,82 @@
-//! Sorts a backup's pieces by slot in temporary files, so that only a few slots are in memory at a time.
+//! Sorts a backup's pieces by slot in a temporary file, so that only a few slots are in memory at a time.
+//!
+//! Each range of slots, a *bucket*, gathers its pieces in a buffer, and appends that to the file as an *extent*. So one
+//! descriptor serves all buckets, and a bucket is read in large steps however small its pieces are.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::io;
+use std::os::unix::fs::FileExt;
 
-use crate::base::{SLOT_COUNT, Slot};
-use crate::kv::{Decisions, PiecePlace, SlotContent};
+use crate::base::{Index, SLOT_COUNT, Slot};
+use crate::kv::{Decisions, SlotContent, SlotExport, WholeRound, round_begun_by};
 use crate::server::failure::Failure;
 
-/// Temporary files. Each holds a range of slots.
 pub(super) const BUCKETS: usize = 256;
 const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;
 
+/// The size of a bucket's buffer. A longer piece is an extent by itself.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// Bytes of the pieces into which a rebuilt slot is cut again.
+const PIECE_BYTES: usize = 512 << 10;
+
+/// Before each piece: its length and its slot's position in the bucket.
+const HEAD_BYTES: usize = 5;
+
 pub(super) struct Spool {
+    /// It has no name, and vanishes with the process.
+    file: File,
+    length: u64,
     buckets: Vec<Bucket>,
     /// In all pieces, and in those before the last cut.
     decisions: Decisions,
     decided: Decisions,
 }
 
+#[derive(Clone, Default)]
 struct Bucket {
-    /// Pieces, each behind its length. It has no name, and vanishes with the process.
-    file: BufWriter<File>,
-    pieces: u64,
+    extents: Vec<Span>,
+    buffer: Vec<u8>,
+    pieces: usize,
     /// Those before the last cut.
-    committed: u64,
+    committed: usize,
+}
+
+/// Bytes of the file.
+#[derive(Clone, Copy)]
+struct Span {
+    offset: u64,
+    length: usize,
+}
+
+/// The pieces that a slot has at the last cut.
+#[derive(Clone, Default)]
+struct History {
+    pieces: Vec<Span>,
+    /// Whether rounds of changes follow the round that begins with nothing.
+    has_changes: bool,
 }
 
 impl Spool {
     pub(super) fn new() -> Result<Self, Failure> {
-        let bucket = |file| Bucket { file: BufWriter::new(file), pieces: 0, committed: 0 };
-        let buckets = (0..BUCKETS).map(|_| temporary(tempfile::tempfile()).map(bucket));
+        let (file, buckets) = (temporary(tempfile::tempfile())?, vec![Bucket::default(); BUCKETS]);
         let (decisions, decided) = Default::default();
-        Ok(Self { buckets: buckets.collect::<Result<_, _>>()?, decisions, decided })
+        Ok(Self { file, length: 0, buckets, decisions, decided })
     }
 
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
         self.decisions.note(piece);
-        let Bucket { file, pieces, .. } = &mut self.buckets[slot.position() / BUCKET_SLOTS];
+        let (bucket, size) = (slot.position() / BUCKET_SLOTS, HEAD_BYTES + piece.len());
+        if self.buckets[bucket].buffer.len() + size > BUFFER_BYTES {
+            self.flush(bucket)?;
+        }
+        let Bucket { buffer, pieces, .. } = &mut self.buckets[bucket];
         *pieces += 1;
-        temporary(file.write_all(&piece.len().to_le_bytes()).and_then(|()| file.write_all(piece)))
+        buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
+        buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
+        buffer.push(u8::try_from(slot.position() % BUCKET_SLOTS).expect("a bucket has few slots"));
+        buffer.extend_from_slice(piece);
+        if size > BUFFER_BYTES { self.flush(bucket) } else { Ok(()) }
     }
 
     /// The pieces so far lead to a cut.
@@ -49,27 +87,106 @@ impl Spool {
 
     /// A bucket's slots at the last cut. Each must have had its source's hash after every round.
     pub(super) fn rebuild(&mut self, bucket: usize) -> Result<Vec<SlotContent>, Failure> {
-        let slots = Slot::all().skip(bucket * BUCKET_SLOTS).take(BUCKET_SLOTS);
-        let mut contents: Vec<_> = slots.map(SlotContent::new).collect();
-        let Bucket { file, committed, .. } = &mut self.buckets[bucket];
-        temporary(file.rewind())?;
-        let (mut file, mut piece) = (BufReader::new(file.get_ref()), Vec::new());
-        for _ in 0..*committed {
-            let mut length = [0; size_of::<usize>()];
-            temporary(file.read_exact(&mut length))?;
-            piece.resize(usize::from_le_bytes(length), 0);
-            temporary(file.read_exact(&mut piece))?;
-            let slot = PiecePlace::of(&piece).map_err(Failure::failed)?.slot;
-            contents[slot.position() % BUCKET_SLOTS].apply(&piece).map_err(|_| {
+        let histories = self.histories(bucket)?;
+        histories.map(|(slot, history)| self.content(slot, &history)).collect()
+    }
+
+    /// Shows `visit` all slots at the last cut, in order, and keeps their keys out of memory. Only a slot that has changed
+    /// since it was copied, or has a transaction to finish, is rebuilt for a moment.
+    pub(super) fn for_each_round(
+        &mut self,
+        mut visit: impl FnMut(Slot, &WholeRound<'_>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        for bucket in 0..BUCKETS {
+            for (slot, history) in self.histories(bucket)? {
+                if !history.has_changes {
+                    let piece = |number| self.piece(&history.pieces, number);
+                    let round = temporary(WholeRound::read(slot, &piece))?;
+                    if !self.decided.concerns(round.records()) {
+                        visit(slot, &round)?;
+                        continue;
+                    }
+                }
+                let length = self.length;
+                let pieces = self.flatten(slot, &history)?;
+                let piece = |number| self.piece(&pieces, number);
+                visit(slot, &temporary(WholeRound::read(slot, &piece))?)?;
+                self.length = length;
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the slot's content at the last cut as one round.
+    fn flatten(&mut self, slot: Slot, history: &History) -> Result<Vec<Span>, Failure> {
+        let content = self.content(slot, history)?;
+        let mut round = SlotExport::of_table(slot, Some(content.table())).contents(Index::ZERO);
+        std::iter::from_fn(|| round.next_piece(PIECE_BYTES)).map(|it| self.append(&it)).collect()
+    }
+
+    fn content(&self, slot: Slot, history: &History) -> Result<SlotContent, Failure> {
+        let mut content = SlotContent::new(slot);
+        for &span in &history.pieces {
+            content.apply(&temporary(self.read(span))?).map_err(|_| {
                 Failure::failed(format!(
                     "the backup is damaged: slot {slot} does not have the hash that it had in the cluster; try an earlier cut"
                 ))
             })?;
         }
-        for content in &mut contents {
-            self.decided.complete(content);
+        self.decided.complete(&mut content);
+        Ok(content)
+    }
+
+    /// Finds the pieces of a bucket's slots. A round that begins with nothing makes those before it needless.
+    fn histories(
+        &mut self,
+        bucket: usize,
+    ) -> Result<impl Iterator<Item = (Slot, History)> + use<>, Failure> {
+        self.flush(bucket)?;
+        let Bucket { extents, committed, .. } = &self.buckets[bucket];
+        let (mut histories, mut left) = (vec![History::default(); BUCKET_SLOTS], *committed);
+        for &extent in extents {
+            let (bytes, mut at) = (temporary(self.read(extent))?, 0);
+            while left > 0
+                && let Some(&[a, b, c, d, position]) = bytes[at..].first_chunk::<HEAD_BYTES>()
+            {
+                let (start, length) = (at + HEAD_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
+                (at, left) = (start + length, left - 1);
+                let history = &mut histories[usize::from(position)];
+                match round_begun_by(&bytes[start..at]) {
+                    Some(0) => *history = History::default(),
+                    Some(_) => history.has_changes = true,
+                    None => {}
+                }
+                history.pieces.push(Span { offset: extent.offset + start as u64, length });
+            }
         }
-        Ok(contents)
+        Ok(Slot::all().skip(bucket * BUCKET_SLOTS).zip(histories))
+    }
+
+    fn flush(&mut self, bucket: usize) -> Result<(), Failure> {
+        let buffer = std::mem::take(&mut self.buckets[bucket].buffer);
+        if !buffer.is_empty() {
+            let extent = self.append(&buffer)?;
+            self.buckets[bucket].extents.push(extent);
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<Span, Failure> {
+        let offset = self.length;
+        temporary(self.file.write_all_at(bytes, offset))?;
+        self.length += bytes.len() as u64;
+        Ok(Span { offset, length: bytes.len() })
+    }
+
+    fn piece(&self, pieces: &[Span], number: usize) -> io::Result<Option<Vec<u8>>> {
+        pieces.get(number).map(|&span| self.read(span)).transpose()
+    }
+
+    fn read(&self, Span { offset, length }: Span) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        self.file.read_exact_at(&mut bytes, offset).map(|()| bytes)
     }
 }
 
@@ -81,3 +198,6 @@ fn temporary<T>(result: io::Result<T>) -> Result<T, Failure> {
         ))
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -45,13 +45,6 @@ pub(super) struct Job {
     pub(super) follower: Option<Follower>,
 }
 
-impl Job {
-    /// Keys alone, for an export.
-    pub(super) fn plain(rate: u64, timeout: Duration) -> Self {
-        Self { rate, timeout, roster: Roster::default(), follower: None }
-    }
-}
-
 /// `sunstar ctl backup`.
 pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
     let (location, links, master) =

@@ -205,10 +205,8 @@ impl Large {
     }
 
     fn take_chunk(&mut self, chunk: Chunk<'_>) {
-        let all = Unfinished::with(self.unfinished.take().map(|held| *held), chunk);
-        self.unfinished = all.map(Box::new);
-        let Some(whole) = self.unfinished.take_if(|it| it.is_whole()) else { return };
-        let (hash, (Outline { is_put, order, sizes }, bytes)) = (whole.hash(), whole.finish());
+        let Some((outline, bytes, hash)) = gather(&mut self.unfinished, chunk) else { return };
+        let Outline { is_put, order, sizes } = outline;
         let (name, value) = bytes.split_at(sizes[0]);
         let item = item_of(self.kind, order, Element { name, value });
         if !is_put {
@@ -311,6 +309,53 @@ impl Large {
                 _ => {}
             }
         }
+    }
+}
+
+/// Adds a chunk to those that are `held`. Returns their item's outline, bytes and hash if it was the last.
+fn gather(held: &mut Option<Box<Unfinished>>, chunk: Chunk<'_>) -> Option<(Outline, Vec<u8>, u64)> {
+    *held = Unfinished::with(held.take().map(|held| *held), chunk).map(Box::new);
+    let whole = held.take_if(|it| it.is_whole())?;
+    let (hash, (outline, bytes)) = (whole.hash(), whole.finish());
+    Some((outline, bytes, hash))
+}
+
+/// Reads the parts of a whole collection without building it. It holds one long item at most.
+pub(super) struct PartReader {
+    kind: Kind,
+    unfinished: Option<Box<Unfinished>>,
+}
+
+impl PartReader {
+    pub(super) const fn new(kind: Kind) -> Self {
+        Self { kind, unfinished: None }
+    }
+
+    /// Shows `visit` the items that the next part completes, in runs.
+    pub(super) fn read<E>(
+        &mut self,
+        part: &[u8],
+        mut visit: impl FnMut(&[Item<'_>]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut run = Vec::new();
+        for change in changes(self.kind, part) {
+            let whole = match change {
+                Change::Put(item) => {
+                    run.push(item);
+                    None
+                }
+                Change::Remove(_) => None,
+                Change::Chunk(chunk) => gather(&mut self.unfinished, chunk),
+            };
+            let Some((Outline { is_put: true, order, sizes }, bytes, _)) = whole else { continue };
+            let (name, value) = bytes.split_at(sizes[0]);
+            let item = Item { order, name, value };
+            if is_valid(self.kind, item) {
+                visit(&std::mem::take(&mut run))?;
+                visit(&[item])?;
+            }
+        }
+        visit(&run)
     }
 }
 

@@ -7,6 +7,18 @@ use super::element::Kind;
 use super::stream::Header;
 use super::value::Collection;
 
+impl Kind {
+    pub(super) const fn to_rdb(self) -> Type {
+        match self {
+            Self::List => Type::List,
+            Self::Set => Type::Set,
+            Self::SortedSet => Type::SortedSet,
+            Self::Hash => Type::Hash,
+            Self::Stream => Type::Stream,
+        }
+    }
+}
+
 impl Collection<'_> {
     /// A copy in the form that Redis' serialization takes. The deadlines of fields are in their slot's time.
     pub fn to_rdb(&self) -> rdb::Collection {
@@ -19,13 +31,7 @@ impl Collection<'_> {
 
     /// The same without a stream's counters and groups.
     pub fn elements_to_rdb(&self) -> rdb::Collection {
-        let mut out = rdb::Collection::new(match self.kind {
-            Kind::List => Type::List,
-            Kind::Set => Type::Set,
-            Kind::SortedSet => Type::SortedSet,
-            Kind::Hash => Type::Hash,
-            Kind::Stream => Type::Stream,
-        });
+        let mut out = rdb::Collection::new(self.kind.to_rdb());
         if let Some(fields) = self.fields() {
             for (field, deadline) in fields {
                 out.push_until(field.name, field.value, deadline);

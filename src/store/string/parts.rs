@@ -42,6 +42,16 @@ impl<'a> StringPart<'a> {
         hashes.fold(of_length(self.added), u64::wrapping_add)
     }
 
+    /// The length of the string once the part is applied.
+    pub(crate) const fn string_len(self) -> usize {
+        self.len
+    }
+
+    /// Its bytes, each run with its offset in the string. What lies between the runs is zero.
+    pub(crate) fn runs(self) -> impl Iterator<Item = (usize, &'a [u8])> {
+        self.blocks().map(|(number, bytes)| (number * BLOCK_BYTES, bytes))
+    }
+
     fn blocks(self) -> impl Iterator<Item = (usize, &'a [u8])> {
         let mut reader = Reader(self.blocks);
         std::iter::from_fn(move || take_block(&mut reader))

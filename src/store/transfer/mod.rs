@@ -4,8 +4,12 @@ mod error;
 mod export;
 mod piece;
 mod slot_content;
+mod whole_round;
 
 pub use self::error::SlotError;
 pub use self::export::{SlotExport, SlotPieces};
-pub use self::piece::{Change, Header, Piece, PieceError, PiecePlace, format_of, set_time};
+pub use self::piece::{
+    Change, Header, Piece, PieceError, PiecePlace, format_of, round_begun_by, set_time,
+};
 pub use self::slot_content::{PieceSummary, SlotContent};
+pub use self::whole_round::{Pieces, WholeRound};

@@ -163,6 +163,12 @@ impl PiecePlace {
     }
 }
 
+/// If a piece is the first of a round of a backup: the content hash that the round begins with, which is 0 for nothing.
+pub fn round_begun_by(piece: &[u8]) -> Option<u64> {
+    let header = Header::read(&mut Reader(piece)).ok()?;
+    (header.number == 0).then_some(header.from)
+}
+
 /// The format that bytes say they have.
 pub fn format_of(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)

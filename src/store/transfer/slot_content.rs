@@ -188,7 +188,7 @@ impl SlotContent {
         self.table.entries().filter(|entry| !entry.name().is_mark())
     }
 
-    fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {
+    pub(super) fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {
         let found = self.table.find(name.hash(), name);
         let position = found.unwrap_or_else(|| self.table.push(name, &[], Meta::default()));
         let (entry, sums) = self.table.entry_mut(position);

@@ -3,10 +3,10 @@
 use std::fs;
 
 use sunstar::client::ClientTls;
-use sunstar_test_authority::chain;
+use sunstar_test_authority::{Authority, chain};
 use sunstar_testbed::{Shape, wait_until};
 
-use super::site::{LOCKED, Site, TLS, exchange};
+use super::site::{LOCKED, PASSWORD, Site, TLS, exchange};
 
 const ONE: Shape = Shape { nodes: 1, smp: 1 };
 
@@ -60,4 +60,17 @@ fn an_expired_root_fails_the_check_a_reload_and_ctl() {
     site.ctl("nodes", "");
     write(&site, "ca.pem", "root-expired middle");
     fails(site.try_ctl("nodes", ""));
+}
+
+#[test]
+fn a_node_reads_its_own_cluster_under_the_authority_of_its_last_reload() {
+    let mut site = Site::start(ONE, &format!("{LOCKED}{TLS}"));
+    site.authority = Authority::new(site.cluster.directory(), "ca");
+    site.authority.issue("node", &["127.0.0.1"]);
+    site.cluster.node(0).hang_up();
+    wait_until("the new certificate is served", || site.redis(0, "PING").starts_with("-NOAUTH"));
+    let commands = format!("AUTH {PASSWORD}\r\nREPLCONF rdb-only 1\r\nSYNC\r\nQUIT\r\n");
+    let tls = ClientTls::from_files(&site.authority.file, None).unwrap();
+    let replies = exchange(site.resp[0], Some(tls), commands.as_bytes()).escape_ascii().to_string();
+    assert!(replies.contains("REDIS0009"), "{replies}");
 }

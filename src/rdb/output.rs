@@ -1,0 +1,54 @@
+//! Where encoded bytes go, and the encodings of lengths and strings.
+
+use sunstar_base::decimal;
+
+/// A payload in memory, or a file.
+pub(crate) trait Output {
+    /// For appending a few bytes.
+    fn buffer(&mut self) -> &mut Vec<u8>;
+
+    /// Appends any number of bytes. A file makes no copy of many.
+    fn put(&mut self, bytes: &[u8]);
+}
+
+impl Output for Vec<u8> {
+    fn buffer(&mut self) -> &mut Self {
+        self
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        sunstar_meter::extend(self, bytes);
+    }
+}
+
+/// Encodes as Redis does with `rdbcompression no`. Sessions remember the replies to `DUMP`, so these bytes are
+/// replicated state and must not depend on a compressor's version.
+pub(crate) fn push_string(out: &mut impl Output, text: &[u8]) {
+    if let Some(number) = decimal::read(text).and_then(|number| i32::try_from(number).ok()) {
+        let (tag, width) = match number {
+            -0x80..0x80 => (0xC0, 1),
+            _ if i16::try_from(number).is_ok() => (0xC1, 2),
+            _ => (0xC2, 4),
+        };
+        out.buffer().push(tag);
+        out.buffer().extend(&number.to_le_bytes()[..width]);
+        return;
+    }
+    push_length(out, text.len());
+    out.put(text);
+}
+
+pub(crate) fn push_length(out: &mut impl Output, length: usize) {
+    push_number(out, length as u64);
+}
+
+pub(crate) fn push_number(out: &mut impl Output, number: u64) {
+    let Ok(length) = u32::try_from(number) else {
+        return out.buffer().extend([0x81].into_iter().chain(number.to_be_bytes()));
+    };
+    match length.to_be_bytes() {
+        [0, 0, 0, low @ ..0x40] => out.buffer().push(low),
+        [0, 0, high @ ..0x40, low] => out.buffer().extend([0x40 | high, low]),
+        bytes => out.buffer().extend([0x80].into_iter().chain(bytes)),
+    }
+}

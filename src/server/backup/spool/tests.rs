@@ -1,0 +1,145 @@
+//! What is written straight from the pieces, against the slots that are rebuilt from them.
+
+use std::collections::BTreeMap;
+use std::io::Cursor;
+
+use sunstar_rdb::{Item, Reader, Type, Value, Writer};
+
+use super::*;
+use crate::base::call::call_of;
+use crate::base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
+use crate::kv::{Command, Image, Machine, Operation, Place};
+
+const AHEAD_MS: i64 = 77;
+
+fn slot() -> Slot {
+    Slot::of_key(b"a")
+}
+
+/// Executes a command, in which `*N` stands for N bytes.
+fn run(machine: &mut Machine, line: &str) {
+    let word = |word: &str| match word.strip_prefix('*').and_then(|it| it.parse().ok()) {
+        Some(length) => (1..=251).cycle().take(length).collect(),
+        None => word.as_bytes().to_vec(),
+    };
+    let (call, index, sequence) =
+        (call_of(line.split(' ').map(word)), machine.applied().0.next(), Sequence(1));
+    machine.begin_entry(index, Term(1), WallTime(1_000_000));
+    let session = machine.open_session(0).unwrap();
+    let command = Command { sequence, operation: Operation::Call { slot: slot(), call: &call } };
+    let mut batch = machine.begin_batch(session, sequence).unwrap();
+    let reply = batch.apply(Place { index, position: 0 }, Some(command)).reply.unwrap();
+    assert_ne!(reply[0], b'-', "{line}: {}", reply.escape_ascii());
+}
+
+/// Every type, small and large, with long elements, deadlines and a consumer group.
+fn filled() -> Machine {
+    let mut machine = Machine::of_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+    let each = "RPUSH {a}list #;SADD {a}set m#;ZADD {a}zset #.5 m#;HSET {a}hash f# #;HSET {a}timed f# *70;\
+                XADD {a}stream #-1 f *50;SET {a}# # PX 9#";
+    for number in 1..600 {
+        each.split(';').for_each(|line| run(&mut machine, &line.replace('#', &number.to_string())));
+    }
+    let once = "RPUSH {a}list *1100000 last;SADD {a}set *1100000;ZADD {a}zset 3 *1100000;\
+                HSET {a}timed long *1100000;HPEXPIRE {a}timed 5000 FIELDS 2 long f7;PEXPIRE {a}hash 8000;\
+                XADD {a}stream 700-1 f *1100000 g *16378;XADD {a}stream 701-1 f v;XDEL {a}stream 3-1;\
+                XGROUP CREATE {a}stream g 0;XREADGROUP GROUP g c COUNT 300 STREAMS {a}stream >;\
+                XADD {a}empty MAXLEN 0 5-5 f v;SET {a}long *1100000;SETRANGE {a}gaps 2000000 x;\
+                SETBIT {a}gaps 20000000 0;SETBIT {a}gaps 900000 1;SADD {a}few 1 2;ZADD {a}pair 1 x 2 y;\
+                SET {a}moved v;MOVE {a}moved 3";
+    once.split(';').for_each(|line| run(&mut machine, line));
+    machine
+}
+
+fn push(spool: &mut Spool, image: &Image, earlier: Option<&Image>, piece_bytes: usize) {
+    let mut round = image.pieces(slot(), earlier);
+    while let Some(piece) = round.next_piece(piece_bytes) {
+        assert!(spool.push(slot(), &piece).is_ok());
+    }
+}
+
+/// The keys of a file. Only lists and streams have an order.
+fn keys_of(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
+    let file = writer.finish_file().unwrap().into_inner();
+    let (mut reader, mut keys) = (Reader::new(&file[..]).unwrap(), BTreeMap::new());
+    while let Some(item) = reader.next_item().unwrap() {
+        let Item::Key(record) = item else { continue };
+        let value = match &record.value {
+            Value::Collection(it) => {
+                let mut elements: Vec<_> = it.elements().zip(it.deadlines()).collect();
+                if !matches!(it.kind(), Type::List | Type::Stream) {
+                    elements.sort_unstable();
+                }
+                format!("{:?} {elements:?} {:?}", it.kind(), it.stream_state())
+            }
+            Value::String(bytes) => format!("{bytes:?}"),
+            other => panic!("{other:?}"),
+        };
+        let described = format!("{} {:?} {value}", record.database, record.expiry_ms);
+        keys.insert(record.key.unwrap(), described);
+    }
+    keys
+}
+
+/// Returns the rebuilt slot.
+fn assert_written_as_rebuilt(spool: &mut Spool) -> SlotContent {
+    let mut contents = spool.rebuild(slot().position() / BUCKET_SLOTS).ok().unwrap();
+    let content = contents.swap_remove(slot().position() % BUCKET_SLOTS);
+    let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
+    let date = |expiry| (expiry != 0).then(|| AHEAD_MS.saturating_add_unsigned(expiry));
+    for database in content.databases() {
+        expected.select(database);
+        for (key, value, expiry) in content.strings(database) {
+            expected.string(key, &value, date(expiry)).unwrap();
+        }
+        for (key, mut value, expiry) in content.collections(database) {
+            value.postpone(AHEAD_MS);
+            expected.collection(key, &value, date(expiry)).unwrap();
+        }
+    }
+    let (mut totals, mut disputed) = (Vec::new(), Vec::new());
+    let visited = spool.for_each_round(|_, round| {
+        totals.extend((round.digest() != 0).then(|| (round.key_count(), round.digest())));
+        temporary(round.write(&mut found, AHEAD_MS, |key| disputed.push(key.to_vec())))
+    });
+    assert!(visited.is_ok());
+    assert_eq!(totals, [(content.key_count(), content.digest())]);
+    assert_eq!(disputed, [b"{a}stream"]);
+    let (expected, found) = (keys_of(expected), keys_of(found));
+    assert_eq!([expected.len(), found.len()], [content.key_count(); 2]);
+    for (key, value) in &expected {
+        assert!(found[key] == *value, "{}", key.escape_ascii());
+    }
+    content
+}
+
+#[test]
+fn a_whole_round_is_written_as_its_slot_is_however_it_is_cut() {
+    let image = filled().image();
+    for piece_bytes in [300, 512 << 10] {
+        let mut spool = Spool::new().ok().unwrap();
+        push(&mut spool, &image, None, piece_bytes);
+        spool.commit();
+        assert_eq!(
+            assert_written_as_rebuilt(&mut spool).content_hash(),
+            image.content_hash(slot())
+        );
+    }
+}
+
+#[test]
+fn changes_count_up_to_the_last_cut_and_a_broken_round_not_at_all() {
+    let (mut machine, mut spool) = (filled(), Spool::new().ok().unwrap());
+    let first = machine.image();
+    assert!(spool.push(slot(), &first.pieces(slot(), None).next_piece(100).unwrap()).is_ok());
+    push(&mut spool, &first, None, 9_000);
+    for line in ["LPOP {a}list 9", "DEL {a}hash", "APPEND {a}long more"] {
+        run(&mut machine, line);
+    }
+    let second = machine.image();
+    push(&mut spool, &second, Some(&first), 9_000);
+    spool.commit();
+    run(&mut machine, "DEL {a}set");
+    push(&mut spool, &machine.image(), Some(&second), 9_000);
+    assert_eq!(assert_written_as_rebuilt(&mut spool).content_hash(), second.content_hash(slot()));
+}

@@ -1,0 +1,100 @@
+//! Takes one cut of the cluster straight into a spool, for an export. No file has a name, so a kill leaves none behind.
+
+use std::time::{Duration, Instant};
+
+use sunstar_backup::{
+    Backup, BackupError, Chain, Cut, Host, Identity, Progress, Question, Replica, Response,
+};
+
+use super::links::Links;
+use super::progress::{Ticker, now, sleep_until, wall};
+use super::spool::Spool;
+use crate::base::{SLOT_COUNT, WallTime};
+use crate::server::failure::Failure;
+use crate::wire::map::ClusterView;
+
+/// The least and the longest rest after an attempt.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
+
+struct Spooling {
+    links: Links,
+    chain: Chain,
+    spool: Spool,
+    /// Bytes per second; 0 is no limit.
+    rate: u64,
+    /// When data last came.
+    progressed: Instant,
+    ticker: Ticker,
+}
+
+/// Copies at `rate` bytes per second, unless that is 0. Tries until `timeout` has passed without progress.
+pub(super) fn spool_cut(
+    mut links: Links,
+    rate: u64,
+    timeout: Duration,
+) -> Result<(Spool, Cut), Failure> {
+    let cluster = links.map().map_err(Failure::unreachable)?.cluster;
+    let (chain, spool) = (Chain::default(), Spool::new()?);
+    let mut host = Spooling { links, chain, spool, rate, progressed: now(), ticker: Ticker::new() };
+    let identity = Identity { backup: fastrand::u64(..), cluster };
+    let mut backup = Backup::create(&mut host, identity).map_err(Failure::failed)?;
+    let cut = host.add_cut(&mut backup, timeout);
+    // Also after a failure, or the images would take memory and one of a group's four places for two minutes.
+    backup.finish(&mut host);
+    host.spool.commit();
+    Ok((host.spool, cut?))
+}
+
+impl Spooling {
+    fn add_cut(&mut self, backup: &mut Backup, timeout: Duration) -> Result<Cut, Failure> {
+        loop {
+            let begun = now();
+            let cause = match backup.add_cut(self) {
+                Ok(cut) => return Ok(cut),
+                Err(BackupError::Fatal(cause)) => return Err(Failure::failed(cause)),
+                Err(BackupError::Transient(cause)) => cause,
+            };
+            if self.progressed.elapsed() >= timeout {
+                return Err(Failure::unreachable(format!(
+                    "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
+                    timeout.as_secs()
+                )));
+            }
+            self.ticker.tick(|| format!("retrying: {cause}"));
+            self.links.distrust_map();
+            // An attempt pauses the clients, who are to keep most of the time.
+            let spent = begun.max(self.progressed).elapsed();
+            sleep_until(now() + (4 * spent).clamp(RETRY_AFTER, RETRY_AFTER_MAX));
+        }
+    }
+}
+
+impl Host for Spooling {
+    fn now(&self) -> WallTime {
+        wall()
+    }
+
+    fn map(&mut self) -> Result<ClusterView, BackupError> {
+        self.links.map().map_err(BackupError::Transient)
+    }
+
+    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
+        self.links.exchange(questions)
+    }
+
+    fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
+        let part = self.chain.read(&bytes).map_err(|it| BackupError::Fatal(it.to_string()))?;
+        let pushed = part.pieces.iter().try_for_each(|&(slot, piece)| self.spool.push(slot, piece));
+        pushed.map_err(|failure| BackupError::Fatal(failure.text))
+    }
+
+    fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
+        let micros = (progress.whole_bytes as u64 * 1_000_000).checked_div(self.rate);
+        sleep_until(self.progressed + Duration::from_micros(micros.unwrap_or(0)));
+        self.progressed = now();
+        let done = usize::from(SLOT_COUNT) - progress.slots_left;
+        self.ticker.tick(|| format!("copying: {done} of {SLOT_COUNT} slots"));
+        Ok(())
+    }
+}

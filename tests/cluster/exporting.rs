@@ -1,0 +1,70 @@
+//! What `SYNC` and `export` take of a machine, and how they fare beside other clients.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use sunstar_testbed::Shape;
+use sunstar_testbed::resp::Connection;
+use sunstar_testbed::wait::TIMEOUT;
+
+use crate::resp::start_with;
+use crate::support::testbed;
+
+/// Sends `SYNC`, and reads no further than the length of the file.
+fn begin_sync(door: SocketAddr) -> (BufReader<TcpStream>, usize) {
+    let mut socket = BufReader::new(TcpStream::connect(door).unwrap());
+    socket.get_mut().set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").unwrap();
+    let mut lines = (&mut socket).lines().map(Result::unwrap).filter(|line| !line.is_empty());
+    let line = lines.nth(1).unwrap();
+    let length = line.strip_prefix('$').and_then(|it| it.parse().ok()).expect(&line);
+    (socket, length)
+}
+
+fn read_file((mut socket, length): (BufReader<TcpStream>, usize)) -> Vec<u8> {
+    let mut file = vec![0; length];
+    socket.read_exact(&mut file).unwrap();
+    file
+}
+
+#[test]
+fn sync_needs_few_descriptors_and_no_named_file_and_waits_for_no_other_reader() {
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let (door, temporary) = (cluster.serve_resp()[0], cluster.directory().join("tmp"));
+    fs::create_dir(&temporary).unwrap();
+    let environment = &mut cluster.node(0).config_mut().environment;
+    environment.insert("TMPDIR".to_owned(), temporary.display().to_string());
+    cluster.start_all();
+    cluster.node(0).process().limit_descriptors(128);
+    let changed_at = || fs::metadata(&temporary).unwrap().modified().unwrap();
+    let before = changed_at();
+    assert_eq!(Connection::connect(door).ask("SETRANGE large 29999999 x"), ":30000000");
+
+    let stalled = begin_sync(door);
+    let file = read_file(begin_sync(door));
+    assert!(file.len() > 30_000_000 && file == read_file(stalled));
+    assert_eq!(changed_at(), before, "a kill would have left a file");
+}
+
+#[test]
+fn a_backup_and_an_export_outlast_a_slow_script() {
+    let (cluster, doors) =
+        start_with(Shape { nodes: 1, smp: 2 }, &["--resp-forward", "--groups=2"]);
+    let mut redis = Connection::connect(doors[0]);
+    let script = "for i = 1, ARGV[1] + 0 do local x = i % 7 end return redis.call('INCR', KEYS[1])";
+    redis.call(&["EVAL", script, "1", "a", "1"]).unwrap();
+    let [backup, file] = ["backup", "dump.rdb"].map(|name| cluster.directory().join(name));
+    let mut export = testbed().command();
+    export.arg("export").arg(&file).arg("--admin-addr");
+    export.arg(cluster.all()[0].config().admin.to_string());
+    std::thread::scope(|scope| {
+        let slow = scope.spawn(|| redis.call(&["EVAL", script, "1", "a", "120000000"]).unwrap());
+        let exported = scope.spawn(|| export.output().unwrap());
+        cluster.ctl().done(&["backup", backup.to_str().unwrap()]);
+        let output = exported.join().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        slow.join().unwrap();
+    });
+    assert!(fs::read(file).unwrap().starts_with(b"REDIS0009"));
+}
