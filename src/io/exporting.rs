@@ -8,8 +8,8 @@ use flume::{Receiver, Sender, TryRecvError};
 use crate::archiver::Source;
 use crate::system::{allocator, threads};
 
-/// Bytes of a chunk, and chunks that wait for their core.
-const CHUNK_BYTES: u64 = 512 << 10;
+/// Bytes of a chunk, and chunks that wait for their core. A client that does not read holds them all.
+const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_MAX: usize = 8;
 
 /// Writes one moment of a cluster to a temporary file, or says why it cannot.
@@ -63,8 +63,11 @@ impl Export {
 fn send(mut file: File, sender: &Sender<Chunk>) -> io::Result<()> {
     let mut bytes = format!("${}\r\n", file.metadata()?.len()).into_bytes();
     file.rewind()?;
-    while (&file).take(CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
-        sender.send(Chunk::Bytes(std::mem::take(&mut bytes))).or(Err(io::ErrorKind::BrokenPipe))?;
+    while !bytes.is_empty() {
+        sender.send(Chunk::Bytes(bytes)).or(Err(io::ErrorKind::BrokenPipe))?;
+        bytes = vec![0; CHUNK_BYTES];
+        let length = file.read(&mut bytes)?;
+        bytes.truncate(length);
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::archiver::{Roster, Source};
 use crate::exporting::{Chunk, Export};
 
 /// Bytes that may wait in the client's socket.
-const BACKLOG_MAX: usize = 4 << 20;
+const BACKLOG_MAX: usize = 1 << 20;
 
 /// While the file is made, the client gets an empty line so often, as from Redis: proxies close silent connections.
 const SIGN_OF_LIFE: Micros = Micros::from_secs(1);
