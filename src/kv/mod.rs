@@ -60,13 +60,15 @@ pub use sunstar_meter::Progress;
 pub use sunstar_store::effects::Event;
 #[doc(hidden)]
 pub use sunstar_store::indexes::{KeyLock, LockMode};
-pub use sunstar_store::slots::{Arrival, IMAGE_PAGES, SlotCounts, SlotState};
+pub use sunstar_store::slots::{
+    Arrival, Data, Demand, Evictable, IMAGE_PAGES, LEAST_RANK, SlotCounts, SlotState,
+};
 pub use sunstar_store::transfer::{
     PieceError, PiecePlace, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
     WholeRound, round_begun_by,
 };
 
-pub use self::api::allowance::Allowance;
+pub use self::api::allowance::{Allowance, DataLimit};
 pub use self::api::command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
 pub use self::api::limits::Limits;
 pub use self::api::lookups::Lookups;
@@ -77,6 +79,7 @@ pub use self::commands::entry::draft::draft;
 pub use self::commands::rehearsal::{Rehearsal, Setting, Situation};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
+pub use self::machine::eviction::Victims;
 pub use self::machine::slices::{Sliced, Suspended};
 #[doc(hidden)]
 pub use self::snapshot::decisions::Decisions;

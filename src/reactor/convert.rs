@@ -163,7 +163,7 @@ pub(crate) enum Incoming<'a> {
     /// About the state that replicas hold.
     State(StateMessage),
     /// About memory for it.
-    Room(RoomMessage),
+    Room(RoomMessage<'a>),
     /// About the table of users.
     Users(UsersMessage<'a>),
     /// A packet for the broker.

@@ -13,6 +13,23 @@ const SPONSOR: usize = 4;
 /// Bits of a sponsor's memory that are kept behind the highest one.
 const FRACTION_BITS: u32 = 8;
 
+/// Flags: a command that needs more is refused; a limit on data follows; keys without an expiry count against it; others do.
+const FINAL: u8 = 1;
+const LIMITED: u8 = 2;
+const COUNTS_LASTING: u8 = 4;
+const COUNTS_EXPIRING: u8 = 8;
+
+/// What `maxmemory` leaves to an entry, from cluster version 6 on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataBound {
+    /// What the keys that count and the growth of one command may come to.
+    pub bytes_max: u64,
+    /// Whether keys without an expiry count.
+    pub counts_lasting: bool,
+    /// Whether the other keys count too.
+    pub counts_expiring: bool,
+}
+
 /// An entry's allowance, read in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllowanceView<'a> {
@@ -20,6 +37,8 @@ pub struct AllowanceView<'a> {
     pub bytes_max: u64,
     /// Whether some member has no more to give.
     pub is_final: bool,
+    /// `None` without `maxmemory`.
+    pub data: Option<DataBound>,
     sponsors: &'a [u8],
 }
 
@@ -33,9 +52,19 @@ impl<'a> AllowanceView<'a> {
     /// What a frame of this kind says; nothing if it is too short.
     #[inline]
     pub fn of(frame: &Frame<'a>) -> Option<Self> {
-        let (fixed, sponsors) = frame.body.split_first_chunk::<FIXED>()?;
-        let bytes_max = u64::from_le_bytes(*fixed.first_chunk()?);
-        Some(Self { bytes_max, is_final: fixed[8] & 1 == 1, sponsors })
+        let (fixed, mut sponsors) = frame.body.split_first_chunk::<FIXED>()?;
+        let (bytes_max, has) = (u64::from_le_bytes(*fixed.first_chunk()?), |it| fixed[8] & it != 0);
+        let mut data = None;
+        if has(LIMITED) {
+            let bytes_max;
+            (bytes_max, sponsors) = sponsors.split_first_chunk()?;
+            data = Some(DataBound {
+                bytes_max: u64::from_le_bytes(*bytes_max),
+                counts_lasting: has(COUNTS_LASTING),
+                counts_expiring: has(COUNTS_EXPIRING),
+            });
+        }
+        Some(Self { bytes_max, is_final: has(FINAL), data, sponsors })
     }
 
     /// If `node` had reserved the room: its `--memory` then, rounded down by less than a 256th.
@@ -54,12 +83,20 @@ impl<'a> AllowanceView<'a> {
 pub fn encode_allowance(
     bytes_max: u64,
     is_final: bool,
+    data: Option<DataBound>,
     sponsors: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
 ) {
     append_written(FrameKind::Allowance, out, |out| {
         out.extend_from_slice(&bytes_max.to_le_bytes());
-        out.extend_from_slice(&[u8::from(is_final), 0, 0, 0]);
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
+        let of_data = data.map_or(0, |it| {
+            LIMITED
+                | flag(COUNTS_LASTING, it.counts_lasting)
+                | flag(COUNTS_EXPIRING, it.counts_expiring)
+        });
+        out.extend_from_slice(&[flag(FINAL, is_final) | of_data, 0, 0, 0]);
+        out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
         for (node, memory) in sponsors {
             let exponent = memory.max(1).ilog2();
             let mantissa = u128::from(memory) << FRACTION_BITS >> exponent;
@@ -87,12 +124,13 @@ mod tests {
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
         assert_eq!(AllowanceView::of_entry(&AlignedBuf::copy_of(&payload)), None);
-        encode_allowance(5, false, std::iter::empty(), &mut payload);
-        encode_allowance(u64::MAX, true, sponsors.into_iter(), &mut payload);
+        encode_allowance(5, false, None, std::iter::empty(), &mut payload);
+        let data = Some(DataBound { bytes_max: 7, counts_lasting: true, counts_expiring: false });
+        encode_allowance(u64::MAX, true, data, sponsors.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
         let read = AllowanceView::of_entry(&payload).expect("it has one");
-        assert_eq!((read.bytes_max, read.is_final), (u64::MAX, true));
+        assert_eq!((read.bytes_max, read.is_final, read.data), (u64::MAX, true, data));
         for (node, memory) in sponsors {
             let said = read.memory_of(node).expect("it is a sponsor");
             assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
@@ -103,8 +141,12 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_schema() {
         let mut frame = Vec::new();
-        encode_allowance(0x0102, true, [(NodeId(3), 3 << 29)].into_iter(), &mut frame);
+        encode_allowance(0x0102, true, None, [(NodeId(3), 3 << 29)].into_iter(), &mut frame);
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
+        let data = DataBound { bytes_max: 9, counts_lasting: true, counts_expiring: true };
+        frame.clear();
+        encode_allowance(1, false, Some(data), [(NodeId(3), 3 << 29)].into_iter(), &mut frame);
+        assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
     }
 }

@@ -231,7 +231,7 @@ pub enum PeerBody<'a> {
     /// Members of a group compare their states.
     State(StateMessage),
     /// Members of a group reserve memory for it.
-    Room(RoomMessage),
+    Room(RoomMessage<'a>),
     /// How far the sender is with the table of users.
     Users(UsersMessage<'a>),
     /// An encoded [`Packet`](crate::pubsub::Packet).

@@ -73,7 +73,18 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::Room(offer(Verdict::Enough)),
         PeerBody::Room(offer(Verdict::Pending)),
         PeerBody::Room(offer(Verdict::Exhausted)),
+        PeerBody::Room(offer(Verdict::Evicting)),
         PeerBody::Room(RoomMessage::Reclaim),
+        PeerBody::Room(RoomMessage::Survey { number: 3 }),
+        PeerBody::Room(RoomMessage::Report {
+            number: 3,
+            data: 4,
+            unsure: 5,
+            evictable: 6,
+            spared: 7,
+            ranks: &[8; 16],
+        }),
+        PeerBody::Room(RoomMessage::Evict { bytes: 3, data: 4, rank_min: 5 }),
         PeerBody::Room(RoomMessage::Stalled { bytes: 6 }),
         PeerBody::PreVote { last_index, last_term },
         PeerBody::PreVoteResponse { granted: true },
@@ -292,7 +303,7 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
     // Sponsors fill the rest of the body, so only the frame's header can tell that one is missing.
-    frames.push(encoded(|out| encode_allowance(9, true, std::iter::empty(), out)));
+    frames.push(encoded(|out| encode_allowance(9, true, None, std::iter::empty(), out)));
     frames
 }
 

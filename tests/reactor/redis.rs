@@ -28,6 +28,7 @@ mod rivals;
 mod settings;
 mod sizes;
 mod tools;
+mod working_memory;
 
 use super::front_door::Door;
 

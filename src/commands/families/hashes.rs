@@ -9,10 +9,10 @@ family! {
         { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: Edit(hash("hdel")) }
     HEXISTS("hexists", 3, [READONLY FAST], Safe, "2.0.0", "Tests for a field.")
         { synopsis: "key field", keys: &[first(RO)] }
-    HEXPIRE("hexpire", -6, [WRITE DENYOOM FAST], Safe, "7.4.0", "Sets the lifetime of fields in seconds.")
+    HEXPIRE("hexpire", -6, [WRITE FAST], Safe, "7.4.0", "Sets the lifetime of fields in seconds.")
         { synopsis: "key seconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
           keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
-    HEXPIREAT("hexpireat", -6, [WRITE DENYOOM FAST], Safe, "7.4.0", "Sets the deadline of fields in seconds.")
+    HEXPIREAT("hexpireat", -6, [WRITE FAST], Safe, "7.4.0", "Sets the deadline of fields in seconds.")
         { synopsis: "key unix-time-seconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
           keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
     HEXPIRETIME("hexpiretime", -5, [READONLY FAST], Safe, "7.4.0", "Reads the deadline of fields in seconds.")
@@ -44,10 +44,10 @@ family! {
     HPERSIST("hpersist", -5, [WRITE FAST], Safe, "7.4.0", "Makes fields last.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_UPDATE)], event: Named,
           version: ClusterVersion::FIFTH }
-    HPEXPIRE("hpexpire", -6, [WRITE DENYOOM FAST], Safe, "7.4.0", "Sets the lifetime of fields in milliseconds.")
+    HPEXPIRE("hpexpire", -6, [WRITE FAST], Safe, "7.4.0", "Sets the lifetime of fields in milliseconds.")
         { synopsis: "key milliseconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
           keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
-    HPEXPIREAT("hpexpireat", -6, [WRITE DENYOOM FAST], Safe, "7.4.0", "Sets the deadline of fields in milliseconds.")
+    HPEXPIREAT("hpexpireat", -6, [WRITE FAST], Safe, "7.4.0", "Sets the deadline of fields in milliseconds.")
         { synopsis: "key unix-time-milliseconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
           keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
     HPEXPIRETIME("hpexpiretime", -5, [READONLY FAST], Safe, "7.4.0", "Reads the deadline of fields in milliseconds.")

@@ -197,6 +197,7 @@ fn tell_figures(own: &CoreFigures, figures: &NodeFigures) {
         (&own.expiring_keys, figures.expiring_keys),
         (&own.held_keys, figures.held_keys),
         (&own.state_bytes, figures.state_bytes),
+        (&own.working_bytes, figures.working_bytes),
         (&own.disk_full, figures.full_cores),
     ] {
         cell.store(figure, Ordering::Relaxed);
@@ -214,6 +215,7 @@ fn node_figures(node: &Node) -> NodeFigures {
         expiring_keys: sum(|core| &core.expiring_keys),
         held_keys: sum(|core| &core.held_keys),
         state_bytes: sum(|core| &core.state_bytes),
+        working_bytes: sum(|core| &core.working_bytes),
         full_cores: sum(|core| &core.disk_full),
         resident_bytes,
         cpu_user,
@@ -241,6 +243,7 @@ fn totals_of(reactor: &Reactor) -> NodeFigures {
         evicted_keys: status.evicted_keys,
         held_keys: status.groups.iter().map(|group| group.keys).sum(),
         state_bytes: status.state_bytes,
+        working_bytes: status.working_bytes,
         full_cores: u64::from(status.disk_full),
         log_bytes: status.log_size_bytes,
         unreclaimed_keys: status.unreclaimed_keys,

@@ -46,6 +46,7 @@ pub(super) struct CoreFigures {
     /// Keys in all groups.
     pub(super) held_keys: AtomicU64,
     pub(super) state_bytes: AtomicU64,
+    pub(super) working_bytes: AtomicU64,
     /// 1 while writes are refused for want of room on the disk.
     pub(super) disk_full: AtomicU64,
 }

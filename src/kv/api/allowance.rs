@@ -3,8 +3,12 @@
 //! Replicas have different amounts of memory, yet must refuse the same commands. So the leader writes into each entry
 //! a size that every member has room for, and replicas only count. The size is that of the whole state, not an amount
 //! of growth: any number of entries in flight can bear the same one.
+//!
+//! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
+//! and bounds only data.
 
 use sunstar_store::allocation::STEP_MAX;
+use sunstar_store::slots::{Evictable, SlotTables};
 
 use super::limits::Limits;
 use crate::planted::{Mistake, makes};
@@ -27,32 +31,56 @@ impl Allowance {
     pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_final: true };
 }
 
+/// What `maxmemory` leaves to a group in one entry. A command that brings data is refused unless what it adds fits beside
+/// the keys that cannot be evicted. So eviction can always bring the node back, and no command evicts itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataLimit {
+    /// What those keys and the command's growth may come to.
+    pub bytes_max: u64,
+    /// Which keys do not count.
+    pub evictable: Evictable,
+}
+
+impl DataLimit {
+    /// By how much the next command may grow the data. The limit is that of [`SlotTables::all_data`].
+    #[inline]
+    pub(crate) const fn growth_max(self, tables: &SlotTables) -> u64 {
+        self.bytes_max.saturating_sub(tables.all_data().kept(self.evictable))
+    }
+}
+
 /// The current entry's allowance, and what came of those before.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grant {
     pub(crate) allowance: Allowance,
+    /// It includes the keys of moving slots, which no command changes.
+    pub(crate) data_limit: Option<DataLimit>,
     /// The largest size that a command had reached when it was stopped. No part of the state.
     pub(crate) wanted: Option<u64>,
 }
 
 impl Default for Grant {
     fn default() -> Self {
-        Self { allowance: Allowance::UNLIMITED, wanted: None }
+        Self { allowance: Allowance::UNLIMITED, data_limit: None, wanted: None }
     }
 }
 
 impl Grant {
     /// A command was undone for want of room. Returns whether that is final.
     pub(crate) fn note(&mut self, shortage: Shortage) -> bool {
-        self.wanted = self.wanted.max(Some(shortage.wanted));
+        let Shortage::Memory { wanted } = shortage else { return true };
+        self.wanted = self.wanted.max(Some(wanted));
         self.allowance.is_final
     }
 }
 
-/// A command needs a larger allowance: one of at least `wanted`.
+/// Why a command has no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shortage {
-    wanted: u64,
+pub(crate) enum Shortage {
+    /// It needs a larger allowance: one of at least `wanted`.
+    Memory { wanted: u64 },
+    /// It exceeds the [`DataLimit`].
+    Data,
 }
 
 /// What an allowance leaves to the tables in one command. Its methods take what the tables count for by now.
@@ -68,19 +96,61 @@ pub(crate) struct Room {
     /// the target of an `LMOVE` take a little memory, and programs need them in order to free more.
     reserve: u64,
     journal_max: u64,
+    /// The size that a command which brings data may give [`SlotTables::all_data`].
+    data_max: u64,
+    /// No more memory is to be had, and the command runs only this once. So it may do less rather than be refused.
+    pub(crate) is_last_chance: bool,
 }
 
 impl Room {
     /// That of work which nothing may refuse.
-    pub(crate) const UNLIMITED: Self =
-        Self { before: 0, others: 0, bytes_max: u64::MAX, reserve: 0, journal_max: 0 };
+    pub(crate) const UNLIMITED: Self = Self {
+        before: 0,
+        others: 0,
+        bytes_max: u64::MAX,
+        reserve: 0,
+        journal_max: 0,
+        data_max: u64::MAX,
+        is_last_chance: false,
+    };
 
     /// `before`, `others`: see the fields.
     pub(crate) fn new(allowance: Allowance, limits: &Limits, (before, others): (u64, u64)) -> Self {
         let bytes_max =
             if makes(Mistake::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
         let reserve = bytes_max / 16 + limits.reserve_min;
-        Self { before, others, bytes_max, reserve, journal_max: limits.journal_max }
+        Self {
+            before,
+            others,
+            bytes_max,
+            reserve,
+            journal_max: limits.journal_max,
+            ..Self::UNLIMITED
+        }
+    }
+
+    /// Has it heed a limit too, for the next command on these tables.
+    #[inline]
+    pub(crate) const fn limit_data(&mut self, limit: DataLimit, tables: &SlotTables) {
+        self.data_max = tables.all_data().bytes.saturating_add(limit.growth_max(tables));
+    }
+
+    /// At the end of a command that brings data.
+    #[inline]
+    pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
+        if tables.all_data().bytes <= self.data_max { Ok(()) } else { Err(Shortage::Data) }
+    }
+
+    /// In the middle of a call that brings data, which may yet remove what it has added.
+    #[inline]
+    pub(crate) const fn check_running_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
+        let data_max = self.data_max.saturating_add(self.journal_max);
+        if tables.all_data().bytes <= data_max { Ok(()) } else { Err(Shortage::Data) }
+    }
+
+    /// What a call that brings no data may leave in the tables beside `tables`, if it cannot have more.
+    pub(crate) fn left_at_last(&self, tables: u64) -> Option<u64> {
+        self.is_last_chance.then(|| self.tables_max().saturating_sub(tables))
     }
 
     /// While the tables count for less than this less twice a command's bytes, a command that is no call surely fits.
@@ -117,7 +187,7 @@ impl Room {
 
     /// That of a call which has used up its room, and cannot tell how much it needs.
     pub(crate) fn exhausted(&self) -> Shortage {
-        Shortage { wanted: self.tables_max().saturating_add(self.others + 1) }
+        Shortage::Memory { wanted: self.tables_max().saturating_add(self.others + 1) }
     }
 
     fn tables_max(&self) -> u64 {
@@ -136,6 +206,6 @@ impl Room {
     fn check_within(&self, tables: u64, extra: u64) -> Result<(), Shortage> {
         let wanted = tables + self.others;
         let fits = tables <= self.before || wanted <= self.bytes_max.saturating_add(extra);
-        if fits { Ok(()) } else { Err(Shortage { wanted }) }
+        if fits { Ok(()) } else { Err(Shortage::Memory { wanted }) }
     }
 }

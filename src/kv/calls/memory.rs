@@ -6,6 +6,8 @@
 //!
 //! Replicas must refuse the same calls, so all of it is counted by content and none is measured. In entries, working memory
 //! counts from cluster version 5 on. A read's always does, because no replica repeats it.
+//!
+//! All of that counts against `--memory`. Only the data that a call leaves behind counts against `maxmemory`.
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_store::collection::Collection;
@@ -14,6 +16,7 @@ use super::failure::Outcome;
 use super::keyspace::Keyspace;
 use super::reply::{Bound, Reply};
 use super::work;
+use crate::state::State;
 
 /// So much working memory is never counted, so ordinary calls run however full the node is.
 const FREE_BYTES: usize = CALL_REPLY_MAX;
@@ -59,6 +62,27 @@ impl Keyspace<'_> {
         let bytes = bytes.saturating_sub(FREE_BYTES);
         let counts = self.counts_working_memory() && bytes + self.working_memory() > 0;
         if counts { self.check_room(bytes) } else { Ok(()) }
+    }
+
+    /// Refuses the data that the call has brought so far, if `maxmemory` has no room for it.
+    #[inline]
+    pub(crate) fn check_data(&self) -> Outcome {
+        if self.brings_data { Ok(self.room.check_data(self.tables())?) } else { Ok(()) }
+    }
+
+    /// Judges the writes that the transaction with this nonce has just tried out, before they are undone and held.
+    /// `before`: the bytes of all data before them.
+    pub(crate) fn weigh_prepared(&mut self, nonce: u64, before: u64) -> Outcome {
+        let slot = self.slot;
+        let State { tables, removals, .. } = self.state_mut();
+        removals.note(tables, (slot, nonce), before.saturating_sub(tables.all_data().bytes));
+        self.check_data()
+    }
+
+    /// Bytes of a reply that the call can surely keep, if it may choose to reply with less. A full node can then be drained.
+    pub(crate) fn drained_bytes_max(&self) -> usize {
+        // What is delivered may take thrice its bytes in a group's pending entries.
+        self.room.left_at_last(self.tables().bytes()).map_or(usize::MAX, |left| size(left / 4))
     }
 
     /// The most bytes that [`Self::check_room`] accepts.

@@ -28,6 +28,7 @@ pub(crate) fn run(
         outcome = check_work_and_reply(space, reply.len())
             .and_then(|()| {
                 let (room, tables) = (&space.room, space.tables());
+                space.check_data()?;
                 room.check(tables.bytes(), space.brings_data)?;
                 Ok(room.check_reply(tables.bytes(), reply.len())?)
             })
@@ -45,6 +46,9 @@ pub(crate) fn run(
 /// Between two commands of a transaction or a script, whose reply has so many bytes by now: whether it may go on.
 pub(crate) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
     check_work_and_reply(space, reply_bytes)?;
+    if space.brings_data {
+        space.room.check_running_data(space.tables())?;
+    }
     space.check_room(0)
 }
 

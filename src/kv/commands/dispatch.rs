@@ -34,7 +34,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
             args[0]
         }));
     }
-    space.brings_data |= command.has(Flags::DENYOOM) && !command.has(Flags::NO_NEW_DATA);
+    space.brings_data |= brings_data(space, command);
     if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
         return match args.id() {
             _ if space.remote.is_none() => Err(failure),
@@ -66,6 +66,18 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
         space.tables_mut().reclaim_in_step();
     }
     outcome
+}
+
+/// Whether a command stores what its client has sent, and is refused when memory is full.
+#[inline]
+fn brings_data(space: &Keyspace<'_>, command: &Command) -> bool {
+    match command.id {
+        _ if command.has(Flags::DENYOOM) => !command.has(Flags::NO_NEW_DATA),
+        Id::HEXPIRE | Id::HEXPIREAT | Id::HPEXPIRE | Id::HPEXPIREAT => {
+            !space.rules().separates_working_memory()
+        }
+        _ => false,
+    }
 }
 
 const fn handler(id: Id) -> Handler {

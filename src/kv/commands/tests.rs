@@ -91,6 +91,7 @@ impl Host {
 
     fn check(&self) {
         assert_eq!(self.machine.state_hash(), self.machine.recomputed_state_hash());
+        assert_eq!(self.machine.data(), self.machine.recounted_data());
     }
 
     /// A machine restored from this one's snapshot.

@@ -11,7 +11,7 @@ use sunstar_store::table::Located;
 use sunstar_txn::{FOREIGN, Step};
 
 use super::{Content, Machine, SUSPENDED};
-use crate::api::allowance::{Grant, Room, Shortage};
+use crate::api::allowance::{Allowance, Grant, Room, Shortage};
 use crate::api::command::{Answer, Command, Operation, Place, SessionError, Status};
 use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
@@ -89,6 +89,12 @@ impl Machine {
         let (held, metadata) = (sessions.bytes_beside(session), self.metadata.bytes().len() as u64);
         let (session, sums) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
         let other_bytes = held + session.bytes() + metadata;
+        let mut safe_bytes = Room::safe_bytes(self.grant.allowance, other_bytes);
+        if let Some(limit) = self.grant.data_limit {
+            let bytes_max = state.tables.bytes().saturating_add(limit.growth_max(&state.tables));
+            safe_bytes =
+                safe_bytes.min(Room::safe_bytes(Allowance { bytes_max, is_final: true }, 0));
+        }
         Ok(Batch {
             state,
             session,
@@ -96,7 +102,7 @@ impl Machine {
             index,
             group,
             version,
-            safe_bytes: Room::safe_bytes(self.grant.allowance, other_bytes),
+            safe_bytes,
             grant: &mut self.grant,
             limits: if version.undoes_calls() { &self.limits } else { &Limits::STANDARD },
             other_bytes,
@@ -325,23 +331,33 @@ impl<'a> Batch<'a> {
     /// Ends the journal of commands that are no calls: commits them if they fit `room`, or else undoes them and
     /// returns their outcome.
     pub(super) fn commit_within(&mut self, room: Room) -> Result<(), Outcome> {
-        if let Err(shortage) = room.check(self.state.tables.bytes(), true) {
-            self.state.tables.undo();
+        let tables = &mut self.state.tables;
+        if let Err(shortage) = room.check_data(tables).and(room.check(tables.bytes(), true)) {
+            tables.undo();
             return Err(self.without_room(shortage));
         }
-        self.state.tables.commit();
+        tables.commit();
         Ok(())
     }
 
-    /// What the entry's allowance leaves to the next command.
+    /// What the entry's allowance and limit leave to the next command.
     pub(super) fn room(&self) -> Room {
         let held = (self.state.tables.bytes(), self.other_bytes + self.replied as u64);
-        Room::new(self.grant.allowance, self.limits, held)
+        let mut room = Room::new(self.grant.allowance, self.limits, held);
+        room.is_last_chance =
+            self.grant.allowance.is_final && self.version.separates_working_memory();
+        if let Some(limit) = self.grant.data_limit {
+            room.limit_data(limit, &self.state.tables);
+        }
+        room
     }
 
     /// The outcome of a command that was undone for want of memory.
     fn without_room(&mut self, shortage: Shortage) -> Outcome {
         self.is_full = !self.grant.note(shortage);
+        if self.is_full {
+            self.state.tables.spare_used_keys();
+        }
         (if self.is_full { Status::WindowExceeded } else { Status::MemoryFull }, 0)
     }
 

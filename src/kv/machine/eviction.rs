@@ -1,23 +1,66 @@
-//! Eviction: a leader chooses keys by what it knows of their use, and an entry names them for all replicas.
+//! Data, its limit, and eviction: a leader chooses keys by what it knows of their use, and an entry names them for all replicas.
 //!
 //! The list of victims is in `schema/values.md`.
 
 use sunstar_base::call::push_argument;
 use sunstar_base::eviction::Eviction;
 use sunstar_base::limits::DATABASES;
-use sunstar_base::{Term, WallTime};
+use sunstar_base::{Slot, Term, WallTime};
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::Victim;
+use sunstar_store::slots::{Data, Demand, Victim};
 use sunstar_store::table::{Located, Name};
 use sunstar_txn::encoding::{take_argument, take_word};
 
 use super::Machine;
+use crate::api::allowance::DataLimit;
 use crate::locks::conflicts::is_open;
 
 /// Bytes of a list of victims, about. Keys may be long.
 const LIST_BYTES_MAX: usize = 512 << 10;
 
+/// The keys that a leader has chosen.
+#[derive(Debug, Default)]
+pub struct Victims {
+    /// For [`Machine::evict`]. Empty if no key was found that may go.
+    pub list: Vec<u8>,
+    /// What evicting them frees.
+    pub bytes: u64,
+    /// The list is about as long as one may be.
+    pub is_full: bool,
+}
+
 impl Machine {
+    /// The part of [`Self::bytes`] that is clients' keys and values in served slots. The rest is working memory.
+    pub fn data(&self) -> Data {
+        self.outline.as_ref().map_or_else(|| self.tables().data(), |outline| outline.data)
+    }
+
+    /// [`Self::data`] by looking at every key: it differs only by our bug. While it is suspended, nothing is looked at.
+    pub fn recounted_data(&self) -> Data {
+        self.outline.as_ref().map_or_else(|| self.tables().recounted_data(), |it| it.data)
+    }
+
+    /// Bounds the data in the rest of the entry that was begun. Before cluster version 6 it has no effect.
+    pub fn limit_data(&mut self, limit: DataLimit) {
+        if self.version().separates_working_memory() {
+            let [all, served] = [self.tables().all_data(), self.data()];
+            let moving = all.kept(limit.evictable) - served.kept(limit.evictable);
+            let bytes_max = limit.bytes_max.saturating_add(moving);
+            self.grant.data_limit = Some(DataLimit { bytes_max, ..limit });
+        }
+    }
+
+    /// Bytes of data that prepared transactions are going to remove. What they have added in other groups may count already.
+    pub fn leaving_bytes(&self) -> u64 {
+        let state = self.content.as_ref().map(|content| &content.state);
+        state.map_or(0, |state| state.removals.bytes(&state.tables))
+    }
+
+    /// Bytes of the evictable keys that waiting commands use. `now`: the log time.
+    pub fn spared_bytes(&self, now: WallTime) -> u64 {
+        self.tables_if_here().map_or(0, |tables| tables.spared_bytes(now.0 / 1_000))
+    }
+
     /// Notes the use of keys as this rule needs it in this term. `now` gives the log time. To be repeated if it is suspended.
     #[inline]
     pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now: impl FnOnce() -> WallTime) {
@@ -26,28 +69,34 @@ impl Machine {
         }
     }
 
-    /// The bytes of the keys that this rule may evict, if all keys were of one size.
-    pub fn evictable_bytes(&self, rule: Eviction) -> u64 {
-        let counts = self.counts();
-        let keys = if rule.policy.is_volatile { counts.expiring_keys } else { counts.keys };
-        let bytes = u128::from(counts.bytes) * u128::from(keys.min(counts.keys));
-        u64::try_from(bytes / u128::from(counts.keys.max(1))).expect("a part of the state")
+    /// The ranks and costs of up to `count` random keys that may be evicted; none while it is suspended. `now`: the log time.
+    pub fn sample_ranks(&self, count: usize, now: WallTime) -> Vec<(u64, u64)> {
+        self.tables_if_here().map_or_else(Vec::new, |tables| {
+            tables.sample_ranks(count, now.0 / 1_000, &|slot, key| self.is_unlocked(slot, key))
+        })
     }
 
-    /// A list of up to `keys_max` little used keys for [`Self::evict`], and whether that bound was far off. Empty if no
-    /// key was found that may go. `now`: the log time.
-    pub fn choose_victims(&self, bytes: u64, keys_max: usize, now: WallTime) -> (Vec<u8>, bool) {
-        let victims = self.tables().choose_victims(bytes, keys_max, now.0 / 1_000);
-        let mut list = Vec::new();
-        for Victim { name, version } in &victims {
-            list.push(name.database);
-            list.extend(version.to_le_bytes());
-            push_argument(&mut list, name.key);
-            if list.len() >= LIST_BYTES_MAX {
-                return (list, false);
+    /// Chooses little used keys. `now`: the log time.
+    pub fn choose_victims(&self, demand: Demand, now: WallTime) -> Victims {
+        let is_open = |slot, key: &[u8]| self.is_unlocked(slot, key);
+        let chosen = self.tables().choose_victims(demand, now.0 / 1_000, &is_open);
+        let is_full = chosen.len() >= demand.keys_max / 2;
+        let mut victims = Victims { is_full, ..Victims::default() };
+        for (Victim { name, version }, cost) in chosen {
+            victims.list.push(name.database);
+            victims.list.extend(version.to_le_bytes());
+            push_argument(&mut victims.list, name.key);
+            victims.bytes += cost;
+            if victims.list.len() >= LIST_BYTES_MAX {
+                return Victims { is_full: true, ..victims };
             }
         }
-        (list, victims.len() < keys_max / 2)
+        victims
+    }
+
+    fn is_unlocked(&self, slot: Slot, key: &[u8]) -> bool {
+        let at = || Located { slot, hash: Name::of_key(key).hash() };
+        !self.tables().has_locks() || is_open(self.tables(), at(), key, LockMode::Exclusive)
     }
 
     /// Removes the keys of such a list, within an entry. Those that have changed, are locked or are leaving stay.

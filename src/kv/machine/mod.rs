@@ -3,7 +3,7 @@
 mod atomic;
 pub(crate) mod batch;
 mod effects;
-mod eviction;
+pub(crate) mod eviction;
 mod movement;
 mod outline;
 mod read_copies;
@@ -141,7 +141,8 @@ impl Machine {
         let clock = timestamp.max(applied.clock);
         self.last_whole = (applied, self.state_hash());
         self.applied = Applied { index, term, timestamp, clock, ..applied };
-        self.grant.allowance = Allowance::UNLIMITED;
+        (self.grant.allowance, self.grant.data_limit) = (Allowance::UNLIMITED, None);
+        self.tables().spare_written_keys();
         self.state_mut().served.clear();
         self.state_mut().overruns.clear();
         self.expire_read_copies(clock);

@@ -4,12 +4,13 @@ use std::rc::Rc;
 
 use sunstar_base::Change;
 use sunstar_store::effects::Event;
-use sunstar_store::slots::Ownership;
+use sunstar_store::slots::{Data, Ownership};
 
 /// What is known of a machine whose content is with a task.
 pub(super) struct Outline {
     pub(super) ownership: Rc<Ownership>,
     pub(super) counts: Counts,
+    pub(super) data: Data,
     pub(super) state_hash: u64,
 }
 

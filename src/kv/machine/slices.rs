@@ -73,13 +73,15 @@ impl Machine {
         work: impl FnOnce(&mut Self) -> T + 'static,
     ) -> Sliced<T> {
         let (ownership, counts) = (self.tables().share_ownership(), self.counts());
+        let data = self.data();
         let mut content = self.content.take();
         let tables = &mut content.as_deref_mut().expect("its counts were read").state.tables;
         tables.recorder_mut().move_events(&mut self.untold.events);
         self.untold.changes.extend(tables.changes_mut().into_iter().flat_map(Changes::take));
         let (metadata, untold) = (self.metadata.clone(), Untold::default());
         let mut twin = Self { content, metadata, untold, outline: None, ..*self };
-        (self.applied, self.outline) = (applied, Some(Outline { ownership, counts, state_hash }));
+        (self.applied, self.outline) =
+            (applied, Some(Outline { ownership, counts, data, state_hash }));
         let progress = Task::start(move || {
             let result = work(&mut twin);
             (twin, result)

@@ -4,6 +4,7 @@
 pub(crate) mod applied;
 pub(crate) mod held_replies;
 pub(crate) mod metadata;
+pub(crate) mod removals;
 pub(crate) mod reply_parts;
 pub(crate) mod scratches;
 pub(crate) mod script_notes;
@@ -18,6 +19,7 @@ use sunstar_base::SlotSet;
 use sunstar_store::slots::{Ownership, Savepoint, SlotTables};
 
 use self::held_replies::HeldReplies;
+use self::removals::Removals;
 use self::scratches::Scratches;
 use self::script_notes::ScriptNotes;
 use self::sources::Sources;
@@ -50,6 +52,7 @@ pub(crate) struct State {
     pub(crate) held_replies: RefCell<HeldReplies>,
     /// Copies of keys on which gateways rehearse.
     pub(crate) scratches: RefCell<Scratches>,
+    pub(crate) removals: Removals,
     /// In a rehearsal, whose keys are elsewhere: the bytes that they may have, and by how much their nominal cost has grown.
     pub(crate) distant: (u64, i64),
 }
@@ -82,6 +85,7 @@ impl State {
             read_reply_max: u64::MAX,
             held_replies: RefCell::default(),
             scratches: RefCell::default(),
+            removals: Removals::default(),
             distant: (0, 0),
         }
     }

@@ -29,7 +29,7 @@ impl Replica {
             return;
         }
         while let Some(mut draft) = self.requests.queue.pop() {
-            self.append_allowance(core, &mut draft.payload);
+            self.append_allowance(core, now, &mut draft.payload);
             let payload = Bytes::from(std::mem::take(&mut draft.payload));
             match self.raft.propose(now, wall, payload, &mut self.output) {
                 Ok((term, index)) => {

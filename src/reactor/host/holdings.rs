@@ -2,7 +2,7 @@
 //!
 //! | what | at most | past it |
 //! |---|---|---|
-//! | keys, values, sessions | `--memory`, with the node's other cores (`memory`) | commands that grow them: `MemoryFull` |
+//! | data and working memory | `--memory`, with the node's other cores (`memory`) | commands that grow them: `MemoryFull` |
 //! | under way: commands, reads, pieces of slots, entries not applied | half of `--memory` by the number of cores, but 16 to 128 MiB | `Overloaded`; pieces are asked for again |
 //! | the same, of one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
 //! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded` |

@@ -71,15 +71,14 @@ impl Replica {
 
     /// Ends an entry's payload with the allowance.
     #[inline]
-    pub(crate) fn append_allowance(&self, core: &Core, payload: &mut AlignedBuf) {
+    pub(crate) fn append_allowance(&self, core: &Core, now: Time, payload: &mut AlignedBuf) {
         let Some(asking) = self.room.asking.as_deref().filter(|it| !it.frame.is_empty()) else {
             return;
         };
-        match self.amended_allowance(core, asking) {
-            Some((bytes_max, is_final)) => {
-                payload.extend_from_slice(&asking.frame_of(bytes_max, is_final));
-            }
-            None => payload.extend_from_slice(&asking.frame),
+        if core.memory.pressure.limits_data() {
+            payload.extend_from_slice(&self.limited_allowance(core, now, asking));
+        } else {
+            payload.extend_from_slice(&asking.frame);
         }
     }
 

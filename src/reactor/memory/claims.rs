@@ -154,10 +154,7 @@ impl Replica {
         } else if bytes < must && now < until {
             Some(Verdict::Pending)
         } else if bytes < ask.needed {
-            if !core.maybe_evict_for(&ask, now) {
-                core.note_refusal(ask.needed.saturating_sub(ask.size));
-            }
-            Some(Verdict::Exhausted)
+            Some(verdict_when_short(core, now, &ask, if ask.least > limit { limit } else { bytes }))
         } else {
             Some(Verdict::Enough)
         };
@@ -223,6 +220,15 @@ impl Replica {
         }
         self.let_claims_lapse(core, now);
     }
+}
+
+/// The answer to a request that needs more than the size that it `can_have`.
+fn verdict_when_short(core: &mut Core, now: Time, ask: &RoomAsk, can_have: u64) -> Verdict {
+    let sizes = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
+    core.evict_for(now, sizes).unwrap_or_else(|| {
+        core.note_refusal(ask.needed.saturating_sub(ask.size));
+        Verdict::Exhausted
+    })
 }
 
 fn aim(ask: &RoomAsk, limit: u64, core: &Core) -> Aim {

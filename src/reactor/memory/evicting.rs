@@ -1,39 +1,39 @@
-//! Keeps a node within the cluster's `maxmemory`: by eviction, or else by refusing writes.
+//! Keeps a node's data within its limit: by eviction, or else by refusing writes. The model is in `docs/memory.md`.
 //!
 //! ```text
-//! a node holds too much ──▶ each of its replicas gets a size ──▶ that group's leader samples ──▶ entry with victims
-//!                           by its part of what may be evicted    by what it knows of their use    every replica removes them
+//! data above the limit ─┐
+//!                       ├─▶ a survey finds the coldest groups ─▶ their leaders sample ─▶ entry with victims
+//! a command lacks room ─┘   (`surveying`)                                                every replica removes them
 //! ```
 //!
-//! Every member asks, not only the leader's node: nodes hold different groups, and one that took all its excess out of the
-//! groups that it leads would starve those. Sizes are absolute, so the requests of several members do not add up.
-//!
-//! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds,
-//! and `--memory` never: keys are evicted a little below that, and for any command that finds no room.
+//! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds.
+//! What cannot be evicted is bounded in each entry instead, by its [`DataBound`].
 
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Micros, Time, WallTime};
+use sunstar_kv::{Demand, Evictable};
+use sunstar_wire::allowance::DataBound;
 use sunstar_wire::movement::Order;
-use sunstar_wire::peer::{RoomAsk, RoomMessage};
+use sunstar_wire::peer::Verdict;
 
+use super::surveying::survey;
 use crate::core::Core;
 use crate::host::Host;
+use crate::messages::memory::{Quota, Shortfall, Word};
 use crate::replica::Replica;
 use crate::state::memory::asking::Asking;
 use crate::state::memory::pressure::Evicting;
-
-/// Longer than an entry takes, as a rule. What was evicted for the last excess then shows before the next is divided.
-const REVIEW_EVERY: Micros = Micros::from_millis(5);
+use crate::state::memory::share::BANK;
 
 /// Victims of one entry, at most: sampling them takes some milliseconds.
 const VICTIMS_MAX: usize = 4_096;
 
-/// This part of `--memory` is kept free, for the writes between two reviews.
+/// Eviction keeps this part of `--memory` free of data, for working memory.
 const MARGIN_PART: u64 = 16;
 
-/// So long room is made for a command. Its proposer asks again sooner, if it still waits.
-const WANTED_FOR: Micros = Micros::from_millis(50);
+/// A leader that has more to evict looks so often whether its last entry is applied.
+const RETRY_AFTER: Micros = Micros::from_millis(1);
 
 /// A node with less than this part of `maxmemory` free counts as full.
 const CRUMBS_PART: u64 = 1_024;
@@ -41,69 +41,65 @@ const CRUMBS_PART: u64 = 1_024;
 /// Has keys evicted if the node holds too much. Runs before anything is proposed. `is_paused`: a backup wants no entries.
 #[inline]
 pub(crate) fn evict(host: &mut Host, now: Time, is_paused: bool) {
-    let pressure = &host.core.memory.pressure;
-    if pressure.is_changed || pressure.is_active && pressure.review_at <= now {
+    if host.core.memory.pressure.review_at.is_some_and(|at| at <= now) {
         review(host, now, is_paused);
     }
 }
 
 #[inline(never)]
 fn review(host: &mut Host, now: Time, is_paused: bool) {
-    let (core, replicas) = (&mut host.core, &mut host.replicas);
+    let core = &mut host.core;
+    core.memory.pressure.review_at = None;
     if std::mem::take(&mut core.memory.pressure.is_changed) {
-        for replica in replicas.iter_mut() {
+        core.memory.pressure.canvass.shortfall = None;
+        for replica in &mut host.replicas {
             replica.room.evicting = Evicting::default();
             replica.note_use(core, now);
             replica.count(core);
         }
     }
-    core.memory.pressure.wanted.take_if(|&mut (_, until)| until <= now);
-    let (excess, evictable) = (core.excess(), core.node_evictable());
-    for replica in
-        replicas.iter_mut().filter(|it| excess > 0 && it.counted.evictable > 0 && it.is_here())
-    {
-        let part =
-            (u128::from(excess) * u128::from(replica.counted.evictable)).div_ceil(evictable.into());
-        let bytes = replica.counted.state.saturating_sub(part.try_into().unwrap_or(u64::MAX));
-        if let Some(leader) = replica.raft.leader() {
-            replica.say_of_room(core, now, leader, RoomMessage::Shrink { bytes });
-        }
-    }
-    let mut goes_on = core.memory.pressure.wanted.is_some();
+    survey(host, now);
     for i in 0..host.replicas.len() {
         propose_victims(host, now, i, is_paused);
-        let evicting = &host.replicas[i].room.evicting;
-        goes_on |= evicting.target.is_some() || evicting.behind_at.is_some();
+        if host.replicas[i].room.evicting.quota.is_some() {
+            host.core.memory.pressure.wake(now + RETRY_AFTER);
+        }
     }
-    let pressure = &mut host.core.memory.pressure;
-    (pressure.is_active, pressure.review_at) = (goes_on, now + REVIEW_EVERY);
 }
 
 /// One entry at a time, so that none names a key twice.
 fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let (replica, core) = (&mut host.replicas[i], &host.core);
-    let (size, Evicting { target, proposed, behind_at, .. }) =
-        (replica.machine.bytes(), &replica.room.evicting);
-    let (proposed, behind_at) = (*proposed, *behind_at);
-    let Some(target) = target.filter(|&target| target < size && replica.governs()) else {
-        replica.room.evicting = Evicting { proposed, ..Evicting::default() };
+    let Evicting { quota: Some(quota), proposed, behind_at, .. } = replica.room.evicting else {
         return;
     };
-    let is_in_flight = proposed.0 == replica.raft.term() && proposed.1 > replica.log_applied().0;
     let may_write = core.persistence.accepts() && !is_paused && !replica.awaits_leader();
-    if is_in_flight || !may_write || replica.machine.is_suspended() {
+    let may_choose = replica.governs() && may_write;
+    if may_choose && (replica.has_victims_in_flight() || replica.machine.is_suspended()) {
+        return;
+    }
+    // A quota that cannot be met now is dropped. It would be out of date later, and the next survey brings another.
+    replica.room.evicting = Evicting { proposed, ..Evicting::default() };
+    let data = replica.machine.data().bytes;
+    let bytes = quota.bytes.min(data.saturating_sub(quota.data));
+    if !may_choose || bytes == 0 {
         return;
     }
     let time = replica.log_time(core, now);
-    let (victims, is_enough) = replica.machine.choose_victims(size - target, VICTIMS_MAX, time);
-    let order = (!victims.is_empty()).then_some(Order::Evict { victims: &victims });
-    let entry = order.and_then(|order| host.propose_order(now, i, &order).ok());
-    let is_behind = entry.is_some() && !is_enough;
+    let demand = Demand { bytes, rank_min: quota.rank_min, keys_max: VICTIMS_MAX };
+    let victims = replica.machine.choose_victims(demand, time);
+    let order = (!victims.list.is_empty()).then_some(Order::Evict { victims: &victims.list });
+    let Some(entry) = order.and_then(|order| host.propose_order(now, i, &order).ok()) else {
+        return;
+    };
+    let bytes = bytes.saturating_sub(victims.bytes);
+    let is_behind = bytes > 0 && victims.is_full;
     host.replicas[i].room.evicting = Evicting {
-        target: None,
-        proposed: entry.unwrap_or(proposed),
-        behind_at: is_behind.then(|| behind_at.map_or(size, |least| least.min(size))),
-        holds_commands: is_behind && behind_at.is_some_and(|least| size > least),
+        quota: (bytes > 0).then_some(Quota { bytes, ..quota }),
+        proposed: (entry, victims.bytes),
+        ranks: None,
+        behind_at: is_behind.then(|| behind_at.map_or(data, |least| least.min(data))),
+        holds_commands: is_behind && behind_at.is_some_and(|least| data > least),
     };
 }
 
@@ -112,55 +108,71 @@ impl Core {
     pub(crate) fn limit_memory(&mut self, settings: &ClusterSettings) {
         let (pressure, new) =
             (&mut self.memory.pressure, (Eviction::of(settings), maxmemory(settings)));
-        pressure.is_changed |= (pressure.rule, pressure.maxmemory) != new;
-        (pressure.rule, pressure.maxmemory) = new;
+        if (pressure.rule, pressure.maxmemory) != new {
+            ((pressure.rule, pressure.maxmemory), pressure.is_changed) = (new, true);
+            pressure.wake(Time(0));
+        }
     }
 
-    /// What the node's states are to take at most.
-    pub(super) fn state_limit(&self) -> u64 {
-        let (pressure, memory) = (&self.memory.pressure, self.config.memory_max);
-        let wanted = pressure.wanted_bytes() + self.memory.share.others().to_free;
-        let margin = pressure.rule.map_or(0, |_| wanted.max(memory / MARGIN_PART));
-        memory.saturating_sub(margin).min(pressure.maxmemory.unwrap_or(u64::MAX))
+    /// The data beyond which the node evicts.
+    pub(super) fn data_limit(&self) -> u64 {
+        let maxmemory = self.memory.pressure.maxmemory.unwrap_or(u64::MAX);
+        maxmemory.min(self.config.memory_max - self.margin())
     }
 
-    fn excess(&self) -> u64 {
-        self.node_state().saturating_sub(self.state_limit())
+    pub(super) const fn margin(&self) -> u64 {
+        self.config.memory_max / MARGIN_PART
     }
 
-    const fn node_evictable(&self) -> u64 {
+    /// The data of the node; that of other cores as of the last round.
+    pub(super) const fn node_data(&self) -> u64 {
+        self.held.data + self.memory.share.others().data
+    }
+
+    pub(super) const fn node_evictable(&self) -> u64 {
         self.held.evictable + self.memory.share.others().evictable
+    }
+
+    /// The node's data that the policy does not let go.
+    pub(super) const fn node_kept(&self) -> u64 {
+        self.node_data() - self.node_evictable()
     }
 
     /// At the end of a turn.
     #[inline]
     pub(super) fn note_pressure(&mut self) {
-        if self.held.evictable > 0 && self.excess() > 0 {
-            self.memory.pressure.is_active = true;
+        if self.memory.pressure.rule.is_some()
+            && let Some(at) = self.canvass_at()
+        {
+            self.memory.pressure.wake(at);
         }
     }
 
     /// Whether writes are refused for `maxmemory`.
     pub(super) fn is_at_maxmemory(&self) -> bool {
-        let is_reached = |limit| self.node_state() >= limit - limit / CRUMBS_PART;
-        self.node_evictable() == 0 && self.memory.pressure.maxmemory.is_some_and(is_reached)
+        let is_reached = |limit| self.node_kept() >= limit - limit / CRUMBS_PART;
+        self.memory.pressure.maxmemory.is_some_and(is_reached)
     }
 
-    /// Whether eviction can make so many bytes free.
-    fn can_free(&self, bytes: u64) -> bool {
-        self.node_evictable() > 0 && bytes <= self.config.memory_max
+    /// Whether eviction can give a command that `needs` so many bytes those that it `lacks`, without taking keys in use.
+    fn can_free(&self, now: Time, [needs, lacks]: [u64; 2]) -> bool {
+        let (spared, until) = self.memory.pressure.spared;
+        let freeable = self.node_evictable().saturating_sub(if now < until { spared } else { 0 });
+        freeable > 0 && lacks <= freeable && needs <= self.data_limit()
     }
 
-    /// The node lacks what a request needs. Returns whether it evicts keys for it.
-    pub(super) fn maybe_evict_for(&mut self, ask: &RoomAsk, now: Time) -> bool {
-        let [least, needed] = [ask.least, ask.needed].map(|it| it.saturating_sub(ask.size));
-        let evicts = self.can_free(least);
-        if evicts {
-            let bytes = needed.min(self.config.memory_max / 4).max(least);
-            self.memory.pressure.wanted = Some((bytes, now + WANTED_FOR));
-            self.memory.pressure.is_active = true;
+    /// Has keys evicted for a command or slot that `needs` so many bytes and `lacks` some of them, if that helps. Returns
+    /// what the proposer is to be told then.
+    pub(super) fn evict_for(&mut self, now: Time, [needs, lacks]: [u64; 2]) -> Option<Verdict> {
+        if !self.can_free(now, [needs, lacks]) {
+            return None;
         }
-        evicts
+        if lacks > 0 {
+            let shortfall = Shortfall { bytes: lacks, data: self.node_data() };
+            self.tell(now, BANK, Word::Shortfall(shortfall));
+        }
+        let is_known = self.peers.versions.in_force.separates_working_memory();
+        Some(if is_known { Verdict::Evicting } else { Verdict::Exhausted })
     }
 }
 
@@ -174,30 +186,66 @@ impl Replica {
         self.machine.set_eviction(rule, log_time);
     }
 
-    /// A member wants the state to have no more than so many bytes.
-    pub(super) fn shrink_to(&mut self, core: &mut Core, bytes: u64) {
-        if self.governs()
-            && self.machine.version().has_settings()
-            && core.memory.pressure.rule.is_some()
-        {
-            let target = &mut self.room.evicting.target;
-            *target = Some(target.map_or(bytes, |target| target.min(bytes)));
-            core.memory.pressure.is_active = true;
+    fn has_victims_in_flight(&self) -> bool {
+        let ((term, index), _) = self.room.evicting.proposed;
+        term == self.raft.term() && index > self.log_applied().0
+    }
+
+    /// The data that is as good as evicted.
+    pub(super) fn evicting_bytes(&self) -> u64 {
+        let Evicting { quota, proposed: (_, proposed), .. } = self.room.evicting;
+        quota.map_or(0, |it| it.bytes) + if self.has_victims_in_flight() { proposed } else { 0 }
+    }
+
+    /// A member wants keys evicted. What others have asked for counts towards that.
+    pub(super) fn take_quota(&mut self, core: &mut Core, now: Time, quota: Quota) {
+        let pressure = &mut core.memory.pressure;
+        let staying = self.machine.data().bytes.saturating_sub(self.evicting_bytes());
+        let bytes = quota.bytes.min(staying.saturating_sub(quota.data));
+        let may_evict = self.machine.version().has_settings() && pressure.rule.is_some();
+        if bytes > 0 && may_evict && self.governs() {
+            let earlier = self.room.evicting.quota.unwrap_or(Quota { bytes: 0, ..quota });
+            self.room.evicting.quota = Some(Quota {
+                bytes: earlier.bytes + bytes,
+                data: earlier.data.min(quota.data),
+                ..quota
+            });
+            pressure.wake(now);
         }
     }
 
-    /// The size and finality of an entry's allowance, if the cluster's settings make them other than the members' offers do.
-    #[inline]
-    pub(super) fn amended_allowance(&self, core: &Core, asking: &Asking) -> Option<(u64, bool)> {
+    /// In cluster version 5 a member names a size for the whole state.
+    pub(super) fn shrink_to(&mut self, core: &mut Core, now: Time, state: u64) {
+        let bytes = self.machine.bytes().saturating_sub(state);
+        let data = self.machine.data().bytes.saturating_sub(bytes);
+        self.take_quota(core, now, Quota { group: self.group, bytes, data, rank_min: 0 });
+    }
+
+    /// The frame of an entry's allowance, while the cluster limits data.
+    pub(super) fn limited_allowance(&self, core: &Core, now: Time, asking: &Asking) -> Vec<u8> {
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
-        if let Some(limit) = pressure.maxmemory.filter(|_| core.node_evictable() == 0) {
-            let free = limit.saturating_sub(core.node_state());
-            // While there is room, the writes may yet bring keys that can be evicted.
-            if size + free <= asking.allowance && (free == 0 || pressure.rule.is_none()) {
-                return Some((size + free, true));
-            }
+        let (kept, evictable) = (self.counted.data - self.counted.evictable, pressure.evictable());
+        let bytes_max = pressure.maxmemory.map(|it| it.saturating_sub(core.node_kept() - kept));
+        if self.machine.version().separates_working_memory() {
+            let bound = bytes_max.map(|bytes_max| DataBound {
+                bytes_max,
+                counts_lasting: evictable != Evictable::All,
+                counts_expiring: evictable == Evictable::None,
+            });
+            return asking.frame_of(asking.allowance, asking.is_final(), bound);
         }
-        let (least, _) = asking.need.filter(|_| asking.refusal.is_some())?;
-        core.can_free(least.saturating_sub(size)).then_some((asking.allowance, false))
+        // Version 5 has one size for data and working memory, and its members do not say whether they evict.
+        // Beyond the limit, working memory that is freed meanwhile must not become data.
+        let limited =
+            bytes_max.map(|it| size.saturating_add(it).saturating_sub(kept).max(self.counted.data));
+        if let Some(bytes_max) =
+            limited.filter(|&it| it <= asking.allowance && evictable != Evictable::All)
+        {
+            return asking.frame_of(bytes_max, true, None);
+        }
+        let free = core.config.memory_max.saturating_sub(core.node_state());
+        let needs = asking.need.map(|(least, _)| least.saturating_sub(size));
+        let evicts = needs.is_some_and(|it| core.can_free(now, [it, it.saturating_sub(free)]));
+        asking.frame_of(asking.allowance, asking.is_final() && !evicts, None)
     }
 }

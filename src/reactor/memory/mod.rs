@@ -18,7 +18,8 @@
 //! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them as
 //! far as it has room, and *stalls* otherwise (`applying`). Copies of states have room of their own (`images`).
 //!
-//! The cluster's `maxmemory` is a softer limit below all that: leaders evict keys for it, or lower their allowances (`evicting`).
+//! All that is about `--memory`, and counts a whole state: its *data*, and its *working memory* (`docs/memory.md`). The
+//! cluster's `maxmemory` counts only data. Leaders evict keys for it, or refuse what brings more (`evicting`, `surveying`).
 //!
 //! **Invariant:** the shares of a node's cores add up to `--memory` at most, and no reservation grows beyond its core's
 //! share. Nothing here is durable, and only the allowance is replicated. An idle group costs no message and no timer.
@@ -31,4 +32,5 @@ mod claims;
 pub(crate) mod evicting;
 mod share;
 pub(crate) mod shrinking;
+mod surveying;
 pub(crate) mod turn;

@@ -1,6 +1,6 @@
 //! A core's share of the node's memory, and its side of the rounds that change it (`bank`).
 
-use sunstar_base::{CoreId, Time};
+use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
 use crate::messages::memory::{MemoryWord, Portion, Tally, Usage, Word};
@@ -14,13 +14,16 @@ const UNTOLD_PART: u64 = 64;
 /// Less is not worth a round.
 const UNTOLD_MIN: u64 = 256;
 
+/// So long a survey's count of the keys in use is believed. A command that still waits is asked for again sooner.
+const SPARED_STANDS: Micros = Micros::from_millis(200);
+
 impl Core {
     fn usage(&self) -> Usage {
         let (held, replicas) = (&self.held, self.memory.replicas);
         let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
         let (state, received, images) = (held.state, held.received, self.memory.image_bytes);
-        let (evictable, to_free) = (held.evictable, self.memory.pressure.wanted_bytes());
-        Usage { state, evictable, to_free, held: state + reserved, received, images, replicas }
+        let (data, evictable) = (held.data, held.evictable);
+        Usage { state, data, evictable, held: state + reserved, received, images, replicas }
     }
 
     /// The core's part of the node's memory, for the status. Its states exceed that only if the node's exceed the whole.
@@ -118,14 +121,17 @@ impl Core {
         if usage == told {
             return false;
         }
-        let (memory, smp) = (self.state_limit(), u64::from(self.config.smp));
-        let much = (memory / UNTOLD_PART / smp).max(UNTOLD_MIN);
-        // The nearer the limit, the less it takes to cross it.
-        let near = (memory.abs_diff(self.node_state()) / 2 / smp).clamp(UNTOLD_MIN, much);
-        usage.state.abs_diff(told.state) >= near
-            || usage.evictable.abs_diff(told.evictable)
-                >= much.min(usage.evictable.max(told.evictable).max(1))
-            || usage.to_free != told.to_free
+        let smp = u64::from(self.config.smp);
+        let much_of = |limit: u64| (limit / UNTOLD_PART / smp).max(UNTOLD_MIN);
+        // The nearer a limit, the less it takes to cross it.
+        let near =
+            |limit: u64, total| (limit.abs_diff(total) / 2 / smp).clamp(UNTOLD_MIN, much_of(limit));
+        let (memory, limit) = (self.config.memory_max, self.data_limit());
+        let (much, kept) = (much_of(memory), |it: Usage| it.data - it.evictable);
+        usage.state.abs_diff(told.state) >= near(memory, self.node_state())
+            || usage.data.abs_diff(told.data) >= near(limit, self.node_data())
+            || kept(usage).abs_diff(kept(told)) >= near(limit, self.node_kept())
+            || (usage.evictable == 0) != (told.evictable == 0)
             || usage.received.abs_diff(told.received) >= much
             || usage.images.abs_diff(told.images) >= much
             || usage.held < told.held && self.portion().is_squeezed
@@ -133,11 +139,35 @@ impl Core {
 
     /// Another core says something about memory.
     pub(crate) fn memory_word(&mut self, now: Time, from: CoreId, word: &MemoryWord) {
-        match word.0 {
+        self.hear(now, from, word.0.clone());
+    }
+
+    /// Says something to a core, which may be this one.
+    pub(super) fn tell(&mut self, now: Time, to: CoreId, word: Word) {
+        if to == self.config.core {
+            self.hear(now, to, word);
+        } else {
+            self.memory.share.send(to, word);
+        }
+    }
+
+    fn hear(&mut self, now: Time, from: CoreId, word: Word) {
+        let pressure = &mut self.memory.pressure;
+        match word {
             Word::Wanted => self.memory.share.bank.want(),
             Word::Collect => self.memory.share.is_collected = true,
             Word::Tally(tally) => self.take_tally(now, from, tally),
             Word::Portion(portion) => self.take_portion(portion),
+            Word::Shortfall(shortfall) => self.take_shortfall(shortfall),
+            Word::Survey => {
+                pressure.is_surveyed = true;
+                pressure.wake(now);
+            }
+            Word::Reports(reports) => self.take_reports(now, from, reports),
+            Word::Quotas(quotas, spared) => {
+                (pressure.quotas, pressure.spared) = (quotas, (spared, now + SPARED_STANDS));
+                pressure.wake(now);
+            }
         }
     }
 
@@ -147,22 +177,14 @@ impl Core {
         share.portion.bytes = share.portion.bytes.min(usage.held);
         let tally = Tally { usage, lack: share.lack };
         (share.told, share.reported) = (tally, share.reported + 1);
-        if self.config.core == BANK {
-            self.take_tally(now, BANK, tally);
-        } else {
-            share.send(BANK, Word::Tally(tally));
-        }
+        self.tell(now, BANK, Word::Tally(tally));
     }
 
     fn take_tally(&mut self, now: Time, from: CoreId, tally: Tally) {
         let Some(tallies) = self.memory.share.bank.take(now, from, tally) else { return };
         let portions = divide(&tallies, self.config.memory_max, self.config.overdrawn_max());
         for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
-            if core == BANK {
-                self.take_portion(portion);
-            } else {
-                self.memory.share.send(core, Word::Portion(portion));
-            }
+            self.tell(now, core, Word::Portion(portion));
         }
     }
 

@@ -3,9 +3,10 @@
 use sunstar_base::{Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{PeerBody, RoomMessage};
 
+use super::surveying::read_ranks;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::Lack;
+use crate::messages::memory::{Lack, Quota, Report};
 use crate::replica::Replica;
 
 /// How often unused reservations are asked for while something waits for them.
@@ -17,7 +18,7 @@ pub(crate) fn room_message(
     now: Time,
     i: usize,
     from: (NodeId, Term),
-    message: RoomMessage,
+    message: RoomMessage<'_>,
 ) {
     host.touch(i);
     if !host.replicas[i].lanes.is_stateless() {
@@ -137,7 +138,7 @@ impl Replica {
         core: &mut Core,
         now: Time,
         to: NodeId,
-        said: RoomMessage,
+        said: RoomMessage<'_>,
     ) {
         let term = self.raft.term();
         if to == core.config.node {
@@ -152,14 +153,26 @@ impl Replica {
         core: &mut Core,
         now: Time,
         from: (NodeId, Term),
-        said: RoomMessage,
+        said: RoomMessage<'_>,
     ) {
         match said {
             RoomMessage::Ask(ask) => self.take_ask(core, now, from, ask),
             RoomMessage::Offer(offer) => self.take_offer(core, now, from.0, offer),
             RoomMessage::Reclaim => self.give_room_back(core, now),
             RoomMessage::Stalled { bytes } => self.help_stalled(core, now, from.0, bytes),
-            RoomMessage::Shrink { bytes } => self.shrink_to(core, bytes),
+            RoomMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
+            RoomMessage::Survey { number } => self.answer_survey(core, now, from.0, number),
+            RoomMessage::Report { number, data, unsure, evictable, spared, ranks } => {
+                let (group, ranks) = (self.group, read_ranks(ranks));
+                core.take_report(
+                    now,
+                    number,
+                    Report { group, data, unsure, evictable, spared, ranks },
+                );
+            }
+            RoomMessage::Evict { bytes, data, rank_min } => {
+                self.take_quota(core, now, Quota { group: self.group, bytes, data, rank_min });
+            }
         }
     }
 }

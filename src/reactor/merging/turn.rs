@@ -123,7 +123,7 @@ pub(crate) fn pass_commands_on(host: &mut Host, now: Time) {
         {
             let time = host.log_time(i, now);
             while let Some(mut draft) = host.replicas[i].requests.take_draft() {
-                host.replicas[i].append_allowance(&host.core, &mut draft.payload);
+                host.replicas[i].append_allowance(&host.core, now, &mut draft.payload);
                 tell_lane(host, lane, ToLane::Commands(draft, time));
             }
             host.count(i);

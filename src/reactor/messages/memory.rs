@@ -1,25 +1,72 @@
-//! What the cores of a node say to each other about memory, in the rounds of `state::memory::bank`.
+//! What the cores of a node say to each other about memory, in the rounds of `state::memory::bank` and in the surveys
+//! of `memory::surveying`.
+
+use sunstar_base::GroupId;
 
 /// What the cores of a node say to each other about memory.
 #[derive(Debug)]
 pub struct MemoryWord(pub(crate) Word);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Word {
     Wanted,
     Collect,
     Tally(Tally),
     Portion(Portion),
+    /// To core 0: keys are to be evicted for a command.
+    Shortfall(Shortfall),
+    /// From core 0: the leaders of the core's groups are to be asked.
+    Survey,
+    /// To core 0: what they have said.
+    Reports(Vec<Report>),
+    /// From core 0: what the core's groups are to evict, and how many of the node's evictable bytes commands use.
+    Quotas(Vec<Quota>, u64),
+}
+
+/// A command or slot waits for memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shortfall {
+    /// So much has to be freed for it.
+    pub bytes: u64,
+    /// The node's data when that was found.
+    pub data: u64,
+}
+
+/// What a group has, in bytes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    pub group: GroupId,
+    /// Its data, without what is being evicted.
+    pub data: u64,
+    /// The part of `data` that may count in another group too, or that no leader has confirmed.
+    pub unsure: u64,
+    /// The part of `data` that the policy may evict.
+    pub evictable: u64,
+    /// The part of `evictable` that waiting commands use.
+    pub spared: u64,
+    /// A sample of its evictable keys: the rank of each, and the bytes that it stands for.
+    pub ranks: Vec<(u64, u64)>,
+}
+
+/// What a group is to evict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Quota {
+    pub group: GroupId,
+    /// No more is to go.
+    pub bytes: u64,
+    /// No less data is to stay. So the quotas of several members do not add up.
+    pub data: u64,
+    /// Only keys go that are as cold as one of this rank.
+    pub rank_min: u64,
 }
 
 /// What a core holds, or several do, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub state: u64,
-    /// The part of that which may be evicted.
+    /// The part of `state` that is data, and the part of that which may be evicted; 0 unless the cluster limits data.
+    pub data: u64,
     pub evictable: u64,
-    /// What a command waits for that eviction is to free.
-    pub to_free: u64,
     /// The states, and what is reserved beyond them.
     pub held: u64,
     /// Snapshots on their way in.
@@ -35,7 +82,7 @@ impl Usage {
         Self {
             state: by(self.state, other.state),
             evictable: by(self.evictable, other.evictable),
-            to_free: by(self.to_free, other.to_free),
+            data: by(self.data, other.data),
             held: by(self.held, other.held),
             received: by(self.received, other.received),
             images: by(self.images, other.images),

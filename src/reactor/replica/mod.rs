@@ -12,7 +12,7 @@ mod serving;
 mod standing;
 
 use sunstar_base::{GroupId, Index, Term, Time};
-use sunstar_kv::Machine;
+use sunstar_kv::{Data, Machine};
 use sunstar_raft::{self as raft, Raft, RoleKind};
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
@@ -152,10 +152,12 @@ impl Replica {
 
     /// What it holds in memory now.
     fn holdings(&self, core: &Core) -> Holdings {
-        let state = self.machine.bytes();
+        let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
+        let data = if pressure.limits_data() { self.machine.data() } else { Data::default() };
         Holdings {
             state,
-            evictable: core.memory.pressure.rule.map_or(0, |it| self.machine.evictable_bytes(it)),
+            data: data.bytes,
+            evictable: data.evictable(pressure.evictable()),
             reserved: self.room.reserved().saturating_sub(state),
             entries: self.raft.entries_bytes() as u64,
             commands: (self.requests.command_bytes() + self.orders.bytes()) as u64,

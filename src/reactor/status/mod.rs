@@ -18,8 +18,10 @@ pub struct CoreStatus {
     pub core: CoreId,
     /// Its groups, by id.
     pub groups: Vec<GroupStatus>,
-    /// Bytes of state held: keys, values, sessions.
+    /// Bytes of state held: data and working memory.
     pub state_bytes: u64,
+    /// The part of them that is working memory, which `maxmemory` does not count.
+    pub working_bytes: u64,
     /// The core's share of the node's memory, which follows its states. The shares add up to `--memory`.
     pub memory_max: u64,
     /// Bytes that are reserved for states beyond what they take.

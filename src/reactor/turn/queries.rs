@@ -62,10 +62,12 @@ impl Reactor {
     pub fn status(&self, with_hash: bool) -> CoreStatus {
         let counters = self.host.core.outbox.counters();
         let (log_writes, log_bytes, waits) = self.host.core.persistence.totals();
+        let data = self.host.replicas.iter().map(|replica| replica.machine.data().bytes);
         CoreStatus {
             core: self.host.core.config.core,
             groups: self.statuses(with_hash),
             state_bytes: self.host.core.held.state,
+            working_bytes: self.host.core.held.state.saturating_sub(data.sum()),
             memory_max: self.host.core.shown_share(),
             reserved_bytes: self.host.core.held.reserved,
             memory_full: self.host.core.is_out_of_memory(),

@@ -148,9 +148,10 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
         line(text, format_args!("{name}_human:{}", human(bytes)));
     }
     line(text, format_args!("used_memory_peak_perc:{}%", hundredths(used * 100, peak)));
-    // All of what is counted as used is there for the sake of what clients have written.
-    line(text, format_args!("used_memory_dataset:{used}"));
-    line(text, format_args!("used_memory_dataset_perc:100.00%"));
+    let data = used.saturating_sub(report.figures.working_bytes);
+    line(text, format_args!("used_memory_dataset:{data}"));
+    line(text, format_args!("used_memory_dataset_perc:{}%", hundredths(data * 100, used)));
+    line(text, format_args!("mem_not_counted_for_evict:{}", used - data));
     let policy = cx.stored.get("maxmemory-policy").unwrap_or("noeviction");
     line(text, format_args!("maxmemory_policy:{policy}"));
     line(text, format_args!("mem_fragmentation_ratio:{}", hundredths(resident, used)));
@@ -168,7 +169,7 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
         "used_memory_overhead used_memory_startup used_memory_lua used_memory_vm_eval \
          used_memory_scripts_eval \
          used_memory_vm_functions used_memory_vm_total used_memory_functions used_memory_scripts \
-         mem_not_counted_for_evict mem_replication_backlog mem_total_replication_buffers \
+         mem_replication_backlog mem_total_replication_buffers \
          mem_clients_slaves mem_cluster_links mem_aof_buffer active_defrag_running",
     );
 }

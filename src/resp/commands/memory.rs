@@ -46,7 +46,7 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             ("clients.normal", clients),
             ("keys.count", figures.keys),
             ("keys.bytes-per-key", figures.state_bytes / figures.held_keys.max(1)),
-            ("dataset.bytes", figures.state_bytes),
+            ("dataset.bytes", figures.state_bytes.saturating_sub(figures.working_bytes)),
             ("allocator.resident", cx.view.figures.resident_bytes),
         ];
         writer.map(fields.len());

@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::eviction::maxmemory;
 use sunstar_base::limits::{LONG_KEY_MAX, VALUE_MAX};
-use sunstar_commands::{Command, Id};
+use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
@@ -15,6 +16,7 @@ const CONTROL_MAX: usize = 8 << 20;
 const CONTROL_TOO_LARGE: &str =
     "ERR the arguments are too long for this command: 1 MiB each, and 8 MiB together";
 const SCRIPT_TOO_LARGE: &str = "ERR the script is too long: 1 MiB at most";
+const ABOVE_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. The command alone is larger than that.";
 const EMPTY_KEY: &str =
     "ERR empty keys are not supported before cluster version 4: finish the upgrade of all nodes";
 
@@ -51,6 +53,11 @@ fn check(
             }
             _ => {}
         }
+    }
+    // Each group sees only its part of a command, and would evict the whole cache for it.
+    let exceeds = |limit| args.size() as u64 > limit;
+    if called.has(Flags::DENYOOM) && maxmemory(&cx.stored).is_some_and(exceeds) {
+        return Err(ABOVE_MAXMEMORY.into());
     }
     let is_short = || args.size() <= CONTROL_MAX && args.from(0).all(|it| it.len() <= VALUE_MAX);
     match called.id {

@@ -41,6 +41,8 @@ pub struct NodeFigures {
     pub held_keys: u64,
     /// Bytes of state.
     pub state_bytes: u64,
+    /// The part of them that is working memory.
+    pub working_bytes: u64,
     /// Cores that refuse writes since the disk is full.
     pub full_cores: u64,
     /// Bytes of log on the disk that are in use.
@@ -66,6 +68,7 @@ impl NodeFigures {
             (&mut self.evicted_keys, other.evicted_keys),
             (&mut self.held_keys, other.held_keys),
             (&mut self.state_bytes, other.state_bytes),
+            (&mut self.working_bytes, other.working_bytes),
             (&mut self.full_cores, other.full_cores),
             (&mut self.log_bytes, other.log_bytes),
             (&mut self.unreclaimed_keys, other.unreclaimed_keys),

@@ -199,13 +199,14 @@ impl Host<Rope> for Leader<'_, '_> {
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_max, .. } = self.steps;
+        let &mut Steps { string_max, call_max, version, .. } = self.steps;
         let setting = Setting {
             nonce: it.nonce,
             home: it.home,
             ranges: ranges.cloned(),
             string_max,
             call_max,
+            version,
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
         *self.rehearsal = Some((rehearsal, Charge::default()));

@@ -7,6 +7,7 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
 
+use super::breakdown::Parts;
 use super::journal::Step;
 use super::page::PAGE_SLOTS;
 use super::tables::{Deadlines, SlotTables};
@@ -427,6 +428,7 @@ impl KeyCursor<'_> {
         self.tables.records -= records;
         self.tables.marks -= marks;
         self.tables.bytes -= cost;
+        self.recount((cost, deadlines.key), (0, 0));
         self.tables.nominal_bytes -= nominal;
         self.tables.replace_hash(hash, 0);
         self.tables.reindex(self.slot, (self.name, self.hash), [Some(deadlines), None]);
@@ -493,9 +495,19 @@ impl KeyCursor<'_> {
         sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
         self.note_change(false);
         self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
+        self.recount((old_cost.bytes, old.key), (cost.bytes, new.key));
         self.tables.nominal_bytes += cost.nominal - old_cost.nominal;
         self.tables.replace_hash(old_hash, hash);
         self.tables.reindex(self.slot, (self.name, self.hash), [Some(old), Some(new)]);
+    }
+
+    /// Keeps the bytes of records and expiring keys up to date. `old`, `new`: the entry's cost and expiry.
+    #[inline]
+    fn recount(&mut self, old: (u64, u64), new: (u64, u64)) {
+        if self.name.is_record || old.1 | new.1 != 0 {
+            let parts = |(cost, expiry)| Parts::new(self.name.is_record, cost, expiry);
+            self.tables.breakdown.replace(self.slot, parts(old), parts(new));
+        }
     }
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
@@ -526,6 +538,7 @@ impl KeyCursor<'_> {
         self.tables.records += records;
         self.tables.marks += marks;
         self.tables.bytes += cost;
+        self.recount((0, 0), (cost, deadlines.key));
         self.tables.nominal_bytes += nominal;
         self.tables.replace_hash(0, hash);
         self.tables.reindex(self.slot, (self.name, self.hash), [None, Some(deadlines)]);

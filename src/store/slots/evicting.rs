@@ -1,6 +1,9 @@
 //! Eviction: notes the use of keys, samples the least used ones on a leader, and removes those that an entry names.
+//!
+//! A key's *rank* says how soon it should go, and compares between groups (`schema/values.md`). Its upper 48 bits are the
+//! key's *level* of coldness, which is 0 if it is spared. The others break ties at random.
 
-use std::cell::RefCell;
+use std::cell::RefMut;
 use std::cmp::Reverse;
 
 use sunstar_base::eviction::{Eviction, Order};
@@ -8,6 +11,7 @@ use sunstar_base::{Slot, Term};
 
 use super::tables::SlotTables;
 use super::uses::{Use, Uses};
+use crate::encoding::content_hash;
 use crate::table::{Entry, Located, Name, Table, cost_of};
 
 /// Even for one victim so many keys are compared. Redis has a pool of earlier samples to the same end.
@@ -18,6 +22,38 @@ const SAMPLES_PER_COUNT: u64 = 16_384;
 
 /// Positions that are tried for a sample of a slot, before its index of expiries is asked.
 const TRIES: usize = 4;
+
+/// Where too few keys are cold enough, sampling goes on for so many times as long as it would otherwise.
+const PERSISTENCE: usize = 16;
+
+/// Bits of a rank that break ties.
+const TIE_BITS: u32 = 16;
+
+/// The lowest rank of a key that is not spared.
+pub const LEAST_RANK: u64 = 1 << TIE_BITS;
+
+/// What is to be evicted.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    /// About so much is to be freed.
+    pub bytes: u64,
+    /// Only keys go that are as cold as one of this rank.
+    pub rank_min: u64,
+    /// No more keys go.
+    pub keys_max: usize,
+}
+
+/// A key that was sampled.
+struct Sample<'a> {
+    rank: u64,
+    /// Orders the keys of one level within a group.
+    coldness: u64,
+    place: (Slot, usize),
+    entry: &'a Entry,
+}
+
+/// Whether a key of this slot is free of locks.
+type IsOpen<'a> = &'a dyn Fn(Slot, &[u8]) -> bool;
 
 /// A key that is to be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +97,12 @@ impl SlotTables {
     #[inline]
     pub fn touch(&self, at: Located, name: Name<'_>) {
         if self.notes_use() {
-            self.with_use(at, name, |uses, position, now_ms| uses.touch(at.slot, position, now_ms));
+            self.with_use(at, name, |uses, position, now_ms| {
+                uses.touch(at.slot, position, now_ms);
+                if self.journal.is_open() {
+                    uses.spared.note_use(at.slot, self.locate(at, name).0.hash);
+                }
+            });
         }
     }
 
@@ -92,53 +133,106 @@ impl SlotTables {
 
 /// Victims.
 impl SlotTables {
-    /// The coldest keys of a random sample: about enough to free `bytes`, but at most `keys_max`. `now_ms`: the log time.
-    pub fn choose_victims(&self, bytes: u64, keys_max: usize, now_ms: u64) -> Vec<Victim<'_>> {
-        let Some(mut uses) = self.uses.as_deref().map(RefCell::borrow_mut) else {
-            return Vec::new();
-        };
-        if uses.samples_left == 0 {
-            uses.weights = self.weights(uses.rule.policy.is_volatile);
-            // Slots that get their first key meanwhile are not sampled, so few of the keys may be replaced by then.
-            uses.samples_left = uses.weights.last().map_or(0, |it| SAMPLES_PER_COUNT.min(it.0 / 2));
-        }
-        let order = uses.rule.policy.order;
-        let each = if order == Order::Random { 1 } else { uses.rule.samples as usize };
-        let (mut samples, mut sampled_bytes) = (Vec::new(), 0);
+    /// The ranks and costs of up to `count` random keys that may be evicted. `now_ms`: the log time.
+    pub fn sample_ranks(&self, count: usize, now_ms: u64, is_open: IsOpen<'_>) -> Vec<(u64, u64)> {
+        let Some(mut uses) = self.begin_sampling() else { return Vec::new() };
+        let drawn =
+            (0..count * PERSISTENCE).filter_map(|_| self.sample(&mut uses, now_ms, is_open));
+        let mut samples: Vec<_> = drawn.take(count).collect();
+        sort(&mut samples);
+        samples.iter().map(|it| (it.rank, cost_of(it.entry))).collect()
+    }
+
+    /// The coldest keys of a random sample, each with its cost. `now_ms`: the log time.
+    pub fn choose_victims(
+        &self,
+        Demand { bytes, rank_min, keys_max }: Demand,
+        now_ms: u64,
+        is_open: IsOpen<'_>,
+    ) -> Vec<(Victim<'_>, u64)> {
+        let Some(mut uses) = self.begin_sampling() else { return Vec::new() };
+        let is_random = uses.rule.policy.order == Order::Random;
+        let each = if is_random { 1 } else { uses.rule.samples as usize };
+        let (mut samples, mut met) = (Vec::new(), 0_usize);
+        let (mut met_bytes, mut cold_bytes, mut enough_at) = (0, 0, None);
         for tried in 0..(keys_max * each).max(SAMPLES_MIN) {
-            if tried >= SAMPLES_MIN && sampled_bytes / each as u64 >= bytes {
-                break;
+            if tried >= SAMPLES_MIN && met_bytes / each as u64 >= bytes {
+                let is_tired = tried >= PERSISTENCE * *enough_at.get_or_insert(tried);
+                if cold_bytes >= bytes || is_tired {
+                    break;
+                }
             }
-            let Some((slot, position, entry)) = self.sample(&mut uses) else {
+            let Some(sample) = self.sample(&mut uses, now_ms, is_open) else {
                 if uses.weights.is_empty() {
                     break;
                 }
                 continue;
             };
-            let coldness = match order {
-                Order::LeastRecent | Order::LeastFrequent => uses.coldness(slot, position, now_ms),
-                Order::Soonest => !self.offsets().log_time(slot, entry.expiry()),
-                Order::Random => entry.hash() ^ now_ms.reverse_bits(),
-            };
-            sampled_bytes += cost_of(entry);
-            samples.push(((Reverse(coldness), entry.meta().version, slot, position), entry));
+            // A spared key must not end the search for others.
+            if sample.rank >= LEAST_RANK || rank_min < LEAST_RANK {
+                met_bytes += cost_of(sample.entry);
+            }
+            met += 1;
+            if sample.rank >> TIE_BITS >= rank_min >> TIE_BITS {
+                cold_bytes += cost_of(sample.entry);
+                samples.push(sample);
+            }
         }
-        samples.sort_unstable_by_key(|(rank, _)| *rank);
-        samples.dedup_by_key(|(rank, _)| *rank);
+        let cold = samples.len();
+        sort(&mut samples);
+        // In a small group the sample has met keys several times, and stands for fewer.
+        let count = (met * samples.len() / cold.max(1)).div_ceil(each);
         let (mut victims, mut freed) = (Vec::new(), 0);
-        for (_, entry) in &samples[..samples.len().div_ceil(each)] {
+        for Sample { entry, .. } in samples.into_iter().take(count) {
             if freed >= bytes {
                 break;
             }
             freed += cost_of(entry);
-            victims.push(Victim { name: entry.name(), version: entry.meta().version });
+            let victim = Victim { name: entry.name(), version: entry.meta().version };
+            victims.push((victim, cost_of(entry)));
         }
         victims
     }
 
+    fn begin_sampling(&self) -> Option<RefMut<'_, Uses>> {
+        self.spare_written_keys();
+        let mut uses = self.uses.as_deref()?.borrow_mut();
+        if uses.samples_left == 0 {
+            uses.weights = self.weights(uses.rule.policy.is_volatile);
+            // Slots that get their first key meanwhile are not sampled, so few of the keys may be replaced by then.
+            uses.samples_left = uses.weights.last().map_or(0, |it| SAMPLES_PER_COUNT.min(it.0 / 2));
+        }
+        Some(uses)
+    }
+
+    fn sample(&self, uses: &mut Uses, now_ms: u64, is_open: IsOpen<'_>) -> Option<Sample<'_>> {
+        const LEVEL_MAX: u64 = u64::MAX >> TIE_BITS;
+        let (slot, position, entry) = self.draw_key(uses).filter(|it| is_open(it.0, it.2.key()))?;
+        // The leaders of all groups break ties alike for a second, so the members of a group come to the same choice.
+        let chance = content_hash::of_words(now_ms / 1_000, &[entry.hash()]);
+        let (level, coldness) = match uses.rule.policy.order {
+            Order::LeastRecent | Order::LeastFrequent => (
+                uses.proven_coldness(slot, position, now_ms),
+                uses.coldness(slot, position, now_ms),
+            ),
+            Order::Soonest => {
+                let due_ms = self.offsets().log_time(slot, entry.expiry());
+                (LEVEL_MAX.saturating_sub(due_ms.saturating_sub(now_ms)), !due_ms)
+            }
+            Order::Random => (0, entry.hash() ^ now_ms.reverse_bits()),
+        };
+        let level = match &uses.spared {
+            spared if spared.has(slot, entry, now_ms) => 0,
+            spared if spared.awaits_call(slot, now_ms) => 1,
+            _ => level.max(2),
+        };
+        let rank = level << TIE_BITS | (chance % LEAST_RANK);
+        Some(Sample { rank, coldness, place: (slot, position), entry })
+    }
+
     /// A key that the policy may evict, each about as likely as any other.
     #[expect(clippy::cast_possible_truncation, reason = "any bits of a random number will do")]
-    fn sample(&self, uses: &mut Uses) -> Option<(Slot, usize, &Entry)> {
+    fn draw_key(&self, uses: &mut Uses) -> Option<(Slot, usize, &Entry)> {
         let is_volatile = uses.rule.policy.is_volatile;
         let &(total, _) = uses.weights.last()?;
         let drawn = uses.draw() % total;
@@ -191,4 +285,12 @@ impl SlotTables {
     pub fn take_evicted(&mut self) -> u64 {
         std::mem::take(&mut self.evicted)
     }
+}
+
+/// Puts the coldest first, and each key once.
+fn sort(samples: &mut Vec<Sample<'_>>) {
+    samples.sort_unstable_by_key(|it| {
+        (Reverse((it.rank >> TIE_BITS, it.coldness)), it.entry.meta().version, it.place)
+    });
+    samples.dedup_by_key(|it| it.place);
 }

@@ -17,6 +17,7 @@ use std::mem;
 use sunstar_base::Slot;
 use sunstar_base::collections::{Map, Set};
 
+use super::breakdown::Parts;
 use crate::collection::{Copied, Trail};
 use crate::effects::RecorderMark;
 use crate::indexes::{Sizes, Soonest};
@@ -87,6 +88,7 @@ pub(super) struct Cleared {
     pub(super) table: Table,
     pub(super) expiries: Option<Soonest>,
     pub(super) sizes: Option<Box<Sizes>>,
+    pub(super) parts: Parts,
 }
 
 impl Journal {

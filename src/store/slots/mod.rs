@@ -1,8 +1,10 @@
 //! The tables of all slots of a group. [`SlotTables`] is defined in `tables`, and the files that import it each add one
 //! group of operations.
 
+mod breakdown;
 mod claims;
 mod cursor;
+mod data;
 mod databases;
 mod discarded;
 mod evicting;
@@ -17,12 +19,15 @@ mod page;
 mod prefetch;
 mod prepared;
 mod reclaimer;
+mod spared;
+mod sparing;
 mod tables;
 mod undo;
 mod uses;
 
 pub use self::cursor::KeyCursor;
-pub use self::evicting::Victim;
+pub use self::data::{Data, Evictable};
+pub use self::evicting::{Demand, LEAST_RANK, Victim};
 pub use self::marks::Mark;
 pub use self::moment::Moment;
 pub(crate) use self::overwritten::of_table;

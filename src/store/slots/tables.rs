@@ -12,6 +12,7 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 use sunstar_meter as meter;
 
+use super::breakdown::Breakdown;
 use super::discarded::{AT_ONCE, Discarded};
 use super::journal::{Cleared, Journal, Step};
 use super::moment::Moment;
@@ -67,6 +68,8 @@ pub struct SlotTables {
     pub(super) records: u64,
     /// Entries of those that mark keys which are not there.
     pub(super) marks: u64,
+    /// How much of `bytes` is records, and expiring keys.
+    pub(super) breakdown: Breakdown,
     /// What is to go when: follows from the entries.
     pub(super) expiries: Expiries,
     pub(super) databases: Databases,
@@ -112,6 +115,7 @@ impl SlotTables {
             content: 0,
             records: 0,
             marks: 0,
+            breakdown: Breakdown::default(),
             expiries: Expiries::default(),
             databases: Databases::default(),
             prepared: PreparedIndex::default(),
@@ -132,7 +136,11 @@ impl SlotTables {
 
     /// Empty tables with all slots, to try commands on. What is due there is hidden, and never freed.
     pub fn scratch() -> Self {
-        Self { expiries: Expiries::off(Offsets::default()), ..Self::new(Ownership::unhashed()) }
+        Self {
+            expiries: Expiries::off(Offsets::default()),
+            breakdown: Breakdown::off(),
+            ..Self::new(Ownership::unhashed())
+        }
     }
 
     /// The same with these keys, which they share until either side writes.
@@ -144,6 +152,7 @@ impl SlotTables {
             bytes: self.bytes,
             records: self.records,
             marks: self.marks,
+            breakdown: Breakdown::off(),
             expiries: Expiries::off(self.offsets().clone()),
             databases: self.databases.clone(),
             ..Self::new(Ownership::unhashed())
@@ -504,7 +513,7 @@ impl SlotTables {
         let (expiries, sizes) = (self.expiries.clear(slot), self.databases.clear(slot, &table));
         self.bytes -= bytes;
         self.replace_hash(content, 0);
-        let cleared = Cleared { table, expiries, sizes };
+        let cleared = Cleared { table, expiries, sizes, parts: self.breakdown.clear(slot) };
         if self.journal.is_open() {
             self.journal.add((slot, 0), sums, Step::Cleared(Box::new(cleared)));
         } else {

@@ -5,6 +5,7 @@ use std::mem;
 use sunstar_base::Slot;
 use sunstar_meter as meter;
 
+use super::breakdown::Parts;
 use super::journal::{Cleared, Record, Start, Step};
 use super::tables::{Deadlines, SlotTables};
 use crate::planted::{Mistake, makes};
@@ -23,6 +24,9 @@ impl SlotTables {
     pub fn begin_journal(&mut self) {
         let start = self.start();
         assert!(self.journal.start.replace(start).is_none(), "calls do not nest");
+        if let Some(uses) = &mut self.uses {
+            uses.get_mut().spared.begin_call();
+        }
     }
 
     #[inline]
@@ -102,7 +106,8 @@ impl SlotTables {
         match step {
             Step::Offset(offset) => return self.expiries.set_offset(slot, offset),
             Step::Cleared(cleared) => {
-                let Cleared { table, expiries, sizes } = *cleared;
+                let Cleared { table, expiries, sizes, parts } = *cleared;
+                self.breakdown.replace(slot, Parts::default(), parts);
                 self.expiries.put_back(slot, expiries);
                 self.databases.put_back(slot, &table, sizes);
                 self.prepared.put_back(slot, &table);
@@ -112,16 +117,19 @@ impl SlotTables {
             }
             Step::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
+                self.breakdown.replace(slot, Parts::of(&entry), Parts::default());
                 self.refile(slot, &entry, [Some(Deadlines::of(&entry)), None]);
             }
             Step::Removed(entry) => {
+                self.breakdown.replace(slot, Parts::default(), Parts::of(&entry));
                 self.refile(slot, &entry, [None, Some(Deadlines::of(&entry))]);
                 self.table_mut(slot).put_back(position, entry);
             }
             step => {
                 let mut entry = mem::take(self.table_mut(slot).entry_mut(position).0);
-                let later = Deadlines::of(&entry);
+                let (later, parts) = (Deadlines::of(&entry), Parts::of(&entry));
                 undo_change(&mut entry, step);
+                self.breakdown.replace(slot, parts, Parts::of(&entry));
                 self.refile(slot, &entry, [Some(later), Some(Deadlines::of(&entry))]);
                 *self.table_mut(slot).entry_mut(position).0 = entry;
             }

@@ -10,6 +10,7 @@ use sunstar_base::eviction::{Eviction, Order};
 use sunstar_base::{Slot, Term};
 
 use super::page::{PAGE_SLOTS, PAGES};
+use super::spared::Spared;
 use crate::encoding::content_hash;
 
 /// Milliseconds in a tick of recency. Half of the range is over a year.
@@ -40,6 +41,7 @@ pub(super) struct Uses {
     pub(super) weights: Vec<(u64, Slot)>,
     /// After so many samples those are counted anew.
     pub(super) samples_left: u64,
+    pub(super) spared: Spared,
 }
 
 impl Uses {
@@ -52,6 +54,7 @@ impl Uses {
             draws: 0,
             weights: Vec::new(),
             samples_left: 0,
+            spared: Spared::default(),
         }
     }
 
@@ -152,6 +155,21 @@ impl Uses {
             Use::Frequency(count) if idle_ms > self.term_ms(now_ms) => {
                 u64::from(!count) << IDLE_BITS | (IDLE_MAX - idle_ms)
             }
+            Use::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
+        }
+    }
+
+    /// How cold a key certainly is, in 48 bits that compare between groups and leaders. It may have been read until the
+    /// term began, or a new leader would give up its group's hot keys for the cold ones of other groups.
+    pub(super) fn proven_coldness(&self, slot: Slot, position: usize, now_ms: u64) -> u64 {
+        const IDLE_BITS: u32 = 40;
+        // Records of frequencies have whole seconds. Rounded down, their keys would tie with those of a new leader.
+        let rounding_ms = if self.counts() { 1_000 } else { 0 };
+        let idle_ms = self.idle_ms(self.record(slot, position), now_ms) + rounding_ms;
+        let term_ms = now_ms.saturating_sub(self.term.1) / TICK_MS * TICK_MS;
+        let idle_ms = idle_ms.min(term_ms).min((1 << IDLE_BITS) - 1);
+        match self.get(slot, position, now_ms) {
+            Use::Idle(_) => idle_ms,
             Use::Frequency(count) => u64::from(!count) << IDLE_BITS | idle_ms,
         }
     }

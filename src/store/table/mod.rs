@@ -216,10 +216,16 @@ impl Table {
 
     /// An entry of this `hash` that has this `expiry`, or whose first field to go has.
     pub(crate) fn find_expiring(&self, hash: u64, expiry: u64) -> Option<&Entry> {
-        let is_it = |entry: &&Entry| {
-            (entry.expiry() == expiry || entry.first_field_deadline() == expiry)
-                && entry.hash() == hash
-        };
+        self.find_by(hash, |it| it.expiry() == expiry || it.first_field_deadline() == expiry)
+    }
+
+    /// An entry whose name has this `hash`.
+    pub(crate) fn with_hash(&self, hash: u64) -> Option<&Entry> {
+        self.find_by(hash, |_| true)
+    }
+
+    fn find_by(&self, hash: u64, fits: impl Fn(&Entry) -> bool) -> Option<&Entry> {
+        let is_it = |entry: &&Entry| fits(entry) && entry.hash() == hash;
         match self {
             Self::Few(_) => self.block(0).iter().find(is_it),
             Self::Many(many) => {

@@ -305,10 +305,10 @@ impl ::flatbuffers::SimpleToVerifyInSlice for StateTopic {}
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 pub const ENUM_MIN_ROOM_TOPIC: u8 = 0;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
-pub const ENUM_MAX_ROOM_TOPIC: u8 = 7;
+pub const ENUM_MAX_ROOM_TOPIC: u8 = 11;
 #[deprecated(since = "2.0.0", note = "Use associated constants instead. This will no longer be generated in 2021.")]
 #[allow(non_camel_case_types)]
-pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 8] = [
+pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 12] = [
   RoomTopic::Ask,
   RoomTopic::AskForLane,
   RoomTopic::Enough,
@@ -317,6 +317,10 @@ pub const ENUM_VALUES_ROOM_TOPIC: [RoomTopic; 8] = [
   RoomTopic::Reclaim,
   RoomTopic::Stalled,
   RoomTopic::Shrink,
+  RoomTopic::Evicting,
+  RoomTopic::Survey,
+  RoomTopic::Report,
+  RoomTopic::Evict,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -332,9 +336,13 @@ impl RoomTopic {
   pub const Reclaim: Self = Self(5);
   pub const Stalled: Self = Self(6);
   pub const Shrink: Self = Self(7);
+  pub const Evicting: Self = Self(8);
+  pub const Survey: Self = Self(9);
+  pub const Report: Self = Self(10);
+  pub const Evict: Self = Self(11);
 
   pub const ENUM_MIN: u8 = 0;
-  pub const ENUM_MAX: u8 = 7;
+  pub const ENUM_MAX: u8 = 11;
   pub const ENUM_VALUES: &'static [Self] = &[
     Self::Ask,
     Self::AskForLane,
@@ -344,6 +352,10 @@ impl RoomTopic {
     Self::Reclaim,
     Self::Stalled,
     Self::Shrink,
+    Self::Evicting,
+    Self::Survey,
+    Self::Report,
+    Self::Evict,
   ];
   /// Returns the variant's name or "" if unknown.
   pub fn variant_name(self) -> Option<&'static str> {
@@ -356,6 +368,10 @@ impl RoomTopic {
       Self::Reclaim => Some("Reclaim"),
       Self::Stalled => Some("Stalled"),
       Self::Shrink => Some("Shrink"),
+      Self::Evicting => Some("Evicting"),
+      Self::Survey => Some("Survey"),
+      Self::Report => Some("Report"),
+      Self::Evict => Some("Evict"),
       _ => None,
     }
   }
@@ -5024,6 +5040,11 @@ impl<'a> Room<'a> {
   pub const VT_NEEDED: ::flatbuffers::VOffsetT = 14;
   pub const VT_FENCE: ::flatbuffers::VOffsetT = 16;
   pub const VT_MEMORY: ::flatbuffers::VOffsetT = 18;
+  pub const VT_DATA: ::flatbuffers::VOffsetT = 20;
+  pub const VT_UNSURE: ::flatbuffers::VOffsetT = 22;
+  pub const VT_EVICTABLE: ::flatbuffers::VOffsetT = 24;
+  pub const VT_SPARED: ::flatbuffers::VOffsetT = 26;
+  pub const VT_RANKS: ::flatbuffers::VOffsetT = 28;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -5032,9 +5053,13 @@ impl<'a> Room<'a> {
   #[allow(unused_mut)]
   pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
     _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-    args: &'args RoomArgs
+    args: &'args RoomArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Room<'bldr>> {
     let mut builder = RoomBuilder::new(_fbb);
+    builder.add_spared(args.spared);
+    builder.add_evictable(args.evictable);
+    builder.add_unsure(args.unsure);
+    builder.add_data(args.data);
     builder.add_memory(args.memory);
     builder.add_fence(args.fence);
     builder.add_needed(args.needed);
@@ -5042,6 +5067,7 @@ impl<'a> Room<'a> {
     builder.add_size(args.size);
     builder.add_bytes(args.bytes);
     builder.add_number(args.number);
+    if let Some(x) = args.ranks { builder.add_ranks(x); }
     builder.add_topic(args.topic);
     builder.finish()
   }
@@ -5103,6 +5129,41 @@ impl<'a> Room<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u64>(Room::VT_MEMORY, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn data(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_DATA, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn unsure(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_UNSURE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn evictable(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_EVICTABLE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn spared(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Room::VT_SPARED, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn ranks(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(Room::VT_RANKS, None)}
+  }
 }
 
 impl ::flatbuffers::Verifiable for Room<'_> {
@@ -5119,11 +5180,16 @@ impl ::flatbuffers::Verifiable for Room<'_> {
      .visit_field::<u64>("needed", Self::VT_NEEDED, false)?
      .visit_field::<u64>("fence", Self::VT_FENCE, false)?
      .visit_field::<u64>("memory", Self::VT_MEMORY, false)?
+     .visit_field::<u64>("data", Self::VT_DATA, false)?
+     .visit_field::<u64>("unsure", Self::VT_UNSURE, false)?
+     .visit_field::<u64>("evictable", Self::VT_EVICTABLE, false)?
+     .visit_field::<u64>("spared", Self::VT_SPARED, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("ranks", Self::VT_RANKS, false)?
      .finish();
     Ok(())
   }
 }
-pub struct RoomArgs {
+pub struct RoomArgs<'a> {
     pub topic: RoomTopic,
     pub number: u64,
     pub bytes: u64,
@@ -5132,8 +5198,13 @@ pub struct RoomArgs {
     pub needed: u64,
     pub fence: u64,
     pub memory: u64,
+    pub data: u64,
+    pub unsure: u64,
+    pub evictable: u64,
+    pub spared: u64,
+    pub ranks: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
-impl<'a> Default for RoomArgs {
+impl<'a> Default for RoomArgs<'a> {
   #[inline]
   fn default() -> Self {
     RoomArgs {
@@ -5145,6 +5216,11 @@ impl<'a> Default for RoomArgs {
       needed: 0,
       fence: 0,
       memory: 0,
+      data: 0,
+      unsure: 0,
+      evictable: 0,
+      spared: 0,
+      ranks: None,
     }
   }
 }
@@ -5187,6 +5263,26 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> RoomBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(Room::VT_MEMORY, memory, 0);
   }
   #[inline]
+  pub fn add_data(&mut self, data: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_DATA, data, 0);
+  }
+  #[inline]
+  pub fn add_unsure(&mut self, unsure: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_UNSURE, unsure, 0);
+  }
+  #[inline]
+  pub fn add_evictable(&mut self, evictable: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_EVICTABLE, evictable, 0);
+  }
+  #[inline]
+  pub fn add_spared(&mut self, spared: u64) {
+    self.fbb_.push_slot::<u64>(Room::VT_SPARED, spared, 0);
+  }
+  #[inline]
+  pub fn add_ranks(&mut self, ranks: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Room::VT_RANKS, ranks);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> RoomBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     RoomBuilder {
@@ -5212,6 +5308,11 @@ impl ::core::fmt::Debug for Room<'_> {
       ds.field("needed", &self.needed());
       ds.field("fence", &self.fence());
       ds.field("memory", &self.memory());
+      ds.field("data", &self.data());
+      ds.field("unsure", &self.unsure());
+      ds.field("evictable", &self.evictable());
+      ds.field("spared", &self.spared());
+      ds.field("ranks", &self.ranks());
       ds.finish()
   }
 }

@@ -258,7 +258,9 @@ impl PeerBatchBuilder {
                 (schema::Body::Users, users.as_union_value())
             }
             PeerBody::Room(message) => {
-                let said = schema::Room::create(self.encoder.body(), &message.args());
+                let ranks = message.ranks().map(|ranks| self.encoder.bytes(ranks));
+                let args = schema::RoomArgs { ranks, ..message.args() };
+                let said = schema::Room::create(self.encoder.body(), &args);
                 (schema::Body::Room, said.as_union_value())
             }
             PeerBody::PubSub(body) => {

@@ -4,9 +4,9 @@ use sunstar_base::Index;
 
 use crate::generated::peer as schema;
 
-/// About room for a group's state. All sizes are of the whole state, in bytes.
+/// About room for a group's state. Sizes are in bytes, and of the whole state unless they are called data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoomMessage {
+pub enum RoomMessage<'a> {
     /// Who proposes commands asks a member to reserve room.
     Ask(RoomAsk),
     /// The member's answer.
@@ -18,10 +18,39 @@ pub enum RoomMessage {
         /// The largest state that it can take.
         bytes: u64,
     },
-    /// The member's node holds too much, and asks the leader to evict keys.
+    /// The member's node holds too much, and asks the leader to evict keys. Only in cluster version 5.
     Shrink {
         /// The size that the state is to have.
         bytes: u64,
+    },
+    /// The member's node seems to hold too much, and asks the leader what the group has.
+    Survey {
+        /// Increases with each survey of a core.
+        number: u64,
+    },
+    /// The leader's answer.
+    Report {
+        /// The survey's.
+        number: u64,
+        /// The group's data, without what is being evicted.
+        data: u64,
+        /// The part of `data` that may count in another group too.
+        unsure: u64,
+        /// The part of `data` that the policy may evict.
+        evictable: u64,
+        /// The part of `evictable` that waiting commands use.
+        spared: u64,
+        /// A sample of the evictable keys: `schema/peer.fbs`.
+        ranks: &'a [u8],
+    },
+    /// The member asks the leader to evict keys, going by a report.
+    Evict {
+        /// No more is to go.
+        bytes: u64,
+        /// No less data is to stay.
+        data: u64,
+        /// Only keys go that are as cold as one of this rank.
+        rank_min: u64,
     },
 }
 
@@ -64,10 +93,17 @@ pub enum Verdict {
     Pending,
     /// The node does not have what is needed.
     Exhausted,
+    /// The node does not have what is needed, and evicts keys for it. From cluster version 6 on.
+    Evicting,
 }
 
-impl RoomMessage {
-    pub(super) fn args(self) -> schema::RoomArgs {
+impl<'a> RoomMessage<'a> {
+    /// Its bytes of variable length, which [`Self::args`] leaves out.
+    pub(super) const fn ranks(self) -> Option<&'a [u8]> {
+        if let Self::Report { ranks, .. } = self { Some(ranks) } else { None }
+    }
+
+    pub(super) fn args<'b>(self) -> schema::RoomArgs<'b> {
         use schema::RoomTopic as Topic;
         let none = schema::RoomArgs::default();
         match self {
@@ -86,17 +122,31 @@ impl RoomMessage {
                     Verdict::Enough => Topic::Enough,
                     Verdict::Pending => Topic::Pending,
                     Verdict::Exhausted => Topic::Exhausted,
+                    Verdict::Evicting => Topic::Evicting,
                 };
                 schema::RoomArgs { topic, number, bytes, memory, ..none }
             }
             Self::Reclaim => schema::RoomArgs { topic: Topic::Reclaim, ..none },
             Self::Stalled { bytes } => schema::RoomArgs { topic: Topic::Stalled, bytes, ..none },
             Self::Shrink { bytes } => schema::RoomArgs { topic: Topic::Shrink, bytes, ..none },
+            Self::Survey { number } => schema::RoomArgs { topic: Topic::Survey, number, ..none },
+            Self::Report { number, data, unsure, evictable, spared, .. } => schema::RoomArgs {
+                topic: Topic::Report,
+                number,
+                data,
+                unsure,
+                evictable,
+                spared,
+                ..none
+            },
+            Self::Evict { bytes, data, rank_min } => {
+                schema::RoomArgs { topic: Topic::Evict, bytes, data, least: rank_min, ..none }
+            }
         }
     }
 
     /// Nothing if only newer programs know the topic.
-    pub(super) fn of(said: &schema::Room<'_>) -> Option<Self> {
+    pub(super) fn of(said: &schema::Room<'a>) -> Option<Self> {
         use schema::RoomTopic as Topic;
         let (number, bytes) = (said.number(), said.bytes());
         let (size, least, needed) = (said.size(), said.least(), said.needed());
@@ -112,6 +162,17 @@ impl RoomMessage {
             Topic::Reclaim => Self::Reclaim,
             Topic::Stalled => Self::Stalled { bytes },
             Topic::Shrink => Self::Shrink { bytes },
+            Topic::Evicting => offer(Verdict::Evicting),
+            Topic::Survey => Self::Survey { number },
+            Topic::Report => Self::Report {
+                number,
+                data: said.data(),
+                unsure: said.unsure(),
+                evictable: said.evictable(),
+                spared: said.spared(),
+                ranks: said.ranks().map(|ranks| ranks.bytes()).unwrap_or_default(),
+            },
+            Topic::Evict => Self::Evict { bytes, data: said.data(), rank_min: least },
             _ => return None,
         })
     }

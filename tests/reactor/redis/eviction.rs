@@ -2,16 +2,16 @@
 
 use std::ops::Range;
 
-use sunstar::base::{ConnectionId, NodeId};
+use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
 use super::rivals::{cluster, doors, owner, warmed};
 use crate::front_door::Door;
 
 /// Some 450 keys with values of [`VALUE`] bytes.
-const MAXMEMORY: u64 = 512 << 10;
+pub(super) const MAXMEMORY: u64 = 512 << 10;
 const VALUE: usize = 1_000;
 
-fn limited(door: &mut Door, policy: &str) -> ConnectionId {
+pub(super) fn limited(door: &mut Door, policy: &str) -> ConnectionId {
     let client = door.connect_to(1);
     let command = format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy {policy}");
     assert_eq!(door.call(client, &command), "+OK");
@@ -19,7 +19,7 @@ fn limited(door: &mut Door, policy: &str) -> ConnectionId {
 }
 
 /// Sends a command for each number, in pipelines; how many were refused.
-fn each(
+pub(super) fn each(
     door: &mut Door,
     client: ConnectionId,
     numbers: Range<usize>,
@@ -30,21 +30,37 @@ fn each(
     commands.chunks(25).map(|chunk| refused(door.call(client, &chunk.join("\r\n")))).sum()
 }
 
-fn fill(door: &mut Door, client: ConnectionId, name: &str, numbers: Range<usize>, options: &str) {
+pub(super) fn fill(
+    door: &mut Door,
+    client: ConnectionId,
+    name: &str,
+    numbers: Range<usize>,
+    options: &str,
+) {
     let value = "v".repeat(VALUE);
     let refused = each(door, client, numbers, |it| format!("SET {name}{it} {value} {options}"));
     assert_eq!(refused, 0, "of {name}");
 }
 
 /// How many of these keys exist. It does not count as their use.
-fn left(door: &mut Door, client: ConnectionId, name: &str, numbers: Range<usize>) -> usize {
+pub(super) fn left(
+    door: &mut Door,
+    client: ConnectionId,
+    name: &str,
+    numbers: Range<usize>,
+) -> usize {
     let commands: Vec<_> = numbers.map(|it| format!("EXISTS {name}{it}")).collect();
     door.call(client, &commands.join("\r\n")).matches(":1").count()
 }
 
-fn number(door: &mut Door, client: ConnectionId, command: &str) -> u64 {
+pub(super) fn number(door: &mut Door, client: ConnectionId, command: &str) -> u64 {
     let reply = door.call(client, command);
     reply.strip_prefix(':').and_then(|it| it.parse().ok()).expect(&reply)
+}
+
+pub(super) fn data(door: &Door, node: NodeId) -> u64 {
+    let status = door.cluster.brief_status(node);
+    status.state_bytes - status.working_bytes
 }
 
 /// Every node comes to rest just below a limit, with the same keys.
@@ -53,7 +69,7 @@ fn assert_full(door: &mut Door, limit: u64) {
     door.cluster.run_until(1_000, |it| it.is_settled());
     door.cluster.assert_replicas_agree();
     for node in door.cluster.ids() {
-        let held = door.cluster.brief_status(node).state_bytes;
+        let held = data(door, node);
         assert!((limit * 4 / 5..=limit).contains(&held), "{node} holds {held} of {limit}");
     }
 }
@@ -113,6 +129,58 @@ fn keys_that_expire_soonest_go_first() {
     fill(&mut door, client, "late", 0..100, "EX 9000");
     fill(&mut door, client, "soon", 0..1_000, "EX 1000");
     assert!(left(&mut door, client, "late", 0..100) >= 97);
+}
+
+#[test]
+fn the_coldest_keys_of_a_node_go_whichever_group_and_leader_has_them() {
+    for policy in ["allkeys-lru", "allkeys-lfu", "volatile-ttl"] {
+        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        let leaders = ["a", "b", "c"].map(|key| door.cluster.leader(owner(&door, key)));
+        assert!(leaders[0] != leaders[1] && leaders[0] != leaders[2], "{leaders:?}");
+        let client = limited(&mut door, policy);
+        // One group has half of the memory in hot keys, and gets a third of the cold ones.
+        fill(&mut door, client, "{a}hot", 0..225, "EX 9000");
+        for round in 0..20 {
+            door.pass(20);
+            each(&mut door, client, 0..225, |it| format!("STRLEN {{a}}hot{it}"));
+            door.pass(20);
+            fill(&mut door, client, "cold", 50 * round..50 * (round + 1), "EX 1000");
+        }
+        let hot = left(&mut door, client, "{a}hot", 0..225);
+        assert!(hot >= 220, "{policy} left {hot}");
+        assert_full(&mut door, MAXMEMORY);
+    }
+}
+
+#[test]
+fn lasting_keys_keep_to_the_limit_while_expiring_ones_are_written() {
+    let policies = ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
+    for (policy, groups) in policies.into_iter().zip([1, 3, 3, 1]) {
+        let mut door = warmed(Door::on_every_node(cluster(3, groups), 0));
+        let client = limited(&mut door, policy);
+        let set = |it| format!("SET visits 1 EX 60\r\nSET key{it} {}", "v".repeat(VALUE));
+        assert!(each(&mut door, client, 0..800, set) >= 300, "{policy}");
+        door.pass(100);
+        // The groups may each take what is free with one pipeline.
+        let held = data(&door, NodeId(1));
+        assert!(held <= MAXMEMORY + 25 * VALUE as u64, "{policy} holds {held}");
+    }
+}
+
+#[test]
+fn a_cluster_of_version_5_keeps_to_the_limit() {
+    for policy in ["allkeys-lru", "volatile-lru"] {
+        let mut door = Door::atomic_of(3, ClusterVersion::FIFTH);
+        let client = limited(&mut door, policy);
+        fill(&mut door, client, "key", 0..1_000, "EX 1000");
+        assert_full(&mut door, MAXMEMORY);
+        let set = |it| format!("SET visits 1 EX 60\r\nSET lasting{it} {}", "v".repeat(VALUE));
+        assert_eq!(each(&mut door, client, 0..800, set) > 0, policy == "volatile-lru");
+        door.pass(100);
+        // An entry's size also has room for what is evicted while it is in flight.
+        let held = data(&door, NodeId(1));
+        assert!(held <= MAXMEMORY * 5 / 4, "{policy} holds {held}");
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use sunstar_commands::Id;
 
 use super::replies::{body_of, bulk_in, number_in};
 use super::requests::{ask, ask_at};
+use super::transfers::CARRY;
 use super::version4::{guests, values};
 use super::workbench::check_syntax;
 use crate::calls::arguments::is;
@@ -174,7 +175,7 @@ fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     }
     let popped = ask(space, &[if from_left { b"LPOP" } else { b"RPOP" }, args[1]])?;
     if let Some(element) = popped.as_deref().and_then(bulk_in) {
-        ask(space, &[if to_left { b"LPUSH" } else { b"RPUSH" }, args[2], element])?;
+        carry(space, [if to_left { b"LPUSH" } else { b"RPUSH" }, args[2], element])?;
         reply.bulk(element);
     }
     Ok(())
@@ -187,10 +188,25 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
     }
     let is_member = ask(space, &[b"SREM", from, member])?.is_none_or(|told| number_in(&told) > 0);
     if is_member {
-        ask(space, &[b"SADD", to, member])?;
+        carry(space, [b"SADD", to, member])?;
     }
     reply.integer(is_member.into());
     Ok(())
+}
+
+/// Adds an element that has left another key. That brings no data, so a full node does it too.
+fn carry(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
+    // A rehearsal marks the request itself, by the version that its gateway knows.
+    if !space.rules().separates_working_memory() || space.rehearsal.is_some() {
+        return ask(space, &[name, key, element]).map(drop);
+    }
+    if Slot::of_key(key) != space.slot {
+        return ask_at(space, key, &[CARRY, name, key, element]).map(drop);
+    }
+    let brings_data = space.brings_data;
+    let told = ask(space, &[name, key, element]);
+    space.brings_data = brings_data;
+    told.map(drop)
 }
 
 /// A pop from the first of several keys that is there. They begin at the argument `FIRST`, behind their number if they

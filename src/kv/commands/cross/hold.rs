@@ -101,7 +101,10 @@ impl ExecutionContext {
         space.string_max = usize::try_from(self.string_max).unwrap_or(usize::MAX);
         space.origin.place = self.place;
         space.draw_from(0);
+        // The commands run again later, and must do the same with any room.
+        let is_last_chance = std::mem::take(&mut space.room.is_last_chance);
         let result = work(space);
+        space.room.is_last_chance = is_last_chance;
         space.tables_mut().set_moment(before.0);
         (space.origin, space.string_max) = (before.1, before.2);
         result

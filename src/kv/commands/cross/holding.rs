@@ -120,6 +120,7 @@ fn grant(
     hold.remove(space);
     proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
+    let data = space.tables().all_data().bytes;
     let owed = Owed::new(proposal.terms.is_some_and(|it| it.is_shared));
     let (tried, usage) = space.using(proposal.usage(&hold), |space| {
         space.holding(bytes, |space| {
@@ -127,6 +128,7 @@ fn grant(
         })
     });
     let growth = space.tables().bytes().saturating_sub(before);
+    let fits = space.weigh_prepared(hold.transaction.nonce, data);
     // The hold is larger than what its writes remove, and must not be refused where they would free memory.
     let brings_data = space.brings_data && growth > 0;
     space.roll_back(savepoint);
@@ -138,6 +140,7 @@ fn grant(
     proposal.end_answer(space, (&hold, if has_date { validity } else { validity.apart() }), reply);
     space.brings_data = brings_data;
     hold.writes = tried?;
+    fits?;
     keep(space, &hold, before..before + growth)
 }
 

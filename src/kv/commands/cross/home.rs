@@ -180,6 +180,7 @@ pub(crate) fn decide(
 ) -> Outcome {
     if !slots.is_empty() {
         // The call's own data need room, and the decision does not.
+        space.check_data()?;
         space.room.check(space.tables().bytes(), std::mem::take(&mut space.brings_data))?;
         let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
         space.put_record(&decision_name(transaction.nonce), &decision, 0);

@@ -26,9 +26,13 @@ pub(crate) const IS_STAGED: &[u8] = b"staged";
 /// `VACATE key command…`.
 pub(crate) const VACATE: &[u8] = b"VACATE";
 
+/// `CARRY command key element`: a push or `SADD` of an element that another slot gives up. It is asked for once cluster
+/// version 6 is in force, when the group that is asked may still be about to take that version up.
+pub(crate) const CARRY: &[u8] = b"CARRY";
+
 pub(super) fn is_one(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     call.command.is_none()
-        && matches!(call.args[0], INSTALL | VACATE)
+        && matches!(call.args[0], INSTALL | VACATE | CARRY)
         && space.rules().has_rehearsals()
 }
 
@@ -37,6 +41,9 @@ pub(super) fn is_one(space: &Keyspace<'_>, call: Call<'_>) -> bool {
 pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
     if !is_one(space, call) {
         return call.run(space, reply);
+    }
+    if let [CARRY, ref command @ ..] = *call.args {
+        return space.within(space.slot, call.scope, |space| carry(space, command, reply));
     }
     space.within(space.slot, call.scope, |space| match *call.args {
         [INSTALL, key, times, form, value, ref command @ ..] => {
@@ -56,6 +63,14 @@ pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
     })?;
     reply.ok();
     Ok(())
+}
+
+fn carry(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
+    let [b"LPUSH" | b"RPUSH" | b"SADD", _, _] = *command else { return Err(MALFORMED) };
+    let brings_data = space.brings_data;
+    let outcome = space.call(command, reply);
+    space.brings_data = brings_data;
+    outcome
 }
 
 /// Takes the key, and returns the client's command.

@@ -47,6 +47,9 @@ pub(super) fn step(
     let (Some(stage), Some(owner)) = (Stage::read(args), space.owner) else {
         return Err(MALFORMED);
     };
+    if matches!(stage, Stage::Open(_) | Stage::Put(..)) {
+        space.tables().note_arriving_call(space.slot);
+    }
     match stage {
         Stage::Open(length) => {
             if length > LONG_CALL_MAX as u64 {

@@ -87,7 +87,15 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         run.meet(space.scope.database, &keys)?;
         combine(run, space, args, reply)
     })?;
-    apart.map_or(Ok(()), |handler| handler(space, args, reply))?;
+    if let Some(handler) = apart {
+        // Only the commands that move an element have a push or `SADD` among their parts.
+        on_stage(space, |Stage { run, .. }, _| {
+            run.is_carrying = run.groups.setting.version.separates_working_memory();
+        });
+        let outcome = handler(space, args, reply);
+        on_stage(space, |stage, _| stage.run.is_carrying = false);
+        outcome?;
+    }
     if reply.len() == start {
         reply.null();
     }

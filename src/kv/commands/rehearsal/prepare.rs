@@ -106,6 +106,7 @@ fn settle(
     let start = space.state_mut().savepoint();
     hold.remove(space);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
+    let data = space.tables().all_data().bytes;
     let how = (Owed::new(terms.is_shared), ending.is_some());
     let (compared, usage) = space.using(proposal.usage(&hold), |space| {
         space.holding(bytes, |space| hold.apply(space, |space| plan.compare(space, how)))
@@ -120,6 +121,7 @@ fn settle(
     let ending = ending.filter(|_| is_same && compared.is_ok());
     let growth = if is_same { space.tables().bytes().saturating_sub(before) } else { 0 };
     let brings_data = space.brings_data && growth > 0;
+    let fits = space.weigh_prepared(hold.transaction.nonce, data);
     if ending.is_none() {
         space.roll_back(savepoint);
     }
@@ -131,7 +133,7 @@ fn settle(
         return ending.commit(space, proposal, reply);
     }
     if is_same {
-        compared?;
+        compared.and(fits)?;
         hold.writes = plan.writes.to_vec();
     }
     proposal.begin_answer(&Answer::Receipt(if is_same { &[] } else { CHANGED }), reply);

@@ -10,6 +10,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::Form;
 use sunstar_store::slots::{Moment, SlotTables};
@@ -26,6 +27,7 @@ use crate::calls::keyspace::{Keyspace, Origin};
 use crate::calls::memory::size;
 use crate::calls::{Args, Handler, Outcome};
 use crate::commands::cross::hold::ExecutionContext;
+use crate::commands::cross::transfers::CARRY;
 use crate::commands::dispatch::run_command;
 use crate::state::State;
 
@@ -59,6 +61,8 @@ pub(super) struct Run {
     pub(super) growth: i64,
     /// Numbers the reads, so that their random numbers differ.
     reads: u64,
+    /// The commands that it executes now are the parts of one on several slots, so a push among them brings no data.
+    pub(super) is_carrying: bool,
 }
 
 struct Known {
@@ -105,7 +109,16 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
         let (keys, key_bytes, databases, growth, reads) = Default::default();
-        Self { groups, keys, key_bytes, copies: empty_state(), databases, growth, reads }
+        Self {
+            groups,
+            keys,
+            key_bytes,
+            copies: empty_state(),
+            databases,
+            growth,
+            reads,
+            is_carrying: false,
+        }
     }
 
     /// Gives up its copies.
@@ -217,7 +230,9 @@ impl Run {
                 self.bring(key)?;
             }
         }
-        let request = Scope::of(database).around(&call_of(args.all));
+        let carries = self.is_carrying && matches!(args.id(), Id::LPUSH | Id::RPUSH | Id::SADD);
+        let words = carries.then_some(CARRY).into_iter().chain(args.all.iter().copied());
+        let request = Scope::of(database).around(&call_of(words));
         if keys.iter().all(|key| self.keys[*key].distant.is_none()) {
             self.execute_here(&keys, &request, !args.command.reads())
         } else {

@@ -26,6 +26,8 @@ struct Reader<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
     date_ms: u64,
+    /// What all streams share without `COUNT`, unless that has a lower bound of its own.
+    room: usize,
 }
 
 /// What is read of one stream.
@@ -107,7 +109,13 @@ impl<'a> Reader<'a> {
         let [group, consumer] =
             query.reader.ok_or(fixed("ERR Missing GROUP option for XREADGROUP"))?;
         check_name(consumer)?;
-        Ok(Self { query, group, consumer, date_ms: date_ms(space) })
+        Ok(Self {
+            query,
+            group,
+            consumer,
+            date_ms: date_ms(space),
+            room: space.drained_bytes_max(),
+        })
     }
 
     fn share(&self, space: &Keyspace<'_>, key: &'a [u8], id: &[u8]) -> Result<Share<'a>, Failure> {
@@ -226,9 +234,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Free memory has no say: a transaction across groups runs the command twice, and it must do the same both times.
+    /// Free memory has a say only through `room`: a transaction across groups runs the command twice, to the same end.
     fn takes_more(&self, share: &Share<'_>, entries: &Reply) -> bool {
-        share.count < self.query.count && entries.len() < self.query.bytes_max(usize::MAX)
+        share.count < self.query.count && entries.len() < self.query.bytes_max(self.room)
     }
 
     /// Records that the share is delivered.

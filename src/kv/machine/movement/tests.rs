@@ -62,6 +62,7 @@ impl Group {
     fn check(&self) {
         let hash = self.machine.state_hash();
         assert_eq!(hash, self.machine.recomputed_state_hash());
+        assert_eq!(self.machine.data(), self.machine.recounted_data());
         let restored = self.restored();
         assert_eq!((restored.state_hash(), restored.recomputed_state_hash()), (hash, hash));
         assert_eq!(restored.bytes(), self.machine.bytes());

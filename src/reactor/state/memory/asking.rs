@@ -1,8 +1,8 @@
 //! What a proposer has asked of the members of its group (`memory::asking`).
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
-use sunstar_wire::allowance::encode_allowance;
-use sunstar_wire::peer::RoomAsk;
+use sunstar_wire::allowance::{DataBound, encode_allowance};
+use sunstar_wire::peer::{RoomAsk, Verdict};
 
 use super::offers::Offers;
 
@@ -32,7 +32,9 @@ pub(crate) struct Asking {
     /// What entries get of that.
     pub allowance: u64,
     pub refusal: Option<Refusal>,
-    /// The frame that says both.
+    /// The member that has refused evicts keys for the request.
+    pub awaits_eviction: bool,
+    /// The frame that says all that.
     pub frame: AlignedBuf,
     /// While the state and what waits stay below, there is nothing to decide; 0 if there is.
     pub calm_below: u64,
@@ -90,7 +92,10 @@ impl Asking {
         if self.is_open && self.offers.awaited(self.ask.number).next().is_none() {
             self.is_open = false;
             self.is_short = self.offers.least(self.offered) < self.ask.wanted;
-            self.refusal = (self.is_for_command && self.offers.is_exhausted()).then_some(refusal);
+            let verdict = self.offers.least_verdict();
+            self.awaits_eviction = verdict == Some(Verdict::Evicting);
+            let is_refused = self.awaits_eviction || verdict == Some(Verdict::Exhausted);
+            self.refusal = (self.is_for_command && is_refused).then_some(refusal);
         }
         self.take_offers();
     }
@@ -110,14 +115,24 @@ impl Asking {
 
     pub(crate) fn write_frame(&mut self) {
         self.note_calm();
-        self.frame = AlignedBuf::copy_of(&self.frame_of(self.allowance, self.refusal.is_some()));
+        self.frame = AlignedBuf::copy_of(&self.frame_of(self.allowance, self.is_final(), None));
+    }
+
+    /// Whether a command that exceeds the allowance is refused: a member has no more, and evicts nothing for it.
+    pub(crate) const fn is_final(&self) -> bool {
+        self.refusal.is_some() && !self.awaits_eviction
     }
 
     /// Empty while entries have no allowances.
-    pub(crate) fn frame_of(&self, bytes_max: u64, is_final: bool) -> Vec<u8> {
+    pub(crate) fn frame_of(
+        &self,
+        bytes_max: u64,
+        is_final: bool,
+        data: Option<DataBound>,
+    ) -> Vec<u8> {
         let mut frame = Vec::new();
         if self.members_of.is_some() {
-            encode_allowance(bytes_max, is_final, self.offers.sponsors(), &mut frame);
+            encode_allowance(bytes_max, is_final, data, self.offers.sponsors(), &mut frame);
         }
         frame
     }

@@ -7,6 +7,7 @@ pub(crate) mod cost;
 pub(crate) mod gate;
 mod offers;
 pub(crate) mod pressure;
+pub(crate) mod quotas;
 pub(crate) mod share;
 
 use std::collections::BTreeSet;
@@ -110,11 +111,13 @@ impl Room {
 /// Bytes that a replica holds; or all of a core's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holdings {
-    /// Keys, values and sessions.
+    /// Data and working memory.
     pub state: u64,
-    /// The part of that which the cluster's policy may evict, about.
+    /// The part of `state` that is data; 0 unless the cluster has `maxmemory` or evicts.
+    pub data: u64,
+    /// The part of `data` that the cluster's policy may evict.
     pub evictable: u64,
-    /// What is reserved for them beyond that.
+    /// What is reserved beyond `state`.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
     pub entries: u64,
@@ -131,6 +134,7 @@ impl Holdings {
     pub(crate) fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
+        replace(&mut self.data, before.data, after.data);
         replace(&mut self.evictable, before.evictable, after.evictable);
         replace(&mut self.reserved, before.reserved, after.reserved);
         replace(&mut self.entries, before.entries, after.entries);

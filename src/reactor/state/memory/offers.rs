@@ -84,11 +84,11 @@ impl Offers {
         offered.min().unwrap_or(standing)
     }
 
-    /// Whether the member that offers least has no more.
-    pub(super) fn is_exhausted(&self) -> bool {
+    /// What the member that offers least says; of several, the one that gives least hope.
+    pub(super) fn least_verdict(&self) -> Option<Verdict> {
         let offers = self.0.iter().filter_map(|member| member.offer);
-        let least = offers.min_by_key(|offer| (offer.bytes, offer.verdict != Verdict::Exhausted));
-        least.is_some_and(|offer| offer.verdict == Verdict::Exhausted)
+        let hope = |verdict| (verdict != Verdict::Exhausted, verdict != Verdict::Evicting);
+        offers.min_by_key(|offer| (offer.bytes, hope(offer.verdict))).map(|offer| offer.verdict)
     }
 
     /// Who has made an offer, each with its memory.

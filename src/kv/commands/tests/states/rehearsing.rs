@@ -71,7 +71,14 @@ impl Host<Vec<u8>> for Gateway {
 
     fn begin_rehearsal(&mut self, call: &Vec<u8>, it: &Transaction, ranges: Option<&SlotRanges>) {
         let (nonce, home, ranges) = (it.nonce, it.home, ranges.cloned());
-        let setting = Setting { nonce, home, ranges, string_max: usize::MAX, call_max: CALL_MAX };
+        let setting = Setting {
+            nonce,
+            home,
+            ranges,
+            string_max: usize::MAX,
+            call_max: CALL_MAX,
+            version: sunstar_base::ClusterVersion::NEWEST,
+        };
         self.rehearsal = Some(Rehearsal::new(call.clone(), setting));
     }
 

@@ -19,7 +19,7 @@ use crate::messages::requests::{Origin, Waiting};
 use crate::state::clients::replies::Replies;
 use crate::state::clients::waits::{self, SUSPENDING};
 use crate::state::current_entry::{self, Entered};
-use crate::state::memory::gate::allowance_of;
+use crate::state::memory::gate::allow;
 use crate::state::movement::orders::Hosted;
 use crate::state::skipping::{CommandId, EntryId};
 
@@ -102,7 +102,7 @@ impl Answers {
         let _entered = Entered::new(id_of(hosted.group, entry), &entry.payload, None);
         hosted.machine.set_limits(self.limits);
         hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
-        hosted.machine.allow(allowance_of(&entry.payload));
+        allow(hosted.machine, &entry.payload);
         self.apply_from(hosted, applying, (At::default(), None), replies)
     }
 

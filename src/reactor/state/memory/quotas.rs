@@ -1,0 +1,121 @@
+//! Decides from its groups' reports how much a node evicts, and which groups have the coldest keys.
+
+use std::cmp::Reverse;
+
+use sunstar_kv::LEAST_RANK;
+
+use crate::messages::memory::{Quota, Report, Shortfall};
+
+/// One survey takes at most this part of what may be evicted. Members decide apart, so their errors of sampling add up.
+const STEP_PART: u64 = 4;
+
+/// What a node goes by.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Terms {
+    /// The data that it may hold.
+    pub limit: u64,
+    /// What is to be free once a command has its memory.
+    pub margin: u64,
+    /// `maxmemory-samples`: victims come from this part of the keys, as in Redis.
+    pub samples: u64,
+}
+
+/// The quotas that bring a node within its limit, or a step towards that, and make room for a command.
+pub(crate) fn quotas(
+    reports: &[&Report],
+    terms: Terms,
+    shortfall: Option<Shortfall>,
+) -> Vec<Quota> {
+    let sum = |of: fn(&Report) -> u64| reports.iter().map(|it| of(it)).fold(0, u64::saturating_add);
+    let (data, evictable) = (sum(|it| it.data), sum(|it| it.evictable));
+    let excess = data.saturating_sub(sum(|it| it.unsure)).saturating_sub(terms.limit);
+    let freeable = evictable.saturating_sub(sum(|it| it.spared));
+    let lack = shortfall.map_or(0, |it| it.bytes.saturating_sub(it.data.saturating_sub(data)));
+    // Nothing goes for a command that would not fit even then.
+    let for_command = if (1..=freeable).contains(&lack) { lack + terms.margin } else { 0 };
+
+    let mut keys = Vec::new();
+    for (at, report) in reports.iter().enumerate() {
+        keys.extend(report.ranks.iter().map(|&(rank, bytes)| (rank, at, bytes)));
+    }
+    keys.sort_unstable_by_key(|&(rank, at, _)| (Reverse(rank), reports[at].group));
+    let mut left = excess.max(for_command).min(evictable.div_ceil(STEP_PART));
+    let (mut shares, mut met, mut rank_min) = (vec![0; reports.len()], 0_u64, u64::MAX);
+    for (rank, at, bytes) in keys {
+        if rank < LEAST_RANK {
+            // Keys that are in use go only for the limit, and only once no others are left.
+            left = if met == 0 { left.min(excess) } else { 0 };
+        }
+        met = met.saturating_add(bytes);
+        if left == 0 && (met > evictable / terms.samples || rank < LEAST_RANK) {
+            break;
+        }
+        shares[at] += bytes.min(left);
+        (left, rank_min) = (left.saturating_sub(bytes), rank);
+    }
+    let shares = reports.iter().zip(shares).filter(|&(_, bytes)| bytes > 0);
+    let quota = |(report, bytes): (&&Report, u64)| Quota {
+        group: report.group,
+        bytes,
+        data: report.data.saturating_sub(bytes),
+        rank_min,
+    };
+    shares.map(quota).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::GroupId;
+
+    use super::*;
+
+    /// A group whose keys have these levels of coldness, and 100 bytes each.
+    fn report(group: u32, levels: &[u64]) -> Report {
+        let ranks = levels.iter().map(|level| (level * LEAST_RANK, 100)).collect();
+        let data = 100 * levels.len() as u64;
+        Report { group: GroupId(group), data, evictable: data, ranks, ..Report::default() }
+    }
+
+    fn shares(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
+        let (reports, terms) =
+            (reports.iter().collect::<Vec<_>>(), Terms { limit, margin: 10, samples: 5 });
+        quotas(&reports, terms, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
+    }
+
+    #[test]
+    fn the_coldest_keys_go_whichever_group_has_them() {
+        let reports = [report(1, &[2; 10]), report(2, &[9, 7, 2]), report(3, &[8, 2, 2])];
+        assert_eq!(shares(&reports, 1_600, None), []);
+        assert_eq!(shares(&reports, 1_599, None), [(2, 1)]);
+        assert_eq!(shares(&reports, 1_350, None), [(2, 150), (3, 100)]);
+    }
+
+    #[test]
+    fn a_small_excess_takes_one_of_several_equal_keys() {
+        let reports = [report(1, &[5]), report(2, &[5]), report(3, &[5])];
+        assert_eq!(shares(&reports, 290, None), [(1, 10)]);
+    }
+
+    #[test]
+    fn what_may_count_twice_is_no_excess() {
+        let reports = [Report { unsure: 100, ..report(1, &[5]) }, report(2, &[5])];
+        assert_eq!(shares(&reports, 150, None), []);
+    }
+
+    #[test]
+    fn keys_in_use_go_last_for_the_limit_and_never_for_a_command() {
+        assert_eq!(shares(&[report(1, &[0; 19]), report(2, &[2])], 1_700, None), [(2, 100)]);
+        assert_eq!(shares(&[report(1, &[0; 19])], 1_700, None), [(1, 200)]);
+        let shortfall = Some(Shortfall { bytes: 50, data: 1_900 });
+        assert_eq!(shares(&[report(1, &[0; 19])], 2_000, shortfall), []);
+    }
+
+    #[test]
+    fn room_is_made_only_if_it_is_still_lacking_and_can_be_had() {
+        let reports = [Report { spared: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
+        let made = |bytes, data| shares(&reports, 1_000, Some(Shortfall { bytes, data }));
+        assert_eq!(made(150, 800), [(1, 160)]);
+        assert_eq!(made(150, 950), [], "so much was evicted meanwhile");
+        assert_eq!(made(201, 800), []);
+    }
+}

@@ -1,0 +1,262 @@
+//! `maxmemory` and eviction see only data, and no command evicts its own keys. `a`, `b` and `c` lie in three groups.
+
+use sunstar::base::eviction::POLICIES;
+use sunstar::base::{ConnectionId, NodeId};
+
+use super::eviction::{MAXMEMORY, data, each, fill, left, limited, number};
+use super::rivals::{begin_move, cluster, doors, interrupt, multi, owner, serves, warmed};
+use crate::front_door::Door;
+
+const MIB: u64 = 1 << 20;
+
+fn evicted(door: &Door) -> u64 {
+    door.cluster.ids().iter().map(|&node| door.cluster.brief_status(node).evicted_keys).sum()
+}
+
+fn configure(door: &mut Door, maxmemory: u64, policy: &str) -> ConnectionId {
+    let client = door.connect_to(1);
+    let command = format!("CONFIG SET maxmemory {maxmemory} maxmemory-policy {policy}");
+    assert_eq!(door.call(client, &command), "+OK");
+    client
+}
+
+/// One node with three groups and so much `--memory`.
+fn small_node(memory: u64) -> Door {
+    let mut cluster = cluster(1, 3);
+    cluster.memory_max = memory;
+    cluster.restart_all();
+    warmed(Door::on_every_node(cluster, 0))
+}
+
+/// Adds an entry of 50 KB to the stream `{a}jobs`, and returns whether there was room.
+fn add_job(door: &mut Door, client: ConnectionId) -> bool {
+    let add = "return(redis.call('XADD',KEYS[1],'*','body',string.rep('v',50000)))";
+    !door.call(client, &format!("EVAL \"{add}\" 1 {{a}}jobs")).starts_with("-OOM")
+}
+
+/// Makes that stream with so many entries, and its group.
+fn add_jobs(door: &mut Door, client: ConnectionId, count: usize) {
+    assert_eq!(door.call(client, "XGROUP CREATE {a}jobs workers 0 MKSTREAM"), "+OK");
+    assert!((0..count).all(|_| add_job(door, client)));
+}
+
+/// How many new entries of that stream one command without `COUNT` gets.
+fn read_jobs(door: &mut Door, client: ConnectionId) -> usize {
+    let reply = door.call(client, "XREADGROUP GROUP workers one STREAMS {a}jobs >");
+    assert!(!reply.starts_with('-'), "{reply}");
+    reply.matches("body").count()
+}
+
+#[test]
+fn a_long_reply_does_not_evict_the_stream_that_it_is_from() {
+    for mut door in doors(1) {
+        let client = configure(&mut door, 4 * MIB, "allkeys-lru");
+        add_jobs(&mut door, client, 55);
+        assert_eq!(read_jobs(&mut door, client), 55);
+        door.pass(100);
+        assert_eq!((number(&mut door, client, "XLEN {a}jobs"), evicted(&door)), (55, 0));
+    }
+}
+
+#[test]
+fn a_key_that_is_in_two_groups_while_its_gateway_stalls_counts_once() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+    let client = limited(&mut door, "allkeys-random");
+    assert_eq!(door.call(client, "SETRANGE a 299999 x"), ":300000");
+    let mut was_twice = false;
+    for step in 0..16 {
+        for [from, to] in [["a", "b"], ["b", "c"], ["c", "a"]] {
+            for command in [
+                format!("RENAME {from} {to}"),
+                multi(&format!("SETRANGE {from} 299999 x; DEL {to}")),
+                multi(&format!("DEL {to}; RENAME {from} {to}")),
+            ] {
+                let mover = interrupt(&mut door, &command, step);
+                door.pass(20);
+                was_twice |= data(&door, NodeId(1)) > MAXMEMORY;
+                door.stalled.clear();
+                let replies = door.await_replies(mover, command.lines().count());
+                assert!(!replies.contains('-'), "{command} at step {step}: {replies}");
+                door.pass(10);
+            }
+            assert_eq!(door.call(client, &format!("STRLEN {to}")), ":300000", "at step {step}");
+        }
+    }
+    assert!(was_twice);
+    assert_eq!(evicted(&door), 0);
+}
+
+#[test]
+fn a_node_whose_replicas_lag_by_different_amounts_has_nothing_evicted() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+    let client = limited(&mut door, "allkeys-lru");
+    let [old, new] = [3, 1].map(|node| {
+        let is_led = |key: &&str| door.cluster.leader(owner(&door, key)) == Some(NodeId(node));
+        ["a", "b", "c"].into_iter().find(is_led).expect("each node leads a group")
+    });
+    assert_eq!(door.call(client, &format!("SETRANGE {old} 299999 x")), ":300000");
+    door.pass(100);
+    // The second node hears nothing of the removal, and all of the next write.
+    door.cluster.cuts.insert((NodeId(3), NodeId(2)));
+    assert_eq!(door.call(client, &format!("DEL {old}")), ":1");
+    assert_eq!(door.call(client, &format!("SETRANGE {new} 299999 x")), ":300000");
+    door.pass(2_500);
+    assert!(data(&door, NodeId(2)) > MAXMEMORY);
+    assert_eq!((number(&mut door, client, &format!("STRLEN {new}")), evicted(&door)), (300_000, 0));
+}
+
+#[test]
+fn a_slot_that_moves_counts_once() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+    let client = limited(&mut door, "allkeys-lru");
+    fill(&mut door, client, "{a}", 0..400, "");
+    let to = owner(&door, "b");
+    begin_move(&mut door, "a", to);
+    door.pass(1_000);
+    assert!(serves(&door, to, "a"));
+    assert_eq!((left(&mut door, client, "{a}", 0..400), evicted(&door)), (400, 0));
+}
+
+#[test]
+fn a_large_value_takes_the_place_of_others_and_one_that_cannot_fit_takes_none() {
+    for (policy, _) in POLICIES.iter().filter(|(_, policy)| policy.is_some()) {
+        let mut door = warmed(Door::on_every_node(cluster(1, 3), 0));
+        let client = limited(&mut door, policy);
+        fill(&mut door, client, "key", 0..400, "EX 9000");
+        assert!(door.call(client, "SETRANGE huge 599999 x").starts_with("-OOM"), "{policy}");
+        let large = "v".repeat(400_000);
+        let pairs =
+            ["a", "b", "c", "d", "e"].map(|key| format!("$1\r\n{key}\r\n$400000\r\n{large}\r\n"));
+        let mset = format!("*11\r\n$4\r\nMSET\r\n{}", pairs.concat());
+        assert!(door.exchange(client, mset.as_bytes()).starts_with(b"-OOM"), "{policy}");
+        door.pass(100);
+        assert_eq!(evicted(&door), 0, "{policy}");
+
+        door.ask_with(client, &["SET", "large", &large, "EX", "10"]);
+        assert_eq!(door.await_replies(client, 1), "+OK");
+        door.pass(300);
+        assert_eq!(door.call(client, "STRLEN large"), ":400000", "{policy}");
+        assert!(data(&door, NodeId(1)) <= MAXMEMORY, "{policy}");
+    }
+}
+
+#[test]
+fn a_node_at_maxmemory_serves_what_redis_serves_when_it_is_full() {
+    for mut door in doors(1) {
+        let client = door.connect_to(1);
+        add_jobs(&mut door, client, 55);
+        door.call(
+            client,
+            "SETRANGE a 1499999 x\r\nHSET h f 1 g 2\r\nRPUSH l 1 2 3\r\nSADD {a}s 1 2",
+        );
+        door.call(client, "SET t 1\r\nZADD z 1 m 2 n");
+        configure(&mut door, 1, "noeviction");
+        for refused in
+            ["SET new 1", "COPY a b", "HSETEX h FIELDS 1 k long-enough-to-need-another-block"]
+        {
+            assert!(door.call(client, refused).starts_with("-OOM"), "{refused}");
+        }
+        assert_eq!(read_jobs(&mut door, client), 55);
+        let served = "HEXPIRE h 100 FIELDS 1 f; HPEXPIREAT h 9999999999999 FIELDS 1 g; HPERSIST h FIELDS 1 g; \
+            HGETEX h EX 100 FIELDS 1 g; GETEX t EX 100; EXPIRE l 100; RENAME a b; RENAMENX b c; MOVE t 1; LPOP l; \
+            SMOVE {a}s {b}s 1; LMOVE l {a}l LEFT LEFT; ZPOPMIN z; XAUTOCLAIM {a}jobs workers two 0 0 COUNT 55; \
+            XCLAIM {a}jobs workers three 0 0-1; XACK {a}jobs workers 0-1; XGROUP SETID {a}jobs workers 0; \
+            XTRIM {a}jobs MAXLEN 1; GETDEL c; WATCH absent";
+        for command in served.split("; ") {
+            let reply = door.call(client, command);
+            assert!(!reply.starts_with('-'), "{command}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn a_stream_that_fills_the_nodes_memory_can_be_drained_and_is_not_evicted_for_that() {
+    for policy in ["noeviction", "allkeys-lru"] {
+        let mut door = small_node(8 * MIB);
+        let client = configure(&mut door, 0, policy);
+        add_jobs(&mut door, client, 120);
+        while policy == "noeviction" && add_job(&mut door, client) {}
+        door.pass(2_500);
+        let (length, mut read) = (number(&mut door, client, "XLEN {a}jobs"), 0);
+        while read < length {
+            let more = read_jobs(&mut door, client) as u64;
+            assert!(more > 0, "{policy}: after {read} of {length}");
+            read += more;
+        }
+        assert_eq!(evicted(&door), 0, "{policy}");
+    }
+}
+
+#[test]
+fn without_maxmemory_a_copy_evicts_other_keys_and_never_its_source() {
+    let mut door = small_node(8 * MIB);
+    let client = configure(&mut door, 0, "allkeys-random");
+    assert_eq!(door.call(client, "SETRANGE a 2999999 x"), ":3000000");
+    for command in ["RENAME a b", "RENAME b a", "COPY a {a}copy"] {
+        assert_eq!(each(&mut door, client, 0..40, |it| format!("SETRANGE key{it} 99999 x")), 0);
+        door.pass(2_500);
+        let (before, reply) = (evicted(&door), door.call(client, command));
+        assert!(!reply.starts_with('-') && evicted(&door) > before, "{command}: {reply}");
+        door.pass(100);
+    }
+    assert_eq!(door.call(client, "STRLEN a\r\nSTRLEN {a}copy"), ":3000000 :3000000");
+
+    door.call(client, "FLUSHALL\r\nSETRANGE a 4999999 x");
+    door.pass(2_500);
+    assert!(door.call(client, "RENAME a b").starts_with("-OOM"));
+    assert_eq!(door.call(client, "STRLEN a"), ":5000000");
+}
+
+/// A command whose working memory is larger than what `maxmemory` leaves free. `key` has the one large value.
+fn heavy_command(random: &mut fastrand::Rng, key: &mut &'static str) -> Vec<String> {
+    let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+    let (from, to) = (*key, ["a", "b", "c"][random.usize(..3)]);
+    let script = |source: &str| words(&format!("EVAL {source} 2 {from} {to}"));
+    match random.u8(..5) {
+        0 => {
+            *key = to;
+            words(&format!("RENAME {from} {to}"))
+        }
+        1 => script(
+            "redis.call('SET',KEYS[1],redis.call('GETDEL',KEYS[1]),'EX',9000);redis.call('GET',KEYS[2])",
+        ),
+        2 => words(&format!("GETEX {from} EX 9000")),
+        3 => {
+            [words(&format!("SET {from}")), vec!["v".repeat(2_200_000)], words("EX 9000")].concat()
+        }
+        _ => script("return(#string.rep(redis.call('GETEX',KEYS[1],'EX',9000),2))"),
+    }
+}
+
+#[test]
+fn under_each_policy_only_data_counts_and_the_limit_holds() {
+    const LIMIT: u64 = 3 * MIB;
+    for ((policy, evicts), seed) in POLICIES.into_iter().zip(1..) {
+        println!("seed {seed}: {policy}");
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut door = warmed(Door::on_every_node(cluster(1 + 2 * (seed % 2), 3), seed));
+        let (client, other) = (configure(&mut door, LIMIT, policy), door.connect_to(1));
+        door.call(client, &multi("SETRANGE a 2199999 x; EXPIRE a 9000"));
+        let mut key = "a";
+        for round in 0..8 {
+            let command = heavy_command(&mut random, &mut key);
+            door.ask_with(client, &command.iter().map(String::as_str).collect::<Vec<_>>());
+            fill(&mut door, other, "small", 25 * round..25 * (round + 1), "EX 9000");
+            let reply = door.await_replies(client, 1);
+            assert!(!reply.starts_with('-'), "{:.60}: {reply}", command.join(" "));
+        }
+        door.pass(100);
+        assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (201, 0));
+
+        let grow = |it| format!("EVAL \"{GROW}\" 1 more{it} {}", it % 2);
+        let refused = (0..30).map(|it| each(&mut door, client, it..it + 1, grow)).sum::<usize>();
+        assert_eq!(refused > 0, evicts.is_none(), "{refused} were refused");
+        door.pass(300);
+        assert!(door.cluster.ids().into_iter().all(|node| data(&door, node) <= LIMIT));
+        door.cluster.run_until(1_000, |it| it.is_settled());
+        door.cluster.assert_replicas_agree();
+    }
+}
+
+/// Sets a key to 50 KB, with a lifetime if its argument is 1.
+const GROW: &str = "redis.call('SETRANGE',KEYS[1],49999,'x') if ARGV[1]=='1' then redis.call('EXPIRE',KEYS[1],900) end";
