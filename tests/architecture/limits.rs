@@ -21,7 +21,7 @@ const CURRENT: &[Limit] = &[
     ("Frame of the native", "base/limits.rs", "CLIENT_FRAME_BODY_MAX"),
     ("Commands in one frame", "base/limits.rs", "FRAME_COMMANDS_MAX"),
     ("Instructions of a", "kv/api/limits.rs", "work_max"),
-    ("Extra [memory](#memory)", "kv/api/limits.rs", "journal_max"),
+    ("Extra memory that", "kv/api/limits.rs", "journal_max"),
     ("Lua memory of a script", "lua/interpreter.rs", "memory"),
     ("Relative cap on the", "kv/commands/scripts/credit.rs", "STATE_COPIES_MAX"),
     ("Absolute cap on the", "kv/commands/scripts/credit.rs", "MEMORY_MAX"),
