@@ -41,13 +41,15 @@ pub(crate) fn quotas(
     keys.sort_unstable_by_key(|&(rank, at, _)| (Reverse(rank), reports[at].group));
     let mut left = excess.max(for_command).min(evictable.div_ceil(STEP_PART));
     let (mut shares, mut met, mut rank_min) = (vec![0; reports.len()], 0_u64, u64::MAX);
+    // Keys that are in use go only for the limit, and only once no others are left.
+    if keys.first().is_some_and(|&(rank, ..)| rank >= LEAST_RANK) {
+        keys.retain(|&(rank, ..)| rank >= LEAST_RANK);
+    } else {
+        left = left.min(excess);
+    }
     for (rank, at, bytes) in keys {
-        if rank < LEAST_RANK {
-            // Keys that are in use go only for the limit, and only once no others are left.
-            left = if met == 0 { left.min(excess) } else { 0 };
-        }
         met = met.saturating_add(bytes);
-        if left == 0 && (met > evictable / terms.samples || rank < LEAST_RANK) {
+        if left == 0 && met > evictable / terms.samples {
             break;
         }
         shares[at] += bytes.min(left);
