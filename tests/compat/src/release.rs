@@ -13,6 +13,9 @@ pub(crate) const TYPED: &str = "typed";
 /// Data directories and a backup with long values, taken amid transactions across groups.
 pub(crate) const ACROSS: &str = "across";
 
+/// The same with consumer groups, fields that expire, and the cluster's settings and policy.
+pub(crate) const CONSUMERS: &str = "consumers";
+
 /// A data directory with an entry at which the release aborted.
 pub(crate) const ABORTED: &str = "aborted";
 
@@ -39,7 +42,9 @@ pub(crate) fn all(releases: &Path) -> io::Result<Vec<Release>> {
         let folder = releases.join(&name);
         let parts = entries(&folder)?;
         if parts.is_empty()
-            || parts.iter().any(|it| ![STRINGS, TYPED, ACROSS, ABORTED, SURFACE].contains(&&**it))
+            || parts
+                .iter()
+                .any(|it| ![STRINGS, TYPED, ACROSS, CONSUMERS, ABORTED, SURFACE].contains(&&**it))
         {
             return Err(io::Error::other(format!(
                 "{}: not a release: {parts:?}",

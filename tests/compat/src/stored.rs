@@ -2,6 +2,7 @@
 
 mod aborted;
 mod across;
+mod consumers;
 mod nodes;
 mod strings;
 mod typed;
@@ -16,7 +17,7 @@ use sha2::{Digest, Sha256};
 use sunstar_testbed::Testbed;
 
 use self::nodes::Hosts;
-use crate::release::{self, ABORTED, ACROSS, Release, STRINGS, TYPED};
+use crate::release::{self, ABORTED, ACROSS, CONSUMERS, Release, STRINGS, TYPED};
 
 /// The check of one archive.
 struct Job<'a> {
@@ -72,12 +73,13 @@ fn jobs<'a>(testbed: &'a Testbed, release: &Release) -> io::Result<Vec<Job<'a>>>
         let run = Box::new(move || typed::check_backup(testbed, &other, &copy));
         jobs.push(Job { name: name("backup"), hosts: None, run });
     }
-    if let Some(folder) = release.part(ACROSS) {
+    for (part, contents) in [(ACROSS, across::CONTENTS), (CONSUMERS, consumers::CONTENTS)] {
+        let Some(folder) = release.part(part) else { continue };
         let other = folder.clone();
-        let run = Box::new(move || across::check_directories(testbed, &folder));
-        jobs.push(Job { name: name("across"), hosts: Some(Hosts::Three), run });
-        let run = Box::new(move || across::check_backup(testbed, &other));
-        jobs.push(Job { name: name("backup across"), hosts: None, run });
+        let run = Box::new(move || across::check_directories(testbed, &folder, contents));
+        jobs.push(Job { name: name(part), hosts: Some(Hosts::Three), run });
+        let run = Box::new(move || across::check_backup(testbed, &other, contents));
+        jobs.push(Job { name: format!("{} backup {part}", release.name), hosts: None, run });
     }
     if let Some(folder) = release.part(ABORTED) {
         let run = Box::new(move || aborted::check(testbed, &folder));

@@ -64,7 +64,8 @@ pub(crate) const DISK_TOOLS: &[(&str, &str)] = &[
 ];
 
 /// The commits of the releases, and their newest cluster versions.
-const RELEASES: [(&str, &str); 3] = [("8973341", "1"), ("d15a47d", "3"), ("9cf6eb69", "4")];
+const RELEASES: [(&str, &str); 4] =
+    [("8973341", "1"), ("d15a47d", "3"), ("9cf6eb69", "4"), ("9525027c", "5")];
 
 fn shipped(context: &Context) -> Result<()> {
     // Many of them only wait for the server's timers.

@@ -11,7 +11,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use sunstar_testbed::resp::Reply;
-use sunstar_testbed::{Signal, Testbed, wait_for};
+use sunstar_testbed::{Cluster, Signal, Testbed, wait_for};
 
 use super::nodes::{self, Client, Hosts, bytes, integer};
 use super::typed::{self, DIRECTORIES, EXPECTED, literal, shown};
@@ -29,8 +29,23 @@ const SCRIPTS: [&str; 2] =
 /// The least and the greatest number of each client's transfers.
 type Bounds = [[i64; CLIENTS]; 2];
 
+/// What a recording holds beside the bank.
+#[derive(Clone, Copy)]
+pub(super) struct Contents {
+    /// Reads the lines of `expected`.
+    pub(super) dump: fn(&mut Client) -> Vec<String>,
+    /// Finds a fault in what the directories hold and a backup does not.
+    pub(super) audit: fn(&Cluster) -> Option<String>,
+}
+
+pub(super) const CONTENTS: Contents = Contents { dump, audit: |_| None };
+
 /// Opens the directories twice; returns the faults.
-pub(super) fn check_directories(testbed: &Testbed, folder: &Path) -> io::Result<Vec<String>> {
+pub(super) fn check_directories(
+    testbed: &Testbed,
+    folder: &Path,
+    Contents { dump, audit }: Contents,
+) -> io::Result<Vec<String>> {
     let (expected, mut bounds) =
         (read_lines(&folder.join(EXPECTED))?, bounds(folder, "three-killed")?);
     let mut cluster = nodes::prepare(testbed, Hosts::Three);
@@ -41,6 +56,7 @@ pub(super) fn check_directories(testbed: &Testbed, folder: &Path) -> io::Result<
         let bank = Bank::read(&mut client);
         faults.extend(bank.audit(turn, &bounds));
         faults.extend(differences(turn, &expected, &dump(&mut client)));
+        faults.extend(audit(&cluster).map(|fault| format!("{turn}: {fault}")));
         // What the first start has decided stays.
         bounds = [bank.counts; 2];
         nodes::stop(&mut cluster, Signal::TERM);
@@ -49,7 +65,11 @@ pub(super) fn check_directories(testbed: &Testbed, folder: &Path) -> io::Result<
 }
 
 /// Restores the backup into one new node; returns the faults.
-pub(super) fn check_backup(testbed: &Testbed, folder: &Path) -> io::Result<Vec<String>> {
+pub(super) fn check_backup(
+    testbed: &Testbed,
+    folder: &Path,
+    Contents { dump, .. }: Contents,
+) -> io::Result<Vec<String>> {
     let (_cluster, mut client) = typed::restore(testbed, folder)?;
     let mut faults = Bank::read(&mut client).audit("restored", &bounds(folder, "backup")?);
     faults.extend(differences(

@@ -204,10 +204,12 @@ pub(super) fn content(client: &mut Client, key: &str, kind: &str) -> String {
 }
 
 pub(super) fn literal(reply: &Reply) -> String {
-    if let Reply::Array(elements) = reply {
-        return list(elements.iter().map(literal));
-    }
-    let bytes = bytes(reply);
+    let bytes = match reply {
+        Reply::Array(elements) => return list(elements.iter().map(literal)),
+        Reply::Integer(number) => return number.to_string(),
+        Reply::Null | Reply::NullArray => return "None".to_owned(),
+        _ => bytes(reply),
+    };
     let quote = if bytes.contains(&b'\'') && !bytes.contains(&b'"') { '"' } else { '\'' };
     let mut text = format!("b{quote}");
     for &byte in bytes {
@@ -220,7 +222,7 @@ pub(super) fn literal(reply: &Reply) -> String {
     text
 }
 
-fn list(elements: impl Iterator<Item = String>) -> String {
+pub(super) fn list(elements: impl Iterator<Item = String>) -> String {
     format!("[{}]", elements.collect::<Vec<_>>().join(", "))
 }
 
