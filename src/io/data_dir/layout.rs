@@ -91,11 +91,15 @@ impl Layout {
     /// The directories of other layouts.
     fn others(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let ours = self.root();
-        let is_other = |path: &PathBuf| match kind(path) {
-            Some(Kind::Core) => self.number > 0,
-            Some(Kind::Layout) => *path != ours,
-            Some(Kind::Old) => true,
-            None => false,
+        let is_other = |path: &PathBuf| {
+            // A directory of this layout that ends in `.old` is one that the operator has moved aside.
+            let first_name =
+                if kind(path) == Some(Kind::Old) { path.with_extension("") } else { path.clone() };
+            match kind(&first_name) {
+                Some(Kind::Core) => self.number > 0,
+                Some(Kind::Layout) => first_name != ours,
+                Some(Kind::Old) | None => false,
+            }
         };
         Ok(directories(&self.data_dir)?.into_iter().filter(is_other).collect())
     }
@@ -191,7 +195,7 @@ mod tests {
     #[test]
     fn only_other_layouts_are_left_over() {
         for (number, expected) in [
-            (0, vec!["core-0", "core-1", "core-x", "lost"]),
+            (0, vec!["core-0", "core-1", "core-2.old", "core-x", "lost"]),
             (1, vec!["core-x", "layout-1", "lost"]),
             (2, vec!["core-x", "layout-2", "lost"]),
         ] {
