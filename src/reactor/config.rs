@@ -119,6 +119,15 @@ pub enum RecoverError {
         /// The group.
         group: GroupId,
     },
+    /// The disk holds a group that was added after the only map that the node has.
+    #[error(
+        "the log holds {group}, which only a later shard map names, and the file `map` is missing from the data \
+         directory. Nothing was deleted. Put it back, or save another node's answer to `GET /map` there"
+    )]
+    MapLost {
+        /// The group.
+        group: GroupId,
+    },
     /// Entries are missing between the snapshot and the log.
     #[error(
         "the log of {group} begins at index {first}, but its newest snapshot ends at {snapshot}: \

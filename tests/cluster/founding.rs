@@ -170,3 +170,21 @@ fn ctl_tells_clusters_with_the_same_settings_apart() {
         );
     }
 }
+
+#[test]
+fn a_node_without_its_map_deletes_no_group_that_was_added() {
+    let mut cluster = grown(1, 1, &[]);
+    cluster.ctl().done(&["join", "--wait"]);
+    cluster.ctl().done(&["leave", "g1", "--wait"]);
+    let node = cluster.node(0);
+    node.kill();
+    let path = node.config().data_dir.join("map");
+    let map = std::fs::read(&path).expect("it was kept");
+    std::fs::remove_file(&path).expect("it was kept");
+    node.start();
+    assert_eq!(node.await_exit().code(), Some(1));
+    assert!(node.log_since_start().contains("Nothing was deleted"));
+    std::fs::write(&path, map).expect("room");
+    node.start();
+    assert_has_the_key(node);
+}

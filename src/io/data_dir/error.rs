@@ -148,8 +148,8 @@ pub enum DataDirError {
     },
     /// The shard map cannot be used.
     #[error(
-        "the shard map `{}` cannot be used: {source}. Move the file aside and start again: the other nodes \
-         tell the map anew", path.display()
+        "the shard map `{}` cannot be used: {source}. Move the file aside, save another node's answer to \
+         `GET /map` in its place, and start again", path.display()
     )]
     Map {
         /// The file.

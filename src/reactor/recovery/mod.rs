@@ -67,6 +67,10 @@ pub(crate) fn recover(
     // A group is on the disk only if a map that was kept before named it: it was forgotten since.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
     for group in forgotten.collect::<VecSet<_>>() {
+        // The first map has forgotten nothing. A node goes by it again if its kept one is lost.
+        if map.epoch == FIRST_EPOCH && logs.get(&group).is_none_or(|log| !log.retired) {
+            return Err(RecoverError::MapLost { group });
+        }
         removals.extend(newest.remove(&group).map(|_| group));
         retired.extend(logs.remove(&group).filter(|log| !log.retired).map(|_| group));
     }
