@@ -51,6 +51,8 @@ pub(super) struct Links {
     /// Once it is known, nodes of other clusters refuse the connection.
     cluster: ClusterId,
     addresses: BTreeMap<NodeId, String>,
+    /// The nodes at whose addresses another cluster answered the last attempt to connect.
+    strangers: BTreeSet<NodeId>,
     /// How many cores each node said it has.
     cores: BTreeMap<NodeId, u16>,
     open: BTreeMap<(NodeId, CoreId), Link>,
@@ -96,6 +98,11 @@ impl Links {
             self.distrust_map();
         }
         Err(format!("no client port answers: {}", failures.join(", ")))
+    }
+
+    /// Whether another cluster has answered in place of every node.
+    pub(super) fn is_cluster_replaced(&self) -> bool {
+        self.addresses.keys().all(|node| self.strangers.contains(node))
     }
 
     /// See [`Host::exchange`](sunstar_backup::Host::exchange).
@@ -148,7 +155,16 @@ impl Links {
             return Ok(self.open.get_mut(&key).expect("looked at above"));
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
+        self.strangers.remove(&node);
         let (link, hello) = Link::open(address, &self.access, self.cluster, group)?;
+        if let Some(refusal) = hello.refusal {
+            if ![ClusterId(0), self.cluster].contains(&hello.cluster)
+                && self.cluster != ClusterId(0)
+            {
+                self.strangers.insert(node);
+            }
+            return Err(io::Error::other(refusal));
+        }
         self.cores.insert(node, hello.smp.max(1));
         Ok(self.open.entry((node, hello.core)).or_insert(link))
     }
@@ -175,7 +191,7 @@ struct Link {
 }
 
 impl Link {
-    /// Connects to the core that has `group`.
+    /// Connects to the core that has `group`. The reply may be a refusal.
     fn open(
         address: &str,
         access: &Access,
@@ -188,10 +204,8 @@ impl Link {
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials, &mut link.unsent);
         link.flush()?;
-        match link.receive(ClientHelloReply::parse)? {
-            ClientHelloReply { refusal: Some(refusal), .. } => Err(io::Error::other(refusal)),
-            hello => Ok((link, hello)),
-        }
+        let hello = link.receive(ClientHelloReply::parse)?;
+        Ok((link, hello))
     }
 
     fn map(&mut self) -> io::Result<ClusterView> {

@@ -220,7 +220,13 @@ impl Host for Run {
     }
 
     fn map(&mut self) -> Result<ClusterView, BackupError> {
-        self.links.map().map_err(BackupError::Transient)
+        self.links.map().map_err(|cause| {
+            if self.links.is_cluster_replaced() {
+                let text = "another cluster runs at these addresses, as after a rebuild; keep this backup, and choose a new location";
+                return BackupError::Fatal(text.to_owned());
+            }
+            BackupError::Transient(cause)
+        })
     }
 
     fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
