@@ -33,12 +33,12 @@ impl Export {
     pub(crate) fn start(
         make: impl FnOnce() -> Result<File, String> + Send + 'static,
     ) -> io::Result<Self> {
-        let ((sender, chunks), (maker, making)) = (flume::bounded(CHUNKS_MAX), flume::bounded(0));
+        let ((sender, chunks), (at_work, making)) = (flume::bounded(CHUNKS_MAX), flume::bounded(0));
         let run = move || {
             let made = make();
             // The thread may now wait long for its client.
             allocator::purge();
-            drop(maker);
+            drop(at_work);
             let result = made.and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
             _ = sender.send(Chunk::End(result));
         };

@@ -141,7 +141,7 @@ impl Bootstrap {
         let listened = now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_MAX);
         self.listens_for = Micros(self.listens_for.0.saturating_sub(listened.0));
         let mut inquiries = Vec::new();
-        for (&wanted_node, contact) in self.contacts.iter_mut() {
+        for (&wanted_node, contact) in &mut self.contacts {
             if contact.due.take_if(|due| *due <= now).is_some() {
                 let inquiry = PeerHello {
                     protocol: PROTOCOL_VERSION,
@@ -187,7 +187,7 @@ impl Bootstrap {
         let is_only_founder = self.contacts.values().all(|contact| !contact.is_listed);
         let is_existing = self.founding.state == InitialState::Existing;
         let (mut first_start, mut cluster_runs) = (None, self.caller.is_some());
-        for (&node, contact) in self.contacts.iter() {
+        for (&node, contact) in &self.contacts {
             let Some(Answer::Runs { cluster, groups, map, has_met }) = &contact.answer else {
                 continue;
             };

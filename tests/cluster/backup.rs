@@ -139,7 +139,9 @@ fn following_waits_for_a_directory_that_is_gone() {
 fn following_ends_when_the_cluster_was_rebuilt() {
     let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
     let (directory, mut client) = (cluster.directory().join("live"), connect(&cluster));
-    (0..100).for_each(|key| drop(client.put(&[key], b"value").expect("written")));
+    for key in 0..100 {
+        client.put(&[key], b"value").expect("written");
+    }
     let location = directory.to_str().expect("UTF-8");
     let mut follower = Follower::start(testbed().command(), &cluster, location);
     follower.await_more("KiB");

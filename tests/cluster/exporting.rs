@@ -13,18 +13,18 @@ use crate::support::testbed;
 
 /// Sends `SYNC`, and reads no further than the length of the file.
 fn begin_sync(door: SocketAddr) -> (BufReader<TcpStream>, usize) {
-    let mut socket = BufReader::new(TcpStream::connect(door).unwrap());
-    socket.get_mut().set_read_timeout(Some(TIMEOUT)).unwrap();
-    socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").unwrap();
+    let mut socket = BufReader::new(TcpStream::connect(door).expect("it listens"));
+    socket.get_mut().set_read_timeout(Some(TIMEOUT)).expect("possible");
+    socket.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").expect("sent");
     let mut lines = (&mut socket).lines().map(Result::unwrap).filter(|line| !line.is_empty());
-    let line = lines.nth(1).unwrap();
+    let line = lines.nth(1).expect("a length");
     let length = line.strip_prefix('$').and_then(|it| it.parse().ok()).expect(&line);
     (socket, length)
 }
 
 fn read_file((mut socket, length): (BufReader<TcpStream>, usize)) -> Vec<u8> {
     let mut file = vec![0; length];
-    socket.read_exact(&mut file).unwrap();
+    socket.read_exact(&mut file).expect("the whole file");
     file
 }
 

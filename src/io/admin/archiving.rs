@@ -50,7 +50,7 @@ impl Archiving {
                     None => Err("this node takes no backups".to_owned().into()),
                 };
                 _ = done.send(result.inspect_err(|it| {
-                    tracing::warn!(cause = it.cause, "a scheduled backup fails")
+                    tracing::warn!(cause = it.cause, "a scheduled backup fails");
                 }));
             }
         })?;

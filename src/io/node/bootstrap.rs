@@ -124,7 +124,7 @@ fn with_origin(
             (cluster, 0, decode_map(&map).map_err(io::Error::other)?)
         }
     };
-    Ok(NodeConfig { cluster, groups, shard_map, ..config })
+    Ok(NodeConfig { cluster, shard_map, groups, ..config })
 }
 
 fn accept_calls(

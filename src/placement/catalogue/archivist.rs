@@ -102,7 +102,7 @@ impl<'a> Archivist<'a> {
         for entry in survey.catalogue.complete_runs() {
             match survey.size(entry) {
                 0 if self.is_gone(&survey, entry)? => {
-                    self.forget(entry, "is gone from the store")?
+                    self.forget(entry, "is gone from the store")?;
                 }
                 0 => {}
                 size if size < entry.bytes => {

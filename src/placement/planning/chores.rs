@@ -64,7 +64,7 @@ pub(super) fn next(situation: &Situation<'_>) -> BTreeMap<NodeId, Chores> {
         && let Some(&(taker, _)) = workers.iter().rev().max_by_key(rank)
     {
         let back_up = Some(to.to_owned());
-        chores.insert(taker, Chores { back_up, tidy, doubts_directory, ..Chores::default() });
+        chores.insert(taker, Chores { back_up, doubts_directory, tidy, ..Chores::default() });
     }
     chores
 }

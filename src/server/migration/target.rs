@@ -242,7 +242,7 @@ impl Target {
         for ticket in tickets {
             match client.wait(ticket) {
                 Ok(answer) => {
-                    absent += usize::from(Reply::read(&answer.value) == Some(Reply::Integer(0)))
+                    absent += usize::from(Reply::read(&answer.value) == Some(Reply::Integer(0)));
                 }
                 // The user may write the key, but not read it.
                 Err(ClientError::Rejected(Rejection::Malformed)) => {}

@@ -14,8 +14,9 @@ const ONE: Shape = Shape { nodes: 1, smp: 1 };
 /// The backups that are listed as complete, oldest first.
 fn complete(cluster: &Cluster) -> Vec<String> {
     let list = cluster.ctl().done(&["backups"]);
-    let complete = list["backups"].as_array().unwrap().iter().filter(|it| it["cut_ms"].is_u64());
-    complete.map(|it| it["location"].as_str().unwrap().to_owned()).collect()
+    let complete =
+        list["backups"].as_array().expect("a list").iter().filter(|it| it["cut_ms"].is_u64());
+    complete.map(|it| it["location"].as_str().expect("a text").to_owned()).collect()
 }
 
 fn await_complete(cluster: &Cluster, count: usize) -> Vec<String> {
@@ -29,7 +30,7 @@ fn await_trouble(cluster: &Cluster, text: &str) {
 fn inspect(words: &[&str]) -> Value {
     let output =
         testbed().command().args(["inspect", "backup", "--output=json"]).args(words).output();
-    serde_json::from_slice(&output.unwrap().stdout).unwrap()
+    serde_json::from_slice(&output.expect("it runs").stdout).expect("JSON")
 }
 
 #[test]

@@ -26,6 +26,7 @@ enum Process {
     Running(Box<Peering<u32>>),
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about one directory")]
 struct Directory {
     cluster: ClusterId,
     incarnation: Incarnation,
@@ -259,7 +260,7 @@ impl World {
                 self.peering(from).unwrap().dialled(now, dial, seems_open.then_some(socket));
             }
             Output::Send(socket, bytes) if let Some(to) = other_end(socket) => {
-                self.deliver(to, socket, &bytes)
+                self.deliver(to, socket, &bytes);
             }
             Output::Close(socket, _) if let Some(to) = other_end(socket) => {
                 if let Some(peering) = self.peering(to) {
@@ -351,7 +352,7 @@ impl World {
                 self.machines[self.founders..].iter_mut().for_each(|it| it.is_cut_off = is_cut_off);
             }
             4 if let Some(directory) = &mut self.machines[at].directory => {
-                directory.peers.is_full ^= true
+                directory.peers.is_full ^= true;
             }
             5 => self.wipe(founder),
             6 => {

@@ -336,7 +336,9 @@ fn the_newest_sound_backup_stays_and_what_is_listed_can_be_read() {
 fn after_backups(storage: Storage, keep: u32, takers: &[u64]) -> World {
     let mut world = World::new(0, storage, ClusterVersion::NEWEST);
     world.set_schedule("a", keep, 0);
-    takers.iter().for_each(|&node| world.work(NodeId(node), true).unwrap());
+    for &node in takers {
+        world.work(NodeId(node), true).unwrap();
+    }
     world
 }
 
