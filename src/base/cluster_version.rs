@@ -172,8 +172,8 @@ impl ClusterVersion {
         self.0 >= Self::FIFTH.0
     }
 
-    /// Whether the shard master keeps a random identity of the cluster.
-    pub const fn has_identity(self) -> bool {
+    /// Whether a cluster that is founded gets a random identity, which older programs would refuse.
+    pub const fn draws_identity(self) -> bool {
         self.0 >= Self::SIXTH.0
     }
 
@@ -189,11 +189,6 @@ impl ClusterVersion {
 
     /// Whether a command pays once for the memory of an argument that it repeats.
     pub const fn bounds_repeated_arguments(self) -> bool {
-        self.0 >= Self::SIXTH.0
-    }
-
-    /// Whether the shard master refuses a setting that is out of range.
-    pub const fn checks_settings(self) -> bool {
         self.0 >= Self::SIXTH.0
     }
 }

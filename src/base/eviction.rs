@@ -85,7 +85,7 @@ impl Eviction {
     }
 }
 
-/// The bytes of state that each node is to hold at most, if the cluster limits them.
+/// The bytes of data that each node is to hold at most, if the cluster limits them.
 pub fn maxmemory(settings: &ClusterSettings) -> Option<u64> {
     number(settings, "maxmemory", 1..=i64::MAX.unsigned_abs())
 }

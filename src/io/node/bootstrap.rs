@@ -101,7 +101,7 @@ fn with_origin(
     origin: Origin,
 ) -> Result<NodeConfig, RunError> {
     let (cluster, groups, shard_map) = match origin {
-        Origin::Founder if config.version_max.has_identity() => {
+        Origin::Founder if config.version_max.draws_identity() => {
             let random = u32::try_from(random()? >> 32).expect("half of the bits");
             (founding.founders.drawn(config.groups, random), config.groups, config.shard_map)
         }
