@@ -18,6 +18,7 @@ mod progress;
 mod reading;
 mod rehearsal;
 mod restoring;
+mod retrying;
 mod roster;
 mod scheduled;
 mod spool;

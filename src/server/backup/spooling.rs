@@ -8,14 +8,11 @@ use sunstar_backup::{
 
 use super::links::Links;
 use super::progress::{Ticker, now, sleep_until, wall};
+use super::retrying::FailedAttempt;
 use super::spool::Spool;
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::server::failure::Failure;
 use crate::wire::map::ClusterView;
-
-/// The least and the longest rest after an attempt.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
 
 struct Spooling {
     links: Links,
@@ -50,22 +47,12 @@ impl Spooling {
     fn add_cut(&mut self, backup: &mut Backup, timeout: Duration) -> Result<Cut, Failure> {
         loop {
             let begun = now();
-            let cause = match backup.add_cut(self) {
+            let error = match backup.add_cut(self) {
                 Ok(cut) => return Ok(cut),
-                Err(BackupError::Fatal(cause)) => return Err(Failure::failed(cause)),
-                Err(BackupError::Transient(cause)) => cause,
+                Err(error) => error,
             };
-            if self.progressed.elapsed() >= timeout {
-                return Err(Failure::unreachable(format!(
-                    "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
-                    timeout.as_secs()
-                )));
-            }
-            self.ticker.tick(|| format!("retrying: {cause}"));
-            self.links.distrust_map();
-            // An attempt pauses the clients, who are to keep most of the time.
-            let spent = begun.max(self.progressed).elapsed();
-            sleep_until(now() + (4 * spent).clamp(RETRY_AFTER, RETRY_AFTER_MAX));
+            let attempt = FailedAttempt { error, begun, progressed: self.progressed };
+            attempt.rest(timeout, &mut self.links, &mut self.ticker)?;
         }
     }
 }

@@ -16,6 +16,7 @@ use super::links::Links;
 use super::noting::{Follower, Notes};
 use super::outage::Retries;
 use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
+use super::retrying::FailedAttempt;
 use super::store::Store;
 use super::summary::{Summary, describe};
 use super::{arguments, reading};
@@ -28,10 +29,6 @@ use crate::wire::map::ClusterView;
 
 /// From one cut to the next while following.
 const CUT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The least rest after an attempt. One whose pause was long gets more, so that clients keep most of the time.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(4);
 
 /// How a backup is taken.
 pub(super) struct Job {
@@ -190,21 +187,12 @@ impl Run {
         (self.progressed, self.ticker) = (now(), Ticker::new());
         loop {
             let begun = now();
-            let cause = match self.check_signals().and_then(|()| backup.add_cut(self)) {
+            let error = match self.check_signals().and_then(|()| backup.add_cut(self)) {
                 Ok(cut) => return Ok(cut),
-                Err(BackupError::Fatal(cause)) => return Err(Failure::failed(cause)),
-                Err(BackupError::Transient(cause)) => cause,
+                Err(error) => error,
             };
-            if self.progressed.elapsed() >= timeout {
-                return Err(Failure::unreachable(format!(
-                    "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
-                    timeout.as_secs()
-                )));
-            }
-            self.ticker.tick(|| format!("retrying: {cause}"));
-            self.links.distrust_map();
-            let spent = begun.max(self.progressed).elapsed();
-            sleep_until(now() + (4 * spent).clamp(RETRY_AFTER, RETRY_AFTER_MAX));
+            let attempt = FailedAttempt { error, begun, progressed: self.progressed };
+            attempt.rest(timeout, &mut self.links, &mut self.ticker)?;
         }
     }
 
