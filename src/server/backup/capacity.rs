@@ -23,6 +23,9 @@ const EVICTION_PART: u64 = 16;
 /// This part of a limit is left for sessions and the shard master's state, where exceeding it would evict keys.
 const SLACK_PART: u64 = 128;
 
+/// A full cache is at its limit or a little above, so its backup may exceed its own settings by this part.
+const OVERSHOOT_PART: u64 = 8;
+
 /// The cluster's settings while the keys are loaded, and once it has those of the backup.
 pub(super) struct Limits {
     present: ClusterSettings,
@@ -74,12 +77,15 @@ impl Limits {
         }
         if let Some(room) = room(&self.restored, memory).filter(|&it| it < needed) {
             let limit = format!("where its own `maxmemory` and policy leave {}", size(room));
-            if Eviction::of(&self.restored).is_some() {
+            let evicts = Eviction::of(&self.restored).is_some();
+            if evicts && needed > room + room / OVERSHOOT_PART {
                 let remedy = "set a higher `maxmemory` in the cluster and omit --replace-users, or add --keys-only";
                 return refuse(limit, remedy);
             }
+            let effect =
+                if evicts { "some keys will be evicted" } else { "writes will be refused" };
             note(&format!(
-                "warning: the backup needs {} on {node}, {limit}: writes will be refused",
+                "warning: the backup needs {} on {node}, {limit}: {effect}",
                 size(needed)
             ));
         }

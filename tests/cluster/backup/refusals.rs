@@ -91,6 +91,22 @@ fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
     assert_eq!(new.ask("DBSIZE"), ":40");
 }
 
+#[test]
+fn a_full_cache_is_restored_with_its_settings() {
+    let [(source, mut old), (target, mut new)] = [(); 2].map(|()| {
+        let (cluster, doors) = resp::start(ONE, true);
+        (cluster, Connection::connect(doors[0]))
+    });
+    for key in 0..40 {
+        assert_eq!(old.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
+    }
+    // Just below its data. No key has a lifetime, so none is evicted.
+    assert_eq!(old.ask("CONFIG SET maxmemory 3990000 maxmemory-policy volatile-lru"), "+OK");
+    target.ctl().done(&["restore", &back_up(&source, "backup")]);
+    assert_eq!(new.ask("DBSIZE"), ":40");
+    assert_eq!(new.ask("CONFIG GET maxmemory"), "maxmemory 3990000");
+}
+
 /// Passes a node's answers on without its `maxmemory`, as if that were set a moment later.
 fn hide_maxmemory(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
     let mut buffer = vec![0; 1 << 16];
