@@ -46,6 +46,17 @@ fn documents_name_what_is_there() {
 }
 
 #[test]
+fn what_acts_by_itself_has_the_tests_that_are_listed() {
+    let page = std::fs::read_to_string(repository().join("docs/safeguards.md")).unwrap();
+    let last_cells = page.lines().filter_map(|row| row.strip_suffix(" |")?.rsplit('|').next());
+    let tests: Vec<_> = last_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
+    assert!(tests.len() > 20, "found the tables: {tests:?}");
+    let files = rust_files(&["src", "tests"]);
+    let exists = |name: &&str| files.iter().any(|file| file.text.contains(&format!("fn {name}()")));
+    refuse(tests.into_iter().filter(|name| !exists(name)).map(|name| format!("no test `{name}`")));
+}
+
+#[test]
 fn a_planted_violation_is_caught_wherever_it_hides() {
     let planted = [
         ("src/server/ctl.rs", "use crate::raft::Raft;"),
