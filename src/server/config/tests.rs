@@ -257,6 +257,7 @@ fn no_two_rows_share_a_field() {
         "127.0.0.1:1",
         "48MiB",
         "refuse",
+        "existing",
         "io_uring-basic",
         "allow",
         "admin",
