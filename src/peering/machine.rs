@@ -141,8 +141,13 @@ impl Role {
 }
 
 impl<S: Copy + Ord> Peering<S> {
-    /// A core without connections. Only core 0 needs the stored `incarnations`.
-    pub fn new(settings: Settings, map: Rc<ShardMap>, incarnations: Incarnations) -> Self {
+    /// A core without connections, for which the other nodes are down since `now`. Only core 0 needs the stored `incarnations`.
+    pub fn new(
+        now: Time,
+        settings: Settings,
+        map: Rc<ShardMap>,
+        incarnations: Incarnations,
+    ) -> Self {
         let mut peering = Self {
             settings,
             map: map.clone(),
@@ -157,7 +162,7 @@ impl<S: Copy + Ord> Peering<S> {
             has_rival: false,
             outputs: VecDeque::new(),
         };
-        peering.adopt_map(Time(0), map);
+        peering.adopt_map(now, map);
         peering
     }
 

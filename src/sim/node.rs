@@ -108,7 +108,8 @@ impl Node {
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, (shape, &map), &superblock);
-            let peering = Peering::new(peering_settings(&config), map.clone(), stored(&self.disk));
+            let peering =
+                Peering::new(now, peering_settings(&config), map.clone(), stored(&self.disk));
             let transport = out.gateways.map(|gateways| gateways.open(&config, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);

@@ -135,7 +135,7 @@ impl Core {
             lookout: Lookout::default(),
             downloads: Vec::new(),
             purging: Purging::default(),
-            peering: Peering::new(settings, map, incarnations),
+            peering: Peering::new(node.clock.now(), settings, map, incarnations),
             gather: Gather::new(),
             parting: Parting::default(),
             map_keeper: (id == CoreId(0))

@@ -8,6 +8,7 @@ use super::links::QUEUED_MAX;
 use super::*;
 use crate::registry::tests::Disk;
 
+const START: Time = Time(7);
 const N2: PeerCore = PeerCore { node: NodeId(2), core: CoreId(0) };
 
 struct Pair {
@@ -46,14 +47,14 @@ fn node(id: u64, incarnation: u64) -> Peering<u32> {
         plain_address: None,
         encode_map: |_| vec![1],
     };
-    Peering::new(settings, map(&[1, 2], 1), Incarnations::default())
+    Peering::new(START, settings, map(&[1, 2], 1), Incarnations::default())
 }
 
 impl Pair {
     fn met() -> Self {
         let nodes = [node(1, 1), node(2, 1)];
         let mut pair =
-            Self { nodes, now: Time(0), sockets: 0, is_cut: false, carried: 0, told: Vec::new() };
+            Self { nodes, now: START, sockets: 0, is_cut: false, carried: 0, told: Vec::new() };
         assert_eq!(pair.run(5_000), ["n1 up", "n2 up"]);
         pair
     }
@@ -276,4 +277,10 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
     assert!(pair.nodes[0].awaits_digests());
     pair.run(2_000);
     assert!(!pair.nodes[0].awaits_digests());
+}
+
+/// A clock may begin anywhere, and the time for which a node is down decides when it is replaced.
+#[test]
+fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
+    assert_eq!(node(1, 1).nodes()[&N2.node].lost_at, START);
 }

@@ -110,7 +110,7 @@ impl World {
                 };
                 let nodes = if self.first == Some(directory.cluster) { NODES } else { count };
                 let met = Incarnations::parse(&directory.peers.text).unwrap();
-                Process::Running(Box::new(Peering::new(settings, map(nodes), met)))
+                Process::Running(Box::new(Peering::new(self.now, settings, map(nodes), met)))
             }
         };
     }
