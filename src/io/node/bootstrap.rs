@@ -1,27 +1,28 @@
-//! Drives [`Bootstrap`] on the peer port, before the data directory is formatted and the cores run.
+//! The peer port before the cores run: drives [`Bootstrap`], and calls a founder that may be doing so.
 //!
 //! Each call and each inquiry has a thread of its own, which blocks for at most [`ANSWER_TIME`] at a time.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_base::{AlignedBuf, NodeId};
+use sunstar_base::{AlignedBuf, Incarnation, NodeId};
 use sunstar_peering::{Bootstrap, Founding, InitialState, Origin};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
-use sunstar_wire::frame::{Frame, Scan, scan};
-use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
+use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
 use crate::admin::Starting;
 use crate::config::NodeConfig;
-use crate::data_dir::{KeptMap, LockedDir, random};
+use crate::data_dir::{KeptMap, LockedDir, Progress, random};
 use crate::security::{Port, Security};
 use crate::system::{Clock, threads};
 
@@ -29,6 +30,8 @@ use crate::system::{Clock, threads};
 const TICK: Duration = Duration::from_millis(10);
 /// How long another node may take to accept a connection, or to send the next bytes.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The pause before each call of a node that reads its disk. Founders listen for much longer.
+const CALL_PAUSE: Duration = Duration::from_millis(500);
 /// The most calls that are read at once. Further ones wait in the listener's queue.
 const CALLS_MAX: usize = 64;
 
@@ -77,7 +80,7 @@ pub(super) fn run(
         for (address, inquiry) in bootstrap.tick(clock.now()) {
             let (security, report) = (config.security.clone(), report.clone());
             threads::spawn("inquiry", move || {
-                let reply = inquire(&address, &inquiry, &security);
+                let reply = greet(&address, &inquiry, &security);
                 let reply = reply.map_err(|error| format!("{address}: {error}"));
                 _ = report.send(Event::Answered(inquiry.wanted_node, reply));
             })?;
@@ -127,6 +130,50 @@ fn with_origin(
     Ok(NodeConfig { cluster, shard_map, groups, ..config })
 }
 
+/// Calls the cluster's founder while this node reads its disk, until the founder answers or the cores call it themselves.
+///
+/// After a power failure a founder that has lost its disk is up long before the others, and would take them for absent.
+///
+/// # Errors
+/// If the system refuses a thread.
+pub(super) fn call_founder(
+    config: &NodeConfig,
+    incarnation: Incarnation,
+    progress: Arc<Progress>,
+) -> io::Result<()> {
+    let (map, security) = (&config.shard_map, config.security.clone());
+    let founder = map.meta.founders.first().filter(|&&founder| founder != config.node);
+    let Some(founder) = founder.and_then(|&founder| map.node(founder)).cloned() else {
+        return Ok(());
+    };
+    let hello = PeerHello {
+        protocol: PROTOCOL_VERSION,
+        cluster: config.cluster,
+        node: config.node,
+        incarnation,
+        smp: config.cores(),
+        wanted_node: founder.id,
+        purpose: PeerPurpose::Detector,
+        epoch: map.epoch,
+        address: map.node(config.node).map(|me| me.peer_address.clone()),
+        ..PeerHello::default()
+    };
+    let call = move || {
+        loop {
+            pause();
+            if progress.is_loaded() || greet(&founder.peer_address, &hello, &security).is_ok() {
+                return;
+            }
+        }
+    };
+    threads::spawn("founder", call).map(drop)
+}
+
+#[expect(clippy::disallowed_methods, reason = "the cores do not run yet, and tell nobody")]
+fn pause() {
+    std::thread::sleep(CALL_PAUSE);
+}
+
 fn accept_calls(
     peer_port: &TcpListener,
     security: &Security,
@@ -158,7 +205,7 @@ fn read_call(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
     read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)
 }
 
-fn inquire(address: &str, inquiry: &PeerHello, security: &Security) -> io::Result<PeerHelloReply> {
+fn greet(address: &str, hello: &PeerHello, security: &Security) -> io::Result<PeerHelloReply> {
     let mut connected = Err(ErrorKind::NotFound.into());
     for candidate in address.to_socket_addrs()? {
         connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, ANSWER_TIME));
@@ -170,7 +217,7 @@ fn inquire(address: &str, inquiry: &PeerHello, security: &Security) -> io::Resul
         None => Box::new(stream),
     };
     let mut bytes = Vec::new();
-    inquiry.encode(&mut bytes);
+    hello.encode(&mut bytes);
     stream.write_all(&bytes)?;
     stream.flush()?;
     read_frame(stream, PEER_FRAME_BODY_MAX, PeerHelloReply::parse)
@@ -196,5 +243,34 @@ fn read_frame<T>(
             0 => return Err(io::Error::other("it does not know its cluster yet")),
             count => received.extend_from_slice(&bytes[..count]),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_placement::NodeInfo;
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_reads_its_disk_keeps_calling_a_founder_that_does_not_answer() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let peer_address = listener.local_addr().unwrap().to_string();
+        let info = |id, peer_address| NodeInfo {
+            id: NodeId(id),
+            client_address: format!("n{id}:1"),
+            peer_address,
+        };
+        let nodes = vec![info(1, peer_address), info(2, "n2:2".to_owned())];
+        let shard_map = ShardMap::initial(nodes, 1).unwrap();
+        let config = NodeConfig { node: NodeId(2), shard_map, ..NodeConfig::default() };
+        let progress = Arc::new(Progress::new(1));
+        call_founder(&config, Incarnation(9), progress.clone()).unwrap();
+        for _ in 0..2 {
+            let hello = read_call(listener.accept().unwrap().0, &config.security).unwrap();
+            assert_eq!((hello.cluster, hello.wanted_node), (config.cluster, NodeId(1)));
+            assert_eq!(hello.address.as_deref(), Some("n2:2"));
+        }
+        progress.core_loaded();
     }
 }

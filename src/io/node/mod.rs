@@ -87,6 +87,7 @@ fn serve<F: FnOnce()>(
     let data_dir = locked.open(&config)?;
     let config = with_kept_map(config)?;
     starting.knows_cluster(config.shard_map.nodes.len());
+    bootstrap::call_founder(&config, data_dir.superblock().incarnation, starting.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
     let users = read_users(&config.data_dir, config.cluster)?;
     let skipped = with_kept_skips(&config.data_dir, skipped)?;

@@ -169,22 +169,26 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// The caller's cluster, if this node may have founded its own only because that one was out of reach.
-    ///
-    /// A caller under the ID of a node that was met is no rival, but a disk from before the cluster was rebuilt. Nor has
-    /// a cluster with a derived identity a rival: it is the older one.
     fn rival(&self, hello: &PeerHello) -> Option<Rival> {
         let Settings { cluster, node, .. } = self.settings;
-        let is_stranger = ![ClusterId(0), cluster].contains(&hello.cluster)
-            && hello.wanted_node == node
-            && self.incarnations().known(hello.node).is_none();
-        let founders = self.settings.founders.filter(|_| is_stranger)?;
+        let founders = self.settings.founders.filter(|_| hello.wanted_node == node)?;
+        let has_met_nobody = self.incarnations().is_empty();
+        let is_rival = if hello.cluster == cluster {
+            // Identities that are derived are equal. But nobody has a map that a node which is alone has not made.
+            has_met_nobody
+                && self.map.nodes.len() == 1
+                && hello.node != node
+                && hello.epoch >= self.map.epoch
+        } else {
+            // A caller under the ID of a node that was met is a disk from before the cluster was rebuilt. A cluster with
+            // a derived identity is the older one.
+            hello.cluster != ClusterId(0)
+                && self.incarnations().known(hello.node).is_none()
+                && founders.groups_of(hello.cluster).is_some()
+                && founders.have_drawn(cluster)
+        };
         let has_founders = self.map.all_groups().all(|group| group.founders.len() > 1);
-        (founders.groups_of(hello.cluster).is_some() && founders.have_drawn(cluster)).then_some(
-            Rival {
-                cluster: hello.cluster,
-                caller: hello.node,
-                is_unformed: has_founders && self.incarnations().is_empty(),
-            },
-        )
+        let is_unformed = has_founders && has_met_nobody;
+        is_rival.then_some(Rival { cluster: hello.cluster, caller: hello.node, is_unformed })
     }
 }
