@@ -32,6 +32,8 @@ const HELD_FOR: Micros = Micros::from_secs(1);
 /// Everything of a core but its replicas.
 pub(crate) struct Core {
     pub config: ReactorConfig,
+    /// The disk was formatted for a cluster that was running already.
+    pub has_joined: bool,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
     /// A newer one, which is overdue at the disk: slots move by it, and nothing else.
@@ -68,6 +70,7 @@ impl Core {
         let map = Rc::new(config.shard_map.clone());
         let directory = Directory::new(&map);
         Self {
+            has_joined: false,
             broker: Broker::new(
                 config.core,
                 config.smp,

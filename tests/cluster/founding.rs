@@ -2,6 +2,7 @@
 
 use sunstar::client::Options;
 use sunstar::client::blocking::Client;
+use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Node, Shape, wait_for, wait_until};
 
 use crate::support::testbed;
@@ -102,6 +103,18 @@ fn a_cluster_that_was_founded_during_a_partition_stops_when_that_ends() {
 }
 
 #[test]
+fn so_does_one_with_the_same_derived_identity() {
+    let mut cluster = grown(1, 2, &["--cluster-version-max=5"]);
+    cluster.kill_all();
+    wipe(cluster.node(0));
+    cluster.node(0).start();
+    cluster.node(0).await_ready();
+    cluster.node(1).start();
+    assert_eq!(cluster.node(0).await_exit().code(), Some(1));
+    assert!(cluster.all()[0].log_since_start().contains("serves nothing"));
+}
+
+#[test]
 fn a_setting_forbids_founding() {
     let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
     cluster.set(EXISTING.0, EXISTING.1);
@@ -187,4 +200,21 @@ fn a_node_without_its_map_deletes_no_group_that_was_added() {
     std::fs::write(&path, map).expect("room");
     node.start();
     assert_has_the_key(node);
+}
+
+#[test]
+fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
+    let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+    let door = cluster.serve_resp()[0];
+    cluster.set("resp-forward", true);
+    cluster.start_all();
+    (2..=3).for_each(|id| cluster.join(id, 1));
+    cluster.ctl().await_health();
+    assert_eq!(Connection::connect(door).ask("ACL SETUSER default -@read"), "+OK");
+    wipe(cluster.node(0));
+    cluster.node(0).config_mut().listen_at_first_start();
+    cluster.node(0).start();
+    identity(&cluster.all()[0]);
+    let reply = Connection::connect(door).ask("GET balance").to_string();
+    assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains("users"), "{reply}");
 }

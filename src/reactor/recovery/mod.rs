@@ -117,6 +117,7 @@ pub(crate) fn recover(
     }
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
     let mut core = Core::new(config, persistence);
+    core.has_joined = has_joined;
     for replica in &replicas {
         core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index());
     }

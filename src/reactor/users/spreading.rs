@@ -122,7 +122,7 @@ impl Users {
 
     fn review_contact(&mut self, host: &mut Host) {
         let is_heard = |node| self.progress(&host.core, node).is_some();
-        let has_quorum = configurations(&host.core).any(|it| is_majority(it, is_heard))
+        let has_quorum = witnesses(&host.core).any(|it| is_majority(it, is_heard))
             && !self.replays_users(host)
             || makes(Mistake::UsersTrustedAlone);
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum
@@ -192,6 +192,19 @@ impl Users {
 pub(super) fn configurations(core: &Core) -> impl Iterator<Item = &Configuration> {
     let known = core.map.all_groups().filter_map(|info| core.directory.find(info.id));
     known.map(|known| &known.configuration)
+}
+
+/// The members of those groups whose majority has heard of every answered change.
+///
+/// Until somebody tells of a group, only its founders are known. They prove nothing if the members have changed since, or
+/// if this node is one of them and has another disk by now: alone, it would take its empty table for the cluster's.
+fn witnesses(core: &Core) -> impl Iterator<Item = &Configuration> {
+    core.map.all_groups().filter_map(|info| {
+        let known = core.directory.find(info.id)?;
+        let has_forgotten = core.has_joined && info.founders.contains(&core.config.node);
+        let is_guess = known.term == Term(0) && (has_forgotten || info.members != info.founders);
+        (!is_guess).then_some(&known.configuration)
+    })
 }
 
 fn tell_first_core(core: &mut Core, word: UsersWord) {
