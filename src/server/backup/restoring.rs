@@ -17,7 +17,7 @@ use super::rehearsal::{self, Rehearsal};
 use super::summary::{Summary, describe};
 use super::{arguments, capacity, choosing, links, roster};
 use crate::base::call::call_of;
-use crate::base::{Slot, WallTime};
+use crate::base::{ClusterVersion, Micros, Slot, WallTime};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{ClientError, Command, Rejection, Reply};
 use crate::kv::{SlotContent, SlotExport};
@@ -37,17 +37,21 @@ const UPGRADE_TIME: Duration = Duration::from_secs(10);
 /// How long an emptied cluster may still say that its memory is full.
 const FREEING_TIME: Duration = Duration::from_secs(10);
 
+/// A key that lives longer than this, a century, counts as one without a lifetime.
+const LIFETIME_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
+
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::store(matches, arguments::location(matches))?;
     let replaces = matches.get_flag("replace");
     // Reading the backup may take long, so the cluster is looked at before and after.
-    let mut rehearsal = {
+    let version = {
         let mut target = Target::survey(matches)?;
         if !replaces {
             target.check_unused(None)?;
         }
-        Rehearsal::new(version::of_data(&mut target.client)?, wall())
+        version::of_data(&mut target.client)?
     };
+    let mut rehearsal = Rehearsal::new(version, wall());
     let (mut backup, origin) = choosing::read(matches, &store)?;
     let (id, cut) = (format!("{:016x}", backup.identity.backup), backup.cut.clone());
     let (mut hashes, mut slot_bytes) = (Vec::new(), Vec::new());
@@ -59,8 +63,13 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     })?;
     let master = Master::read(matches);
     let limits = Limits::read(matches, &master, backup.roster.as_ref())?;
-    capacity::check(&master, &slot_bytes, &limits)?;
-    let mut target = Target::survey(matches)?;
+    let lasting = if limits.evicts() && limits.spares_lasting_keys() {
+        lasting_bytes(&mut backup, version)?
+    } else {
+        Vec::new()
+    };
+    let may_evict = capacity::check(&master, &slot_bytes, &lasting, &limits)?;
+    let mut target = Target { may_evict, ..Target::survey(matches)? };
     if !replaces {
         target.check_unused(Some(&id))?;
     }
@@ -68,20 +77,48 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let totals =
         backup.for_each_slot("restoring", |content| target.load(content, &cut, Some(&id)))?;
     target.settle(0)?;
-    if Limits::read(matches, &master, None)?.evicts() {
-        Target::survey(matches)?.check_nothing_evicted(&mut backup, &hashes, &id)?;
+    let evicted = if may_evict || Limits::read(matches, &master, None)?.evicts() {
+        Target::survey(matches)?.count_evicted(&mut backup, &hashes, &id)?
+    } else {
+        0
+    };
+    if evicted > 0 && !may_evict {
+        return Err(Failure::failed(format!(
+            "the restore is unfinished: the cluster has evicted {evicted} of its keys; raise `maxmemory` or --memory, \
+             and run the command again with --replace"
+        )));
     }
     target.client.delete(MARKER).map_err(unfinished)?;
     let mut json = totals.json(&cut);
     json["warning"] = backup.warning.into();
     let (users, settings) = roster::restore(matches, backup.roster)?;
     (json["users"], json["settings"]) = (users.into(), settings.into());
+    json["evicted_keys"] = evicted.into();
+    let loss = (evicted > 0)
+        .then(|| format!("\nevicted to stay within `maxmemory`: {evicted} of these keys"));
     let more =
         (users + settings > 0).then(|| format!("\nrestored users: {users}, settings: {settings}"));
     Ok(origin.added_to(Summary {
-        text: format!("restored {}: {totals}{}", describe(&cut), more.unwrap_or_default()),
+        text: format!(
+            "restored {}: {totals}{}{}",
+            describe(&cut),
+            loss.unwrap_or_default(),
+            more.unwrap_or_default()
+        ),
         json,
     }))
+}
+
+/// What each slot takes for its keys without a lifetime.
+fn lasting_bytes(backup: &mut Unpacked, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
+    let mut rehearsal = Rehearsal::new(version, WallTime(wall().0 + LIFETIME_MAX.0));
+    let (cut, mut bytes) = (backup.cut.clone(), Vec::new());
+    backup.for_each_slot("measuring", |content| {
+        let export = export_of(content, &cut, None);
+        bytes.push(rehearsal.load(content, &export, cut.dates.of(content.slot()))?.bytes);
+        Ok(())
+    })?;
+    Ok(bytes)
 }
 
 /// The cluster that is restored into.
@@ -91,6 +128,8 @@ struct Target {
     slots: Vec<SlotState>,
     in_flight: VecDeque<Load>,
     in_flight_bytes: usize,
+    /// Whether the user was warned that keys may be evicted.
+    may_evict: bool,
 }
 
 /// The reply to `SLOTHASH` and `LOADSLOT`.
@@ -108,6 +147,8 @@ struct Load {
     bytes: usize,
     /// After the last piece: the hash that the slot must have.
     hash: Option<u64>,
+    /// The keys of the whole slot.
+    keys: u64,
     /// From this time on, the group may have removed keys of earlier pieces, and the hash says nothing.
     first_expiry: Option<u64>,
 }
@@ -129,6 +170,7 @@ impl Target {
                         slots,
                         in_flight: VecDeque::new(),
                         in_flight_bytes: 0,
+                        may_evict: false,
                     });
                 }
                 Err(_) if pauses.take_one() => {}
@@ -153,19 +195,21 @@ impl Target {
         )))
     }
 
-    /// Checks that each slot which has lost its hash since it was loaded has lost only keys that have expired.
-    fn check_nothing_evicted(
+    /// Counts the keys that are missing, but have not expired, in the slots that have lost their hashes.
+    fn count_evicted(
         &mut self,
         backup: &mut Unpacked,
         hashes: &[u64],
         id: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<u64, Failure> {
+        // The marker may be evicted too, and is no key of the backup.
+        let id = self.client.get(MARKER).map_err(unfinished)?.value.map(|_| id);
         let (slots, cut) = (&self.slots, backup.cut.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
         let date_ms =
             |slot: Slot| slots[slot.position()].now.saturating_add_signed(cut.dates.of(slot));
         let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
-            return Ok(());
+            return Ok(0);
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
         let (mut rehearsal, mut lost) =
@@ -173,22 +217,13 @@ impl Target {
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
-                let left = rehearsal.load(
-                    content,
-                    &export_of(content, &cut, Some(id)),
-                    cut.dates.of(slot),
-                )?;
+                let left =
+                    rehearsal.load(content, &export_of(content, &cut, id), cut.dates.of(slot))?;
                 lost += left.keys.saturating_sub(slots[slot.position()].keys);
             }
             Ok(())
         })?;
-        if lost == 0 {
-            return Ok(());
-        }
-        Err(Failure::failed(format!(
-            "the restore is unfinished: the cluster has evicted {lost} of its keys; raise `maxmemory` or --memory, and \
-             run the command again with --replace"
-        )))
+        Ok(lost)
     }
 
     /// Sets the marker, and empties the slots that do not have their `hashes`. Old keys in late slots would otherwise
@@ -220,7 +255,7 @@ impl Target {
 
     fn load(&mut self, content: &SlotContent, cut: &Cut, id: Option<&str>) -> Result<(), Failure> {
         let (slot, export) = (content.slot(), export_of(content, cut, id));
-        let hash = export.content_hash();
+        let (hash, keys) = (export.content_hash(), export.keys());
         if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
             return Ok(());
         }
@@ -229,7 +264,14 @@ impl Target {
             let ticket = self.client.submit(command).map_err(unfinished)?;
             let hash = is_last.then_some(hash);
             let first_expiry = hash.filter(|_| number > 0).and_then(|_| content.first_expiry());
-            self.in_flight.push_back(Load { ticket, slot, bytes: call.len(), hash, first_expiry });
+            self.in_flight.push_back(Load {
+                ticket,
+                slot,
+                bytes: call.len(),
+                hash,
+                keys,
+                first_expiry,
+            });
             self.in_flight_bytes += call.len();
             // Commands that are in flight together have no order, and the pieces of one slot need it.
             self.settle(if is_last { IN_FLIGHT_BYTES_MAX } else { 0 })?;
@@ -246,7 +288,8 @@ impl Target {
             let state =
                 await_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
             let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now);
-            if load.hash.is_some_and(|hash| hash != state.hash) && !has_expired {
+            let has_evicted = self.may_evict && state.keys < load.keys;
+            if load.hash.is_some_and(|hash| hash != state.hash) && !has_expired && !has_evicted {
                 return Err(failed(
                     "it differs from the backup (is a client writing, or `maxmemory` too low?)",
                 ));

@@ -91,6 +91,18 @@ fn a_restore_that_maxmemory_would_thin_out_changes_nothing() {
     assert_eq!(new.ask("DBSIZE"), ":40");
 }
 
+/// A limit that the keys exceed by about a twentieth.
+fn just_below_data(redis: &mut Connection) -> u64 {
+    let mut bytes = 0;
+    wait_until("the keys are counted", || {
+        let info = redis.ask("INFO memory");
+        let (_, rest) = info.split_once("used_memory_dataset:").unwrap();
+        bytes = rest.split(|it: char| !it.is_ascii_digit()).next().unwrap().parse().unwrap();
+        bytes >= 40 * 100_000_u64
+    });
+    bytes - bytes / 20
+}
+
 #[test]
 fn a_full_cache_is_restored_with_its_settings() {
     let [(source, mut old), (target, mut new)] = [(); 2].map(|()| {
@@ -100,11 +112,54 @@ fn a_full_cache_is_restored_with_its_settings() {
     for key in 0..40 {
         assert_eq!(old.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
     }
-    // Just below its data. No key has a lifetime, so none is evicted.
-    assert_eq!(old.ask("CONFIG SET maxmemory 3990000 maxmemory-policy volatile-lru"), "+OK");
+    // No key has a lifetime, so none is evicted.
+    let limit = just_below_data(&mut old);
+    assert_eq!(
+        old.ask(&format!("CONFIG SET maxmemory {limit} maxmemory-policy volatile-lru")),
+        "+OK"
+    );
     target.ctl().done(&["restore", &back_up(&source, "backup")]);
     assert_eq!(new.ask("DBSIZE"), ":40");
-    assert_eq!(new.ask("CONFIG GET maxmemory"), "maxmemory 3990000");
+    assert_eq!(new.ask("CONFIG GET maxmemory"), format!("maxmemory {limit}"));
+}
+
+#[test]
+fn a_full_cache_is_restored_under_its_limit_if_the_policy_can_evict_the_excess() {
+    let (cluster, doors) = resp::start(ONE, true);
+    let mut redis = Connection::connect(doors[0]);
+    // One slot of many pieces.
+    for key in 0..40 {
+        assert_eq!(redis.ask(&format!("SETRANGE {{a}}{key} 99999 x")), ":100000");
+    }
+    let (limit, lasting) = (just_below_data(&mut redis), back_up(&cluster, "lasting"));
+    for key in 0..40 {
+        assert_eq!(redis.ask(&format!("EXPIRE {{a}}{key} 100000")), ":1");
+    }
+    let expiring = back_up(&cluster, "expiring");
+    for (policy, backup, fits) in [
+        ("noeviction", &expiring, false),
+        ("volatile-lru", &lasting, false),
+        ("volatile-lru", &expiring, true),
+        ("allkeys-lru", &lasting, true),
+    ] {
+        assert_eq!(redis.ask("FLUSHALL"), "+OK");
+        assert_eq!(
+            redis.ask(&format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}")),
+            "+OK"
+        );
+        let restore = ["restore", backup, "--replace"];
+        if !fits {
+            assert_refused(&cluster, &restore, "raise `maxmemory`");
+            continue;
+        }
+        let (code, report) = cluster.ctl().json(&restore);
+        assert_eq!(code, 0, "{policy}: {report}");
+        // Eviction may go on after the report.
+        let left: u64 = redis.ask("DBSIZE")[1..].parse().unwrap();
+        let evicted = report["evicted_keys"].as_u64().unwrap();
+        assert!(left >= 30 && left + evicted <= 40, "{policy}: {left} keys after {report}");
+        assert_eq!(redis.ask("EXISTS sunstar:restoring"), ":0");
+    }
 }
 
 /// Passes a node's answers on without its `maxmemory`, as if that were set a moment later.
