@@ -11,6 +11,9 @@
 //! Under load the indices would never match, so the leaders stop proposing during these steps. A pause that misses
 //! a leader or ends early costs another attempt and nothing else.
 //!
+//! A node pauses for a second at most, and a group may need longer for the scripts in its log. So after pauses have
+//! been outlasted, one attempt has the host renew them.
+//!
 //! This is the "double collect" of atomic snapshot algorithms.
 
 use sunstar_base::collections::{ColdSort, VecMap};
@@ -22,6 +25,9 @@ use crate::host::{BackupError, Host, Question, Replica, ask};
 
 /// The limit of a pause, unless the cluster has proved too slow for it.
 const PAUSE_MIN: Micros = Micros::from_millis(100);
+
+/// How long a pause is renewed, at most.
+const RENEWED_PAUSE_MAX: Micros = Micros::from_secs(8);
 
 /// How often images are taken within one pause.
 const COLLECTS_MAX: usize = 32;
@@ -44,17 +50,23 @@ pub(crate) struct Cutter {
     sources: VecMap<GroupId, (NodeId, Option<WallTime>)>,
     /// The limit of the next pause.
     pause: Micros,
+    /// Whether the next attempt renews its pause.
+    renews: bool,
 }
 
 impl Cutter {
     pub(crate) const fn new(backup: u64) -> Self {
-        Self { backup, sources: VecMap::new(), pause: PAUSE_MIN }
+        Self { backup, sources: VecMap::new(), pause: PAUSE_MIN, renews: false }
     }
 
     pub(crate) fn cut(&mut self, host: &mut dyn Host) -> Result<Moment, BackupError> {
         let map = host.map()?;
         let (sources, paused) = self.choose(host, &map)?;
-        let collected = self.collect(host, &sources, &paused);
+        let collected = if std::mem::take(&mut self.renews) {
+            self.collect_renewing(host, &sources, &paused)
+        } else {
+            self.collect(host, &sources, &paused, None)
+        };
         ask(host, &paused, |replica| {
             let image = collected.as_ref().ok().and_then(|(_, images)| images.get(&replica));
             Question::Step(self.backup, BackupStep::Resume { keep: image.map(|it| it.index) })
@@ -122,14 +134,35 @@ impl Cutter {
         Some(Replica { group, node: *node })
     }
 
+    /// Collects within a pause that the host renews.
+    fn collect_renewing(
+        &mut self,
+        host: &mut dyn Host,
+        sources: &[Replica],
+        paused: &[Replica],
+    ) -> Result<(WallTime, VecMap<Replica, Pinned>), BackupError> {
+        // Under the backup's own ID, a renewal would displace the pin that waits for its answer.
+        let renewer = !self.backup;
+        let renewal = Question::Step(renewer, BackupStep::Pin { pause: PAUSE_MAX });
+        let renewals: Vec<_> = paused.iter().map(|&replica| (replica, renewal.clone())).collect();
+        let until = WallTime(host.now().0 + RENEWED_PAUSE_MAX.0);
+        host.repeat(&renewals, RENEWED_PAUSE_MAX);
+        let collected = self.collect(host, sources, paused, Some(until));
+        host.repeat(&[], Micros(0));
+        ask(host, paused, |_| Question::Step(renewer, BackupStep::Resume { keep: None }));
+        collected
+    }
+
     /// Takes images until reads confirm them.
     fn collect(
         &mut self,
         host: &mut dyn Host,
         sources: &[Replica],
         paused: &[Replica],
+        renewed_until: Option<WallTime>,
     ) -> Result<(WallTime, VecMap<Replica, Pinned>), BackupError> {
-        let (mut asked, mut pause) = (paused, self.pause);
+        let (mut asked, begun) = (paused, host.now());
+        let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.pause };
         for _ in 0..COLLECTS_MAX {
             let mut images = self.pin(host, asked, pause)?;
             images.retain(|replica, _| sources.binary_search(replica).is_ok());
@@ -142,13 +175,24 @@ impl Cutter {
                 self.pause = Micros(self.pause.0 - self.pause.0 / 16).max(PAUSE_MIN);
                 return Ok((time, images));
             }
+            if let Some(until) = renewed_until {
+                if host.now().0 >= until.0 {
+                    break;
+                }
+                // A leader waits for its log to be applied only while the backup's own pause lasts.
+                continue;
+            }
             if images.values().any(|image| !image.is_paused) {
+                let is_outlasted = host.now().0.saturating_sub(begun.0) >= PAUSE_MAX.0;
+                self.renews = is_outlasted && self.pause > PAUSE_MIN;
                 self.pause = Micros(2 * self.pause.0).min(PAUSE_MAX);
                 break;
             }
             (asked, pause) = (sources, Micros(0));
         }
-        Err(BackupError::Transient("the groups kept changing during the pause".to_owned()))
+        Err(BackupError::Transient(
+            "the groups kept changing during the pause, as they do under slow scripts".to_owned(),
+        ))
     }
 
     fn pin(

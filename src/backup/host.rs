@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use sunstar_base::{GroupId, Index, NodeId, WallTime};
+use sunstar_base::{GroupId, Index, Micros, NodeId, WallTime};
 use sunstar_wire::backup::{BackupRequest, BackupStep};
 use sunstar_wire::client::{Outcome, ReplyView, RequestBuilder};
 use sunstar_wire::map::ClusterView;
@@ -22,6 +22,12 @@ pub trait Host {
 
     /// Sends all questions, then waits for the response to each, or the reason that there is none.
     fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>>;
+
+    /// Sends `questions` several times a second, also during exchanges, until `limit` has passed or this is called
+    /// again. Nobody waits for their responses. A host that does not do this gets no cut amid slow commands.
+    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+        let _ = (questions, limit);
+    }
 
     /// Stores a new part durably.
     ///

@@ -67,6 +67,23 @@ fn a_restarted_backup_copies_only_the_keys_that_changed() {
 }
 
 #[test]
+fn a_pause_is_renewed_once_late_pins_have_outlasted_two() {
+    let mut world = World::new(2);
+    world.run(100);
+    world.pin_rounds = 1_250;
+    let mut backup = world.open_backup();
+    assert_eq!([(); 3].map(|()| backup.add_cut(&mut world).is_ok()), [false, false, true]);
+    assert_eq!(world.check_cuts(), Ok(()));
+    let group = GroupId(1);
+    let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
+    let [before, after] = [0, 100].map(|rounds| {
+        world.run(rounds);
+        world.exchange(&[(replica, Question::Read)]).remove(0).expect("reads go on").index
+    });
+    assert!(after > before, "the pause ends with the cut");
+}
+
+#[test]
 fn a_value_that_does_not_match_its_hash_ends_the_backup() {
     let mut world = World::new(1);
     world.run(100);

@@ -5,6 +5,8 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, Read, Write};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -12,7 +14,7 @@ use sunstar_backup::{Question, Replica, Response};
 
 use super::progress::now;
 use crate::base::limits::CLIENT_FRAME_BODY_MAX;
-use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, NodeId};
+use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId};
 use crate::client::{Access, Credentials, Options, blocking::Client};
 use crate::io::Source;
 use crate::load::ports;
@@ -32,6 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long notices that a group is busy prolong the wait for one reply. After that the caller's own timeout counts.
 const BUSY_MAX: Duration = Duration::from_secs(10);
+
+/// Between two sendings of repeated questions.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A native client of the cluster that the command line names.
 pub(super) fn client(matches: &ArgMatches) -> Result<Client, Failure> {
@@ -61,6 +66,8 @@ pub(super) struct Links {
     /// The number of the last request. None is used twice, and 0 is that of notices.
     request: u64,
     access: Access,
+    /// The thread that repeats questions. It ends when the sender is dropped.
+    repeater: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl Links {
@@ -132,6 +139,53 @@ impl Links {
         nodes
             .map(|(node, request)| responses.remove(&request).ok_or_else(|| failure(node))?)
             .collect()
+    }
+
+    /// See [`Host::repeat`](sunstar_backup::Host::repeat). Exchanges block, so a thread with its own links does it.
+    pub(super) fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+        if let Some((stop, repeater)) = self.repeater.take() {
+            drop(stop);
+            let _ = repeater.join();
+        }
+        if questions.is_empty() {
+            return;
+        }
+        let (cluster, addresses, access) =
+            (self.cluster, self.addresses.clone(), self.access.clone());
+        let (questions, (stop, stopped)) = (questions.to_vec(), mpsc::channel());
+        let work = move || {
+            let mut links = Self { cluster, addresses, access, ..Self::default() };
+            links.send_until(&questions, Duration::from_micros(limit.0), &stopped);
+        };
+        // Without the thread, the attempt at a cut fails at worst.
+        let repeater = thread::Builder::new().name("backup-pause".to_owned()).spawn(work);
+        self.repeater = repeater.ok().map(|repeater| (stop, repeater));
+    }
+
+    fn send_until(
+        &mut self,
+        questions: &[(Replica, Question)],
+        limit: Duration,
+        stopped: &Receiver<()>,
+    ) {
+        let (begun, mut failures) = (now(), BTreeMap::new());
+        while begun.elapsed() < limit {
+            for (replica, question) in questions {
+                let Entry::Vacant(failure) = failures.entry(replica.node) else { continue };
+                let sent = self.link(*replica).and_then(|link| {
+                    question.encode(1, replica.group, &mut link.unsent);
+                    link.flush()
+                });
+                if let Err(error) = sent {
+                    failure.insert(error);
+                }
+            }
+            if stopped.recv_timeout(REPEAT_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                break;
+            }
+        }
+        // No question is to arrive after those that the caller sends next.
+        self.on_each(&mut failures, Link::await_arrival);
     }
 
     /// Skips the nodes that have failed, so that each costs one timeout at most.
@@ -212,6 +266,14 @@ impl Link {
         encode_map_request(0, &mut self.unsent);
         self.flush()?;
         Ok(self.receive(parse_map_reply)?.1)
+    }
+
+    /// Waits until the core has read all that was sent, and drops the replies.
+    fn await_arrival(&mut self) -> io::Result<()> {
+        encode_map_request(0, &mut self.unsent);
+        self.flush()?;
+        while self.receive(|frame| Ok(frame.kind == FrameKind::Reply))? {}
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -10,7 +10,7 @@ use super::links::Links;
 use super::progress::{Ticker, now, sleep_until, wall};
 use super::retrying::FailedAttempt;
 use super::spool::Spool;
-use crate::base::{SLOT_COUNT, WallTime};
+use crate::base::{Micros, SLOT_COUNT, WallTime};
 use crate::server::failure::Failure;
 use crate::wire::map::ClusterView;
 
@@ -68,6 +68,10 @@ impl Host for Spooling {
 
     fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
         self.links.exchange(questions)
+    }
+
+    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+        self.links.repeat(questions, limit);
     }
 
     fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {

@@ -20,7 +20,7 @@ use super::retrying::FailedAttempt;
 use super::store::Store;
 use super::summary::{Summary, describe};
 use super::{arguments, reading};
-use crate::base::{SLOT_COUNT, WallTime};
+use crate::base::{Micros, SLOT_COUNT, WallTime};
 use crate::io::Roster;
 use crate::placement::{RunName, has_ignored_suffix};
 use crate::server::failure::Failure;
@@ -219,6 +219,10 @@ impl Host for Run {
 
     fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
         self.links.exchange(questions)
+    }
+
+    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+        self.links.repeat(questions, limit);
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use sunstar::base::{AlignedBuf, ConnectionId, GroupId, Index, NodeId, Slot, Time, WallTime};
+use sunstar::base::{
+    AlignedBuf, ConnectionId, GroupId, Index, Micros, NodeId, Slot, Time, WallTime,
+};
 use sunstar::kv::SlotContent;
 use sunstar::raft::Lease;
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
@@ -31,6 +33,10 @@ pub(super) struct World {
     pub(super) forges_reads: bool,
     /// Fetched values have a flipped bit, as if from a node's faulty memory.
     pub(super) corrupts_values: bool,
+    /// Rounds for which the answers to pins are late, as if one of them waited behind a script.
+    pub(super) pin_rounds: usize,
+    /// The questions that are repeated, and until when.
+    repeated: (Vec<(Replica, Question)>, Time),
     pinned: BTreeMap<Replica, Index>,
     counters: Vec<Counter>,
     parts: Vec<Vec<u8>>,
@@ -50,6 +56,8 @@ impl World {
             is_stormy: false,
             forges_reads: false,
             corrupts_values: false,
+            pin_rounds: 0,
+            repeated: (Vec::new(), Time(0)),
             pinned: BTreeMap::new(),
             counters: (1..=8).map(Counter::new).collect(),
             parts: Vec::new(),
@@ -225,6 +233,16 @@ impl World {
         replies.map(|reply| reply.map(|bytes| AlignedBuf::copy_of(&bytes))).collect()
     }
 
+    /// Lets `pin_rounds` pass, and sends the repeated questions meanwhile.
+    fn delay_pins(&mut self) {
+        for _ in 0..self.pin_rounds / 250 {
+            let (questions, until) = &self.repeated;
+            let due = questions.iter().filter(|_| self.cluster.now < *until);
+            self.deliver(&due.map(encode).collect::<Vec<_>>());
+            self.run(250);
+        }
+    }
+
     fn forge(&mut self, (replica, question): &(Replica, Question), response: &mut Response) {
         if let Question::Step(_, BackupStep::Pin { .. }) = question {
             self.pinned
@@ -232,6 +250,12 @@ impl World {
         }
         response.index = self.pinned.get(replica).copied().unwrap_or_default();
     }
+}
+
+fn encode((replica, question): &(Replica, Question)) -> (NodeId, Vec<u8>) {
+    let mut frame = Vec::new();
+    question.encode(0, replica.group, &mut frame);
+    (replica.node, frame)
 }
 
 impl Host for World {
@@ -248,12 +272,10 @@ impl Host for World {
     }
 
     fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
-        let encode = |(replica, question): &(Replica, Question)| {
-            let mut frame = Vec::new();
-            question.encode(0, replica.group, &mut frame);
-            (replica.node, frame)
-        };
         let replies = self.deliver(&questions.iter().map(encode).collect::<Vec<_>>());
+        if let [(_, Question::Step(_, BackupStep::Pin { .. })), ..] = questions {
+            self.delay_pins();
+        }
         let decode = |(reply, question): (Option<AlignedBuf>, _)| {
             let reply =
                 reply.filter(|_| !self.is_stormy || self.random.u8(..) > 0).ok_or("no reply")?;
@@ -270,6 +292,10 @@ impl Host for World {
             Ok(response)
         };
         replies.into_iter().zip(questions).map(decode).collect()
+    }
+
+    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+        self.repeated = (questions.to_vec(), self.cluster.now + limit);
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
