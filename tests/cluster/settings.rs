@@ -31,8 +31,9 @@ fn a_cache_stays_within_its_limit_on_all_cores_and_after_all_nodes_were_down() {
             assert!(replies.iter().all(|it| it == ":4000"), "{replies:?}");
         }
         let mut all: Vec<_> = doors.iter().map(|&door| Connection::connect(door)).collect();
-        wait_until("every node is just below the limit", || {
-            all.iter_mut().all(|it| (LIMIT * 3 / 4..=LIMIT).contains(&field(it, "used_memory")))
+        wait_until("every node's data is just below the limit", || {
+            let mut data = all.iter_mut().map(|it| field(it, "used_memory_dataset"));
+            data.all(|it| (LIMIT * 3 / 4..=LIMIT).contains(&it))
         });
         assert!(all.iter_mut().map(|it| field(it, "evicted_keys")).sum::<u64>() > 1_900);
         cluster.assert_replicas_agree();
