@@ -23,11 +23,13 @@ const SMALL_ITEM_BYTES: usize = 128;
 /// The steps of one command in a collection of the type `C`.
 pub(crate) struct Trail<C> {
     steps: Vec<Step<C>>,
-    /// What it counts for, by content alone. Entries are refused by this count, so it includes copies that were saved.
+    /// What it counts for, by content alone. Entries are refused by this count, so by earlier rules it includes copies that were saved.
     bytes: u64,
     /// What the call's journal counted for when this trail began.
     earlier_bytes: u64,
     copied: Copied,
+    /// Whether a [`Step::Repeated`] counts for the copy that it saves, as it does before cluster version 6.
+    counts_saved: bool,
 }
 
 /// The keys of items that a trail of the current call puts back, whatever becomes of them later.
@@ -54,8 +56,8 @@ impl Copied {
 
 impl<C> Trail<C> {
     /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
-    pub(crate) const fn after(earlier_bytes: u64, copied: Copied) -> Self {
-        Self { steps: Vec::new(), bytes: 0, earlier_bytes, copied }
+    pub(crate) const fn after(earlier_bytes: u64, copied: Copied, counts_saved: bool) -> Self {
+        Self { steps: Vec::new(), bytes: 0, earlier_bytes, copied, counts_saved }
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -87,7 +89,7 @@ impl<C> Trail<C> {
         if !is_searched || self.copied.0.insert((old.order, name_of(old))) {
             return self.dropped(old);
         }
-        self.bytes += STEP_BYTES + size as u64;
+        self.bytes += STEP_BYTES + if self.counts_saved { size as u64 } else { 0 };
         self.steps.push(Step::Repeated { size });
     }
 

@@ -198,7 +198,8 @@ impl KeyCursor<'_> {
         let (before, old_version) = (whole(entry, hash), entry.meta().version);
         let now_ms = if before.2.field == 0 { 0 } else { self.tables.logged_ms(self.slot) };
         let place = (self.slot, self.position.expect("it was found"));
-        let trail = is_recorded.then(|| self.tables.journal.begin_trail(place));
+        let rules = self.tables.moment().rules;
+        let trail = is_recorded.then(|| self.tables.journal.begin_trail(place, rules));
         let entry = self.entry_mut();
         if let Some(trail) = trail {
             entry.large_in_place().expect("it is large").begin_trail(trail);

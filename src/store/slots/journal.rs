@@ -14,8 +14,8 @@
 
 use std::mem;
 
-use sunstar_base::Slot;
 use sunstar_base::collections::{Map, Set};
+use sunstar_base::{ClusterVersion, Slot};
 
 use super::breakdown::Parts;
 use crate::collection::{Copied, Trail};
@@ -105,9 +105,9 @@ impl Journal {
 
     /// An empty trail for an edit of the large collection at this place.
     #[inline]
-    pub(super) fn begin_trail(&mut self, place: (Slot, usize)) -> Trail {
+    pub(super) fn begin_trail(&mut self, place: (Slot, usize), rules: ClusterVersion) -> Trail {
         let copied = if self.copied.is_empty() { None } else { self.copied.remove(&place) };
-        Trail::after(self.bytes, copied.unwrap_or_default())
+        Trail::after(self.bytes, copied.unwrap_or_default(), !rules.bounds_repeated_arguments())
     }
 
     /// Keeps what `trail` has copied for the next edit at this place.
