@@ -397,6 +397,9 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
         meter::charge_bytes(LOOKUP_WORK, key.len());
         let entry = self.entry(key);
+        if self.tables().notes_use() {
+            self.note_lookup(key, entry);
+        }
         let lookups = &self.state().lookups;
         lookups.set(lookups.get().and(entry.is_some()));
         entry

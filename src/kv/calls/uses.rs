@@ -3,7 +3,7 @@
 
 use sunstar_commands::Id;
 use sunstar_store::slots::Use;
-use sunstar_store::table::{Located, Name};
+use sunstar_store::table::{Entry, Located, Name};
 
 use super::arguments::Args;
 use super::keyspace::Keyspace;
@@ -28,6 +28,16 @@ impl Keyspace<'_> {
             for (at, name) in args.keys().map(|key| self.located(key)) {
                 self.tables().touch(at, name);
             }
+        } else if self.is_in_entry() {
+            args.keys().for_each(|key| self.note_lookup(key, self.entry(key)));
+        }
+    }
+
+    /// Should the call have to wait for room, the key that has this entry is not evicted for it.
+    #[inline(never)]
+    pub(crate) fn note_lookup(&self, key: &[u8], entry: Option<&Entry>) {
+        if let Some(entry) = entry {
+            self.tables().note_lookup(self.slot_of(key), entry);
         }
     }
 

@@ -157,7 +157,7 @@ impl Asking<'_> {
                         let name = Name { database, ..Name::of_key(key) };
                         tables.touch(Located { slot: Slot::of_key(key), hash: name.hash() }, name);
                     }
-                    tables.spare_large_key(Slot::of_key(key), key);
+                    tables.spare_key(Slot::of_key(key), key);
                 }
                 describe(space, key, number(bytes_max)?)
             }
@@ -256,7 +256,7 @@ impl Asking<'_> {
 
     /// Empty if the key is not there.
     fn next_part(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
-        space.tables().spare_large_key(Slot::of_key(key), key);
+        space.tables().spare_key(Slot::of_key(key), key);
         let (at, mut bytes) = (self.scratch.export.take().unwrap_or_default(), Vec::new());
         let mut entries = self.tables(space).in_databases(Slot::of_key(key), key);
         let found = entries.find(|it| it.0 == database).map(|(_, entry)| Part::of(entry, at));
