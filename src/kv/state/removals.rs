@@ -1,7 +1,7 @@
 //! How much data the prepared transactions of a group are going to remove.
 //!
-//! A key that is renamed across groups is in both for a moment. Eviction must count it once, or it would take the new key
-//! to make room for the old one. This is no part of the state, and is kept only while the cluster evicts.
+//! A key that is renamed across groups is in both for a moment. It must count once against `maxmemory`, or eviction would
+//! take the new key to make room for the old one, and `noeviction` would refuse other writes. This is no part of the state.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(crate) struct Removals {
 impl Removals {
     /// The writes that the transaction with this nonce is about to hold in `slot` free so many bytes.
     pub(crate) fn note(&mut self, tables: &SlotTables, (slot, nonce): (Slot, u64), bytes: u64) {
-        if bytes == 0 || !tables.notes_use() {
+        if bytes == 0 {
             self.all.remove(&(slot, nonce));
             return;
         }

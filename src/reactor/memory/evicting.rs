@@ -133,9 +133,10 @@ impl Core {
         self.held.evictable + self.memory.share.others().evictable
     }
 
-    /// The node's data that the policy does not let go.
+    /// The node's data that the policy does not let go. A key that is changing groups counts once.
     pub(super) const fn node_kept(&self) -> u64 {
-        self.node_data() - self.node_evictable()
+        let leaving = self.held.leaving + self.memory.share.others().leaving;
+        (self.node_data() - self.node_evictable()).saturating_sub(leaving)
     }
 
     /// At the end of a turn.
@@ -158,7 +159,15 @@ impl Core {
     fn can_free(&self, now: Time, [needs, lacks]: [u64; 2]) -> bool {
         let (spared, until) = self.memory.pressure.spared;
         let freeable = self.node_evictable().saturating_sub(if now < until { spared } else { 0 });
+        let freeable = freeable.min(self.node_data().saturating_sub(self.data_floor()));
         freeable > 0 && lacks <= freeable && needs <= self.data_limit()
+    }
+
+    /// The data that no command displaces: `maxmemory`, if that leaves room for working memory. A call that was stopped may
+    /// need far more than it has shown so far, and would evict step by step only to be refused.
+    fn data_floor(&self) -> u64 {
+        let leaves_room = |&limit: &u64| limit < self.config.memory_max - self.margin();
+        self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)
     }
 
     /// Has keys evicted for a command or slot that `needs` so many bytes and `lacks` some of them, if that helps. Returns
@@ -167,7 +176,8 @@ impl Core {
         if !self.can_free(now, [needs, lacks]) {
             return None;
         }
-        if lacks > 0 {
+        // What is above the floor is being evicted anyway.
+        if lacks > 0 && self.data_floor() == 0 {
             let shortfall = Shortfall { bytes: lacks, data: self.node_data() };
             self.tell(now, BANK, Word::Shortfall(shortfall));
         }
@@ -225,7 +235,8 @@ impl Replica {
     pub(super) fn limited_allowance(&self, core: &Core, now: Time, asking: &Asking) -> Vec<u8> {
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
         let (kept, evictable) = (self.counted.data - self.counted.evictable, pressure.evictable());
-        let bytes_max = pressure.maxmemory.map(|it| it.saturating_sub(core.node_kept() - kept));
+        let bytes_max =
+            pressure.maxmemory.map(|it| it.saturating_add(kept).saturating_sub(core.node_kept()));
         if self.machine.version().separates_working_memory() {
             let bound = bytes_max.map(|bytes_max| DataBound {
                 bytes_max,

@@ -22,8 +22,17 @@ impl Core {
         let (held, replicas) = (&self.held, self.memory.replicas);
         let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
         let (state, received, images) = (held.state, held.received, self.memory.image_bytes);
-        let (data, evictable) = (held.data, held.evictable);
-        Usage { state, data, evictable, held: state + reserved, received, images, replicas }
+        let (data, evictable, leaving) = (held.data, held.evictable, held.leaving);
+        Usage {
+            state,
+            data,
+            evictable,
+            leaving,
+            held: state + reserved,
+            received,
+            images,
+            replicas,
+        }
     }
 
     /// The core's part of the node's memory, for the status. Its states exceed that only if the node's exceed the whole.
@@ -127,7 +136,7 @@ impl Core {
         let near =
             |limit: u64, total| (limit.abs_diff(total) / 2 / smp).clamp(UNTOLD_MIN, much_of(limit));
         let (memory, limit) = (self.config.memory_max, self.data_limit());
-        let (much, kept) = (much_of(memory), |it: Usage| it.data - it.evictable);
+        let (much, kept) = (much_of(memory), |it: Usage| it.data - it.evictable - it.leaving);
         usage.state.abs_diff(told.state) >= near(memory, self.node_state())
             || usage.data.abs_diff(told.data) >= near(limit, self.node_data())
             || kept(usage).abs_diff(kept(told)) >= near(limit, self.node_kept())

@@ -67,6 +67,8 @@ pub(crate) struct Usage {
     /// The part of `state` that is data, and the part of that which may be evicted; 0 unless the cluster limits data.
     pub data: u64,
     pub evictable: u64,
+    /// The part of the other data that prepared transactions are going to remove.
+    pub leaving: u64,
     /// The states, and what is reserved beyond them.
     pub held: u64,
     /// Snapshots on their way in.
@@ -82,6 +84,7 @@ impl Usage {
         Self {
             state: by(self.state, other.state),
             evictable: by(self.evictable, other.evictable),
+            leaving: by(self.leaving, other.leaving),
             data: by(self.data, other.data),
             held: by(self.held, other.held),
             received: by(self.received, other.received),

@@ -154,10 +154,17 @@ impl Replica {
     fn holdings(&self, core: &Core) -> Holdings {
         let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let data = if pressure.limits_data() { self.machine.data() } else { Data::default() };
+        let evictable = data.evictable(pressure.evictable());
+        let leaving = match data.bytes - evictable {
+            0 => 0,
+            kept if self.machine.is_suspended() => self.counted.leaving.min(kept),
+            kept => self.machine.leaving_bytes().min(kept),
+        };
         Holdings {
             state,
             data: data.bytes,
-            evictable: data.evictable(pressure.evictable()),
+            evictable,
+            leaving,
             reserved: self.room.reserved().saturating_sub(state),
             entries: self.raft.entries_bytes() as u64,
             commands: (self.requests.command_bytes() + self.orders.bytes()) as u64,

@@ -22,7 +22,11 @@ fn configure(door: &mut Door, maxmemory: u64, policy: &str) -> ConnectionId {
 
 /// One node with three groups and so much `--memory`.
 fn small_node(memory: u64) -> Door {
-    let mut cluster = cluster(1, 3);
+    small_node_of(3, memory)
+}
+
+fn small_node_of(groups: u32, memory: u64) -> Door {
+    let mut cluster = cluster(1, groups);
     cluster.memory_max = memory;
     cluster.restart_all();
     warmed(Door::on_every_node(cluster, 0))
@@ -205,6 +209,84 @@ fn without_maxmemory_a_copy_evicts_other_keys_and_never_its_source() {
     door.pass(2_500);
     assert!(door.call(client, "RENAME a b").starts_with("-OOM"));
     assert_eq!(door.call(client, "STRLEN a"), ":5000000");
+}
+
+/// Gives a node of 8 MiB `count` keys `own…` of 2 MB in all, fills it with newer keys, and sends `commands`, which must evict
+/// only those. `kind`: the command that makes a key.
+fn assert_own_keys_stay(groups: u32, policy: &str, (kind, count): (&str, usize), commands: &str) {
+    let mut door = small_node_of(groups, 8 * MIB);
+    let client = configure(&mut door, 0, policy);
+    let value = "v".repeat(2_000_000 / count);
+    let make = |it| format!("{kind} own{it} {it}{value}\r\nRPUSH {{a}}ids {it}");
+    assert_eq!(each(&mut door, client, 0..count, make), 0);
+    door.pass(2_500);
+    for other in 0.. {
+        if data(&door, NodeId(1)) >= 7 * MIB {
+            break;
+        }
+        assert_eq!(door.call(client, &format!("SETRANGE other{other} 49999 x")), ":50000");
+    }
+    door.pass(2_500);
+    assert_eq!(evicted(&door), 0);
+    let reply = door.call(client, commands);
+    door.pass(100);
+    assert!(!reply.contains('-') && evicted(&door) > 0, "{reply:.200}");
+    assert_eq!(left(&mut door, client, "own", 0..count), count);
+}
+
+fn own_keys(count: usize, before_each: &str) -> String {
+    (0..count).map(|it| format!("{before_each}own{it}")).collect::<Vec<_>>().concat()
+}
+
+#[test]
+fn sort_evicts_none_of_the_keys_that_its_patterns_name() {
+    assert_own_keys_stay(1, "allkeys-lru", ("SET", 200), "SORT {a}ids GET own* STORE out");
+}
+
+#[test]
+fn a_union_across_groups_evicts_none_of_its_small_sets() {
+    let union = format!("SUNIONSTORE out{}", own_keys(200, " "));
+    assert_own_keys_stay(3, "allkeys-random", ("SADD", 200), &union);
+}
+
+#[test]
+fn a_union_evicts_none_of_thousands_of_sets() {
+    let union = format!("SUNIONSTORE out{}", own_keys(6_000, " "));
+    assert_own_keys_stay(1, "allkeys-lru", ("SADD", 6_000), &union);
+}
+
+#[test]
+fn a_transaction_evicts_none_of_the_keys_that_it_only_looks_at() {
+    let commands = format!("PING{}; SETRANGE out 1999999 x", own_keys(200, "; EXISTS "));
+    assert_own_keys_stay(1, "allkeys-lru", ("SET", 200), &multi(&commands));
+}
+
+/// A node of 16 MiB with 8 MB of data, of which 200 KB are the field `f` of the hash `h`.
+fn cache_with_large_field(maxmemory: u64) -> (Door, ConnectionId) {
+    let mut door = small_node_of(1, 16 * MIB);
+    let client = configure(&mut door, maxmemory, "allkeys-lru");
+    door.ask_with(client, &["HSET", "h", "f", &"v".repeat(200_000)]);
+    assert_eq!(door.await_replies(client, 1), ":1");
+    assert_eq!(each(&mut door, client, 0..78, |it| format!("SETRANGE key{it} 99999 x")), 0);
+    door.pass(2_500);
+    (door, client)
+}
+
+#[test]
+fn a_call_that_can_never_fit_evicts_nothing_below_maxmemory() {
+    let (mut door, client) = cache_with_large_field(12 * MIB);
+    let reply = door.call(client, &format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)));
+    door.pass(100);
+    assert!(reply.starts_with("-OOM"), "{reply:.200}");
+    assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (79, 0));
+}
+
+#[test]
+fn a_script_that_changes_one_large_field_again_and_again_needs_room_for_one_copy() {
+    let (mut door, client) = cache_with_large_field(0);
+    let script = "for i=1,600 do redis.call('HEXPIRE',KEYS[1],100+i,'FIELDS',1,'f') end return 7";
+    assert_eq!(door.call(client, &format!("EVAL \"{script}\" 1 h")), ":7");
+    assert_eq!(evicted(&door), 0);
 }
 
 /// A command whose working memory is larger than what `maxmemory` leaves free. `key` has the one large value.

@@ -117,6 +117,8 @@ pub(crate) struct Holdings {
     pub data: u64,
     /// The part of `data` that the cluster's policy may evict.
     pub evictable: u64,
+    /// The part of the other data that prepared transactions are going to remove.
+    pub leaving: u64,
     /// What is reserved beyond `state`.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
@@ -136,6 +138,7 @@ impl Holdings {
         replace(&mut self.state, before.state, after.state);
         replace(&mut self.data, before.data, after.data);
         replace(&mut self.evictable, before.evictable, after.evictable);
+        replace(&mut self.leaving, before.leaving, after.leaving);
         replace(&mut self.reserved, before.reserved, after.reserved);
         replace(&mut self.entries, before.entries, after.entries);
         replace(&mut self.commands, before.commands, after.commands);
