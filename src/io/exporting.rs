@@ -35,11 +35,11 @@ impl Export {
     ) -> io::Result<Self> {
         let ((sender, chunks), (at_work, making)) = (flume::bounded(CHUNKS_MAX), flume::bounded(0));
         let run = move || {
-            let made = make();
+            let file = make();
             // The thread may now wait long for its client.
             allocator::purge();
             drop(at_work);
-            let result = made.and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
+            let result = file.and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
             _ = sender.send(Chunk::End(result));
         };
         threads::spawn("export", run).map(|_| Self { chunks, making })

@@ -215,6 +215,6 @@ fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
     cluster.node(0).config_mut().listen_at_first_start();
     cluster.node(0).start();
     identity(&cluster.all()[0]);
-    let reply = Connection::connect(door).ask("GET balance").to_string();
+    let reply = Connection::connect(door).ask("GET balance");
     assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains("users"), "{reply}");
 }

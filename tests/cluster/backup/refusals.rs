@@ -96,8 +96,8 @@ fn just_below_data(redis: &mut Connection) -> u64 {
     let mut bytes = 0;
     wait_until("the keys are counted", || {
         let info = redis.ask("INFO memory");
-        let (_, rest) = info.split_once("used_memory_dataset:").unwrap();
-        bytes = rest.split(|it: char| !it.is_ascii_digit()).next().unwrap().parse().unwrap();
+        let (_, rest) = info.split_once("used_memory_dataset:").expect("a field");
+        bytes = rest.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok()).expect("a number");
         bytes >= 40 * 100_000_u64
     });
     bytes - bytes / 20
