@@ -97,7 +97,11 @@ fn just_below_data(redis: &mut Connection) -> u64 {
     wait_until("the keys are counted", || {
         let info = redis.ask("INFO memory");
         let (_, rest) = info.split_once("used_memory_dataset:").expect("a field");
-        bytes = rest.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok()).expect("a number");
+        bytes = rest
+            .split(|it: char| !it.is_ascii_digit())
+            .next()
+            .and_then(|it| it.parse().ok())
+            .expect("a number");
         bytes >= 40 * 100_000_u64
     });
     bytes - bytes / 20

@@ -342,3 +342,27 @@ fn under_each_policy_only_data_counts_and_the_limit_holds() {
 
 /// Sets a key to 50 KB, with a lifetime if its argument is 1.
 const GROW: &str = "redis.call('SETRANGE',KEYS[1],49999,'x') if ARGV[1]=='1' then redis.call('EXPIRE',KEYS[1],900) end";
+
+#[test]
+fn without_eviction_a_key_that_is_in_two_groups_leaves_room_for_other_writes() {
+    let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+    let client = limited(&mut door, "noeviction");
+    assert_eq!(door.call(client, "SETRANGE a 299999 x"), ":300000");
+    let mut was_twice = false;
+    for step in 0..16 {
+        for [from, to] in [["a", "b"], ["b", "c"], ["c", "a"]] {
+            let command = multi(&format!("DEL {to}; RENAME {from} {to}"));
+            let mover = interrupt(&mut door, &command, step);
+            door.pass(20);
+            was_twice |= data(&door, NodeId(1)) > MAXMEMORY;
+            let refused = each(&mut door, client, 0..12, |it| format!("SET k{it} 1\r\nDEL k{it}"));
+            assert_eq!(refused, 0, "from {from} at step {step}");
+            door.stalled.clear();
+            let replies = door.await_replies(mover, command.lines().count());
+            assert!(!replies.contains('-'), "from {from} at step {step}: {replies}");
+            door.pass(10);
+        }
+    }
+    assert!(was_twice);
+    assert!(door.call(client, "SETRANGE b 299999 x").starts_with("-OOM"));
+}
