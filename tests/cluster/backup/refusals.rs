@@ -55,7 +55,8 @@ fn a_full_cluster_is_replaced_only_by_a_backup_that_fits() {
         back_up(&source, name)
     });
     // The old keys are in a later slot than the new ones, and leave no room for the marker.
-    let mut names = (0..1_000).map(|number| format!("{{a}}{number}"));
+    // There are names enough for the smallest values to fill what a refused large one has left.
+    let mut names = (0..50_000).map(|number| format!("{{a}}{number}"));
     for size in [1_000_000, 50_000, 2_000, 1] {
         assert!(names.any(|name| old.put(name.as_bytes(), &value[..size]).is_err()));
     }
