@@ -217,4 +217,7 @@ fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
     identity(&cluster.all()[0]);
     let reply = Connection::connect(door).ask("GET balance");
     assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains("users"), "{reply}");
+    // The gateway of n2 still takes n1 for the only member.
+    let other = cluster.all()[1].config().resp.expect("like the first");
+    assert_eq!(Connection::connect(other).ask("SET balance 1"), "+OK");
 }

@@ -280,6 +280,9 @@ impl Channel {
             if !self.failures.is_multiple_of(TRIES_PER_MEMBER) {
                 return;
             }
+            // Where every known member knows no leader, the group may have other members by now.
+            let tried = (self.failures / TRIES_PER_MEMBER) as usize;
+            shared.map_stale |= tried.is_multiple_of(self.members.len());
             self.rotate();
         }
         self.leave(shared);
