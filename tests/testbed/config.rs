@@ -184,6 +184,7 @@ mod tests {
     #[test]
     fn the_environment_is_set_behind_the_wrapper() {
         let mut config = NodeConfig::new("sunstar", 1, Path::new("/d"));
+        config.listen_at_first_start();
         config.wrapper = vec!["nice".into(), "-5".into()];
         config.environment.insert("A".into(), "b".into());
         let command = config.command("start");
