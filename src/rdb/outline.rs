@@ -22,7 +22,7 @@ pub struct Element<'a> {
 pub struct Outline {
     kind: Type,
     len: usize,
-    /// Of the deadlines of a hash's fields.
+    /// The earliest deadline among a hash's fields.
     earliest: Option<u64>,
     /// The nodes that a stream's entries fill, the ID of its first entry, and its last ID.
     nodes: usize,

@@ -203,7 +203,7 @@ impl<W: Write> OpenCollection<'_, W> {
 /// The sink behind its buffer.
 struct Buffered<W> {
     sink: W,
-    /// Of the bytes that have left `buffer`.
+    /// The checksum of the bytes that have left `buffer`.
     digest: Digest,
     buffer: Vec<u8>,
     /// The first failure since the last `check`. Nothing is written after it.

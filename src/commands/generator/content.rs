@@ -33,7 +33,7 @@ const CONTENTS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The same for repeating draws.
+/// The commands that give a key of each type its large content, for draws that repeat arguments.
 const LARGE_CONTENTS: &[(&str, &str)] = &[
     ("string", "SET LARGE"),
     ("bitmap", "SET LARGE"),

@@ -14,7 +14,7 @@ const UNTOLD_PART: u64 = 64;
 /// Less is not worth a round.
 const UNTOLD_MIN: u64 = 256;
 
-/// So long a survey's count of the keys in use is believed. A command that still waits is asked for again sooner.
+/// How long a survey's count of the keys in use is believed. A command that still waits is asked for again sooner.
 const SPARED_STANDS: Micros = Micros::from_millis(200);
 
 impl Core {

@@ -29,7 +29,7 @@ type Located = (Box<dyn ObjectStore>, Path);
 pub(super) struct Listing {
     /// One more than the highest part number; 0 if there is no backup.
     pub(super) parts: u64,
-    /// Of all parts.
+    /// The size of all parts together.
     pub(super) bytes: u64,
     /// The backups of a schedule to this location.
     pub(super) runs: Vec<RunName>,

@@ -12,9 +12,9 @@ use crate::table::{Table, cost_of};
 /// Bytes of clients' keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Data {
-    /// Of all keys.
+    /// The size of all keys with their values.
     pub bytes: u64,
-    /// Of the keys that have an expiry.
+    /// The part of `bytes` in keys that have an expiry.
     pub expiring: u64,
 }
 

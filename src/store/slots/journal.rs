@@ -37,7 +37,7 @@ pub(super) struct Journal {
     pub(super) records: Vec<Record>,
     /// The slots and present positions of the entries that are covered.
     pub(super) covered: Set<(Slot, usize)>,
-    /// Of large collections that are not covered, by the same places: the items that need no further copy.
+    /// The items that need no further copy, for each large collection that is not covered, by slot and position.
     copied: Map<(Slot, usize), Copied>,
     /// The memory that the records hold, by content alone.
     pub(super) bytes: u64,

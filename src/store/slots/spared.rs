@@ -41,7 +41,7 @@ pub(super) struct Spared {
 
 #[derive(Default)]
 struct Write {
-    /// Of the keys that it wrote.
+    /// The version of the keys that the entry wrote.
     version: u64,
     growth: u64,
     until_ms: u64,

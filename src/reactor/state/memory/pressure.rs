@@ -48,7 +48,7 @@ pub(crate) struct Canvass {
     pub current: Option<Shortfall>,
     /// How many cores have yet to report; 0 between surveys.
     pub awaited: u16,
-    /// Of the cores that have.
+    /// The reports that have arrived, by core.
     pub reports: Vec<(CoreId, Vec<Report>)>,
     /// No survey begins before.
     pub next_at: Time,
