@@ -46,14 +46,17 @@ fn a_source_without_psync_is_followed_and_no_change_is_missed_at_the_switch() {
         target.ask_all(&lines).unwrap() == ["+OK", ":0", "+OK", ":3"]
     });
 
-    write("CONFIG|SET|notify-keyspace-events|; SET|mark|1");
-    wait_until("it notices", || {
-        said().contains("does not publish") && target.ask("DBSIZE") == ":4"
+    // The new copy removes this key. One written to the source after the setting could come too late for that copy.
+    assert_eq!(target.ask("SET stray 1"), "+OK");
+    write("CONFIG|SET|notify-keyspace-events|");
+    wait_until("it notices, and copies again", || {
+        said().contains("does not publish")
+            && target.ask_all(&["EXISTS stray", "DBSIZE"]).unwrap() == [":0", ":3"]
     });
     write("INCR|a; DEL|c; FUNCTION|FLUSH");
     import.signal(Signal::USR1);
     assert!(import.await_exit().success(), "{}", said());
-    assert_eq!(target.ask_all(&["GET a", "GET c", "DBSIZE"]).unwrap(), ["3", "nil", ":3"]);
+    assert_eq!(target.ask_all(&["GET a", "GET c", "DBSIZE"]).unwrap(), ["3", "nil", ":2"]);
     assert!(target.ask("FCALL one 0").contains("not found"));
 }
 
