@@ -10,6 +10,7 @@
 //! | | 16 each | to the end: a member's node id and the incarnation that counts, ascending |
 //!
 //! All integers little-endian. At least one voter; at most `NODES_MAX` in a list; no id is 0.
+//! A joiner's empty first configuration is eight zeros, which no entry may hold.
 
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{AlignedBuf, Bytes, Incarnation, NodeId};
@@ -53,12 +54,13 @@ pub enum ConfigurationError {
 }
 
 impl Configuration {
-    /// The configuration as an entry's payload.
+    /// The configuration as an entry's payload. A joiner's empty configuration has bytes too, but as no
+    /// entry may hold it, only [`SnapshotMeta::decode`](super::SnapshotMeta::decode) reads it back.
     ///
     /// # Panics
-    /// If it is none (`check`).
+    /// If it is neither valid (`check`) nor empty.
     pub fn encode(&self) -> Bytes {
-        assert_eq!(self.check(), Ok(()), "{self:?}");
+        assert!(self.check().is_ok() || *self == Self::default(), "{:?}: {self:?}", self.check());
         let lists = self.lists();
         let mut buffer = AlignedBuf::with_capacity(HEADER_BYTES);
         for list in lists {
@@ -72,7 +74,7 @@ impl Configuration {
             buffer.extend_from_slice(&node.0.to_le_bytes());
             buffer.extend_from_slice(&incarnation.0.to_le_bytes());
         }
-        debug_assert_eq!(Self::decode(&buffer).as_ref(), Ok(self), "does not read back");
+        debug_assert_eq!(Self::decode_or_empty(&buffer).as_ref(), Ok(self), "does not read back");
         buffer.into()
     }
 
@@ -99,6 +101,11 @@ impl Configuration {
         let configuration = Self { voters, outgoing, learners, voters_next, incarnations };
         configuration.check()?;
         Ok(configuration)
+    }
+
+    /// Reads a snapshot's configuration, which is empty for a joiner that has received nothing.
+    pub(super) fn decode_or_empty(bytes: &[u8]) -> Result<Self, ConfigurationError> {
+        if bytes == [0; HEADER_BYTES] { Ok(Self::default()) } else { Self::decode(bytes) }
     }
 
     /// Whether a group can be configured so.

@@ -60,6 +60,14 @@
 //! [`Raft::new`] and restore the state machine from the snapshot. If the disk has lost data, set
 //! [`Stored::doubt`] at every start until `doubt_ended` is durable.
 //!
+//! # Bytes and threads
+//! [`Message`], [`Entry`], [`HardState`] and [`SnapshotMeta`] have `encode` and `decode`. The host adds a length
+//! and a checksum to each, and to a message its group.
+//!
+//! Payloads are reference-counted without atomics, so a [`Message`], an [`Entry`], an [`Output`] and a [`Raft`] are
+//! not `Send`. Create a replica on the thread that drives it. To pass a message to another thread, send the
+//! `Vec<u8>` that [`Message::encode`] fills, and call [`Message::decode`] there.
+//!
 //! # Example
 //! Three replicas of a list of words, with everything around them in memory. A follower takes a
 //! command, another one answers a linearizable read, the leader is lost and comes back.
@@ -80,8 +88,8 @@
 //! name public issues of implementations whose mistakes are avoided here; "raft#" is etcd-io/raft.
 //!
 //! # Deliberately absent
-//! Bytes: how messages and entries are encoded is the host's. Threads, retries, connections. More
-//! than one group: a host runs as many replicas as it likes and merges their outputs.
+//! Frames and checksums. Threads, retries, connections. More than one group:
+//! a host runs as many replicas as it likes and merges their outputs.
 
 mod append;
 mod apply;
@@ -91,6 +99,7 @@ mod contacts;
 mod counting;
 mod doubt;
 mod election;
+mod encoding;
 mod entry;
 mod error;
 mod forwarding;
@@ -124,6 +133,7 @@ mod waiters;
 pub use config::{Configuration, RaftConfig};
 pub use configuration_bytes::ConfigurationError;
 pub use doubt::{Doubt, Standing};
+pub use encoding::DecodeError;
 pub use entry::{Entry, EntryKind};
 pub use error::{ProposeError, ReadError, ReconfigureError, Refusal, TransferError};
 pub use forwarding::Forwarded;

@@ -61,7 +61,19 @@ impl Raft {
     /// # Panics
     /// If the stored entries do not follow the snapshot and each other: recovery checks them.
     pub fn new(now: Time, config: RaftConfig, stored: Stored) -> Self {
-        let random = fastrand::Rng::with_seed(config.seed);
+        let life = config.seed;
+        Self::with_life(now, config, stored, life)
+    }
+
+    /// Starts a replica as [`Raft::new`] does, for a host that has a source of randomness.
+    ///
+    /// `life` must be drawn at random for each start of each replica. It tells this start's requests from those of
+    /// earlier ones, and takes the place of `config.seed`.
+    ///
+    /// # Panics
+    /// As [`Raft::new`].
+    pub fn with_life(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Self {
+        let random = fastrand::Rng::with_seed(life);
         let mut membership =
             Membership::new(stored.snapshot.index, stored.snapshot.configuration.clone());
         stored.entries.iter().for_each(|entry| membership.append(entry));

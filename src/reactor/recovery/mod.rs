@@ -262,7 +262,8 @@ pub(crate) fn vacant(
 ) -> Replica {
     let mut raft_config = raft_config(config, group, None);
     raft_config.seed ^= salt << 40;
-    let raft = Raft::new(now, raft_config, Stored { hard_state, doubt, ..Stored::default() });
+    let (stored, life) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
+    let raft = Raft::with_life(now, raft_config, stored, life);
     let machine = first_state(group);
     let mut replica = Replica::new(group, raft, machine);
     replica.membership.become_absent();
@@ -305,7 +306,9 @@ fn replica(
     let entries = entries_after(info.id, &meta, log)?;
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
-    let raft = Raft::new(now, raft_config, stored);
+    // The host draws the seed anew for each start of the process.
+    let life = raft_config.seed;
+    let raft = Raft::with_life(now, raft_config, stored, life);
     let mut replica = Replica::new(info.id, raft, machine);
     replica.take_place(cut);
     Ok(replica)
