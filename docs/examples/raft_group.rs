@@ -26,11 +26,8 @@ struct Host {
 
 impl Host {
     fn start(node: NodeId, now: Time, disk: Stored) -> Self {
-        // Differs between replicas, and between starts of one.
-        let seed = node.0 << 32 | now.0;
-        let config = RaftConfig { seed, ..RaftConfig::new(GroupId(1), node) };
         Self {
-            raft: Raft::new(now, config, disk.clone()),
+            raft: Raft::new(now, RaftConfig::new(GroupId(1), node), disk.clone()),
             output: Output::default(),
             // There are no snapshots here: the state machine begins with nothing.
             words: Vec::new(),
@@ -142,9 +139,9 @@ impl Cluster {
 }
 
 fn main() -> Result<(), ReadError> {
-    let mut disk = Stored::default();
-    disk.snapshot.configuration = Configuration::new([1, 2, 3].map(NodeId));
-    let start = |node| (NodeId(node), Host::start(NodeId(node), Time(0), disk.clone()));
+    // An empty disk may be a wiped one, so a replica does not vote until it has asked the others.
+    let blank = Stored::blank(Configuration::new([1, 2, 3].map(NodeId)));
+    let start = |node| (NodeId(node), Host::start(NodeId(node), Time(0), blank.clone()));
     let hosts = [1, 2, 3].map(start).into_iter().collect();
     let mut cluster = Cluster { hosts, network: VecDeque::new(), now: Time(0) };
 
@@ -172,6 +169,13 @@ fn main() -> Result<(), ReadError> {
     // It comes back and catches up.
     cluster.hosts.insert(leader, Host::start(leader, cluster.now, disk));
     cluster.run_until(|hosts| hosts.values().all(|host| host.words == ["hello", "world"]));
+
+    // A follower loses its disk. It starts as at first, and the others repair it.
+    cluster.hosts.insert(follower, Host::start(follower, cluster.now, blank));
+    cluster.run_until(|hosts| {
+        let host = &hosts[&follower];
+        host.disk.doubt.is_none() && host.words == ["hello", "world"]
+    });
     for (node, host) in &cluster.hosts {
         println!("{node}: {}", host.words.join(" "));
     }

@@ -73,6 +73,9 @@ impl Raft {
         if !self.follow(now, from, output) {
             return;
         }
+        if commit_index > self.log.last_index() {
+            self.notice_loss(now);
+        }
         // The leader commits only what this replica has acknowledged; were that gone, nothing
         // that is here instead may take its place. Nor while it may be gone.
         if commit_index <= self.log.last_index() && !self.is_provisional() {

@@ -31,12 +31,13 @@ pub struct Configuration {
 pub struct RaftConfig {
     /// The group, for messages and diagnostics.
     pub group: GroupId,
-    /// This replica's node.
+    /// This replica's node; never 0.
     pub node: NodeId,
     /// Which incarnation of the node this is, as configurations name it; `None` where the host does
     /// not tell incarnations apart.
     pub incarnation: Option<Incarnation>,
-    /// Seeds election timeouts; mix node and group in, or replicas campaign in step.
+    /// Seeds election timeouts; mix node and group in, or replicas campaign in step. It may be the same at every
+    /// start. [`Raft::with_life`](super::Raft::with_life) does not use it.
     pub seed: u64,
     /// A follower that hears nothing for a random time in `timeout..2*timeout` campaigns.
     pub election_timeout: Micros,

@@ -34,7 +34,7 @@ pub enum ConfigurationError {
     #[error("a configuration of too many nodes")]
     TooMany,
     /// A list is not ascending, or names node 0.
-    #[error("a configuration whose nodes are not in order")]
+    #[error("a configuration whose nodes are not in order, or include node 0")]
     Order,
     /// A node that is to vote cannot be a learner too.
     #[error("a configuration in which a voter is a learner")]

@@ -34,7 +34,8 @@
 //! *A first start.* Where all disks are blank nobody leads, and there is nothing to match. A replica
 //! that began blank is certain as soon as every other voter says that it is blank too: it is in doubt
 //! for the same reason, or it is in no term and has no entry. Then nobody ever had a vote of this replica's.
-//! It tells the others, since whoever is to lead can win only when a majority is certain.
+//! It tells the others, since whoever is to lead can win only when a majority is certain. The voters are those of the
+//! group's first configuration: a replica that is sent the log passes through later ones, and may be alone in one of them.
 //!
 //! *Another incarnation.* A disk that was formatted anew is another server than the one whose acts are
 //! forgotten (`replacement`): what that one said is counted together with nothing that this one says.
@@ -45,6 +46,11 @@
 //! longer, and that is committed. Whoever stood by a configuration in which it voted would lack this one,
 //! and is refused by those who committed it, this replica now among them.
 //!
+//! # A loss that the host did not report
+//! A heartbeat commits only what its receiver has acknowledged. A follower whose log is shorter has therefore lost its
+//! disk, and begins to doubt by itself, so that it is repaired. That limits the harm, but is no substitute for
+//! `Stored::doubt`: the replica may have voted before that heartbeat, and forgets its doubt in a restart.
+//!
 //! # What it costs
 //! A group in which too few are certain has no leader. Two replicas that doubt their votes wait for
 //! each other; a member that is gone for good is waited for, until it is removed. Both are for an operator
@@ -54,8 +60,11 @@
 //! Source: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18), whose faulty replicas
 //! do not vote either; the survey is this library's own.
 
+use std::mem::take;
+
 use sunstar_base::{Index, NodeId, Term, Time};
 
+use super::life::Life;
 use super::planted::Bug;
 use super::role::Role;
 use super::timers::NEVER;
@@ -78,6 +87,11 @@ pub(super) struct Doubting {
     doubt: Doubt,
     /// The number of this life's question.
     request: u64,
+    /// Whether `request` is to be replaced when a leader is first heard, because an earlier life may have used it (`life`).
+    /// Until then only a first start ends the doubt.
+    tentative: bool,
+    /// The voters of the group's first configuration; none if the replica did not start with that.
+    founders: Vec<NodeId>,
     /// Voters that have answered and are certain of their terms.
     certain: Vec<NodeId>,
     /// Voters that have answered and are blank.
@@ -113,10 +127,12 @@ pub struct Standing {
 }
 
 impl Doubting {
-    pub(super) fn new(now: Time, doubt: Doubt, request: u64) -> Self {
+    fn new(now: Time, doubt: Doubt, request: u64) -> Self {
         Self {
             doubt,
             request,
+            tentative: false,
+            founders: Vec::new(),
             certain: Vec::new(),
             blank: Vec::new(),
             mark: None,
@@ -150,6 +166,26 @@ impl Raft {
         self.doubting.as_ref().map(|doubting| doubting.doubt)
     }
 
+    /// Puts a follower in doubt.
+    pub(super) fn begin_doubt(&mut self, now: Time, doubt: Doubt) {
+        let drawn = self.random.u64(1..);
+        let request = self.life.as_ref().map_or(drawn, Life::survey_number);
+        let tentative = self.life.is_some() && !self.config.has(Bug::SurveyKeepsItsNumber);
+        let first = (self.log.base_index() == Index::ZERO).then(|| self.membership.at(Index::ZERO));
+        let founders = first.map(|first| first.voters.clone()).unwrap_or_default();
+        self.doubting =
+            Some(Doubting { tentative, founders, ..Doubting::new(now, doubt, request) });
+    }
+
+    /// The leader holds an acknowledgement for entries that are not here. A host that tells incarnations apart finds
+    /// lost disks itself, and may have emptied this replica on purpose.
+    pub(super) fn notice_loss(&mut self, now: Time) {
+        let known = self.is_provisional() || self.config.incarnation.is_some();
+        if !known && !self.config.has(Bug::LossGoesUnnoticed) {
+            self.begin_doubt(now, Doubt::Votes);
+        }
+    }
+
     /// Whether answers are to be counted by nobody.
     pub(super) fn is_provisional(&self) -> bool {
         self.doubting.is_some()
@@ -181,6 +217,7 @@ impl Raft {
 
     /// After every step: asks a leader that is new, and ends the doubt if there is no more reason.
     pub(super) fn reconsider_doubt(&mut self, now: Time, output: &mut Output) {
+        self.renumber_survey(now);
         let (leader, term, marked) = (self.leader(), self.hard_state.term, self.has_mark());
         let Some(doubting) = &mut self.doubting else { return };
         if let Some(leader) = leader.filter(|_| !marked && doubting.asked_in < term) {
@@ -198,6 +235,17 @@ impl Raft {
             if let Some(leader) = self.leader() {
                 self.acknowledge(leader, matched, output);
             }
+        }
+    }
+
+    /// Begins the survey again under a number that depends on what the first leader has said.
+    fn renumber_survey(&mut self, now: Time) {
+        let Some(life) = self.life.as_ref().filter(|_| self.leader().is_some()) else { return };
+        if let Some(doubting) = self.doubting.as_mut().filter(|doubting| doubting.tentative) {
+            // Two founders that both missed the first election can end their doubt only by what they were told before it.
+            let (founders, blank) = (take(&mut doubting.founders), take(&mut doubting.blank));
+            let anew = Doubting::new(now, doubting.doubt, life.survey_number());
+            *doubting = Doubting { founders, blank, ..anew };
         }
     }
 
@@ -220,7 +268,7 @@ impl Raft {
         }
     }
 
-    fn survey_again(&self, peer: NodeId, output: &mut Output) {
+    fn survey_again(&mut self, peer: NodeId, output: &mut Output) {
         let voter = self.membership.current().is_voter(peer);
         let unheard = self.doubting.as_ref().is_some_and(|it| voter && !it.has_heard(peer));
         let wanted = self.leader() == Some(peer) && !self.has_mark();
@@ -272,14 +320,21 @@ impl Raft {
             return;
         };
         doubting.note(from, standing);
-        if let Some((last_term, index)) = standing.last.filter(|_| term == current) {
+        if let Some((last_term, index)) = standing.last.filter(|_| term == current)
+            && !doubting.tentative
+        {
             doubting.mark = Some(Mark { leader_term: term, term: last_term, index });
         }
     }
 
-    fn survey(&self, to: NodeId, output: &mut Output) {
+    fn survey(&mut self, to: NodeId, output: &mut Output) {
         let Some(doubting) = &self.doubting else { return };
-        self.answer(to, MessageBody::Survey { request: doubting.request }, output);
+        let body = MessageBody::Survey { request: doubting.request };
+        match doubting.doubt {
+            Doubt::Entries => self.ask_leader(to, body, output),
+            // The count of lives is lost with the vote.
+            Doubt::Votes | Doubt::Blank => self.answer(to, body, output),
+        }
     }
 
     /// Whether the leader of this term has said where its log ends.
@@ -316,11 +371,17 @@ impl Raft {
     /// Whether nobody can have a vote or an acknowledgement of this replica's.
     fn all_began_blank(&self) -> bool {
         let Some(doubting) = &self.doubting else { return false };
-        let members = self.membership.current();
-        let mut others = members.other_voters(self.config.node);
+        let (own, members) = (self.config.node, self.membership.current());
+        let is_blank = |voter: NodeId| voter == own || doubting.blank.contains(&voter);
+        let founders = &doubting.founders;
+        // The only founder has nobody to ask, but a term shows that the group has begun.
+        let founds = founders.contains(&own)
+            && founders.iter().copied().all(is_blank)
+            && (founders.len() > 1 || self.hard_state.term == Term(0));
         doubting.doubt == Doubt::Blank
-            && members.is_voter(self.config.node)
-            && others.all(|voter| doubting.blank.contains(&voter))
+            && (founds || self.config.has(Bug::PastConfigurationIsAFirstStart))
+            && members.is_voter(own)
+            && members.other_voters(own).all(is_blank)
     }
 
     /// Voters of which this replica has not heard what it needs to be certain.

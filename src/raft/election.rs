@@ -19,6 +19,7 @@
 use sunstar_base::{Bytes, Index, NodeId, Term, Time};
 
 use super::lease::Hold;
+use super::life::is_life_mark;
 use super::planted::Bug;
 use super::progress::Progress;
 use super::quorum::{self, Tally};
@@ -235,7 +236,8 @@ impl Raft {
     /// the election is over.
     fn may_vote_for(&self, candidate: NodeId) -> bool {
         let twice = self.config.has(Bug::VotesTwice) && self.role() == RoleKind::Follower;
-        twice || self.hard_state.vote.map_or(self.leader().is_none(), |vote| vote == candidate)
+        let is_theirs = |vote| vote == candidate && !is_life_mark(vote);
+        twice || self.hard_state.vote.map_or(self.leader().is_none(), is_theirs)
     }
 
     /// A grant speaks of the term after this one; one of an earlier question says as much.

@@ -25,6 +25,7 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::checksum::crc32c;
 use sunstar_base::{Bytes, Index, NodeId, Term, Time, WallTime};
 
 use super::planted::Bug;
@@ -44,7 +45,7 @@ pub struct Forwarded {
 /// Both ends of forwarding on one replica. Outlives its roles.
 #[derive(Debug)]
 pub(super) struct Forwarding {
-    /// The number of the last request sent. Its upper part differs from life to life.
+    /// The number of the last request sent. Its upper part differs from life to life (`life`).
     requests: u64,
     /// Requests without an answer yet, by rising number and deadline.
     pending: VecDeque<Pending>,
@@ -105,7 +106,7 @@ impl Raft {
         context: u64,
         output: &mut Output,
     ) {
-        let waiter = Waiter { context, wait_for };
+        let waiter = Waiter::new(context, wait_for);
         self.submit_entry(now, wall, (EntryKind::Command, payload), waiter, output);
     }
 
@@ -121,7 +122,7 @@ impl Raft {
         context: u64,
         output: &mut Output,
     ) {
-        let waiter = Waiter { context, wait_for };
+        let waiter = Waiter::new(context, wait_for);
         if target.check().is_err() {
             return waiter.tell(Outcome::Rejected(Refusal::Invalid), output);
         }
@@ -134,6 +135,9 @@ impl Raft {
         let Forwarded { from, request, kind, payload } = forwarded;
         let result = self.propose_entry(now, wall, (kind, payload), output);
         self.answer(from, MessageBody::ProposeResponse { request, result }, output);
+        if let Ok((_, index)) = result {
+            self.note_awaited(from, index, output);
+        }
     }
 
     fn submit_entry(
@@ -149,9 +153,17 @@ impl Raft {
         }
         if let (Role::Follower(_), Some(leader)) = (&self.role, self.leader()) {
             let deadline = now + self.patience();
-            let request = self.forwarding.begin(leader, waiter, deadline);
             let (kind, payload) = entry;
-            return self.answer(leader, MessageBody::Propose { request, kind, payload }, output);
+            let checked = self.life.is_some() && !self.config.has(Bug::AnyEntryIsTheSubmittedOne);
+            // A change of the members is rewritten by the leader.
+            let checksum = (checked && kind == EntryKind::Command).then(|| crc32c(&payload));
+            self.number_requests(now);
+            let request = self.forwarding.begin(leader, Waiter { checksum, ..waiter }, deadline);
+            return self.ask_leader(
+                leader,
+                MessageBody::Propose { request, kind, payload },
+                output,
+            );
         }
         self.look_for_leader(now, output);
         match self.propose_entry(now, wall, entry, output) {
@@ -220,6 +232,12 @@ impl Forwarding {
     pub(super) fn new(first_request: u64, first_term: Term) -> Self {
         let (pending, seen) = (VecDeque::new(), VecDeque::new());
         Self { requests: first_request, pending, first_term, seen }
+    }
+
+    /// Sets the `first_request` of `new`, before any request is sent.
+    pub(super) fn number_from(&mut self, first_request: u64) {
+        assert!(self.pending.is_empty(), "renumbers requests that are in flight");
+        self.requests = first_request;
     }
 
     /// When the oldest request is to be given up.
@@ -305,7 +323,7 @@ const WINDOW: u32 = u128::BITS;
 const LIVES_MAX: usize = 64;
 
 /// Requests of one life have all bits from this one on in common.
-const LIFE_SHIFT: u32 = 31;
+pub(super) const LIFE_SHIFT: u32 = 31;
 
 #[cfg(test)]
 mod tests;

@@ -32,7 +32,7 @@
 //! | clock | monotonic for [`Time`], and with leases at nearly the same rate on all nodes; any clock for [`WallTime`], which only stamps entries |
 //! | state machine | the same entries in the same order give the same state everywhere |
 //! | failure detector | optional, and may be late or wrong; if a host's groups share one ([`Input::PeerUp`], [`Input::PeerDown`]), idle groups send nothing and failed nodes are noticed at once |
-//! | randomness | a seed that differs between replicas, and between starts of one replica |
+//! | randomness | optional: a number drawn for each start and passed to [`Raft::with_life`]; [`Raft::new`] needs none |
 //!
 //! After every input the host performs the [`Output`], in this order:
 //!
@@ -40,7 +40,8 @@
 //! 2. Write `hard_state` and `entries`; entries may replace the log's tail.
 //! 3. When these and all earlier writes are durable, send `messages_after_durable` and report the last
 //!    entry with [`Input::Appended`]. These messages carry votes, terms and acknowledgements, which a
-//!    replica must not forget in a crash. Pass those addressed to this replica to [`Raft::step`].
+//!    replica must not forget in a crash. Pass those addressed to this replica to [`Raft::step`],
+//!    whatever their kind.
 //! 4. Apply `committed` entries, at any pace, and report progress with [`Input::Applied`].
 //! 5. Answer each of `reads` once its index is applied. `reads_failed` were not confirmed and may be
 //!    retried.
@@ -57,8 +58,9 @@
 //!
 //! A snapshot must be durable before [`Input::Compacted`] or [`Input::SnapshotInstalled`], and hard
 //! state no later than the entries of its term. After a crash, pass the disk's contents to
-//! [`Raft::new`] and restore the state machine from the snapshot. If the disk has lost data, set
-//! [`Stored::doubt`] at every start until `doubt_ended` is durable.
+//! [`Raft::new`] and restore the state machine from the snapshot. If the disk is blank or has lost data, set
+//! [`Stored::doubt`] at every start until `doubt_ended` is durable. A first start is no exception, since a replica
+//! cannot tell a new disk from a wiped one: begin with [`Stored::blank`]. Node IDs begin at 1.
 //!
 //! # Bytes and threads
 //! [`Message`], [`Entry`], [`HardState`] and [`SnapshotMeta`] have `encode` and `decode`. The host adds a length
@@ -70,7 +72,7 @@
 //!
 //! # Example
 //! Three replicas of a list of words, with everything around them in memory. A follower takes a
-//! command, another one answers a linearizable read, the leader is lost and comes back.
+//! command, another one answers a linearizable read, the leader is lost and comes back, and a disk is wiped.
 //!
 #![doc = concat!("```\n", include_str!("../../docs/examples/raft_group.rs"), "```")]
 //!
@@ -106,6 +108,7 @@ mod forwarding;
 mod io;
 mod joining;
 mod lease;
+mod life;
 mod liveness;
 mod log;
 mod lost_quorum;
@@ -154,7 +157,8 @@ use sunstar_base::{Index, NodeId, Term, WallTime};
 pub struct HardState {
     /// The latest term seen.
     pub term: Term,
-    /// Who got this replica's vote in that term.
+    /// Who got this replica's vote in that term. After a restart it may change within the term to an ID that is no
+    /// node's, by which [`Raft::new`] counts its starts: store all 64 bits, whatever they are.
     pub vote: Option<NodeId>,
 }
 
@@ -185,6 +189,18 @@ pub struct Stored {
     /// What else may have been here and is lost. Kept by the host over restarts, until
     /// `Output::doubt_ended`.
     pub doubt: Option<Doubt>,
+}
+
+impl Stored {
+    /// An empty disk, new or wiped, in [`Doubt::Blank`]. The group's founders pass its first configuration; a replica
+    /// that joins later passes an empty one. A new group elects its first leader once all its voters have met.
+    ///
+    /// The only voter of a first configuration has nobody to ask, and founds the group again. So once such a group has
+    /// other members, a wiped founder must start as one that joins.
+    pub fn blank(configuration: Configuration) -> Self {
+        let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
+        Self { snapshot, doubt: Some(Doubt::Blank), ..Self::default() }
+    }
 }
 
 /// What this replica is in its current term.

@@ -175,6 +175,22 @@ pub enum Bug {
     /// A blank replica takes any configuration that names its incarnation for a new beginning,
     /// though it may have voted by that name.
     NamedReplicaIsCertain,
+    /// A blank replica that is sent the log takes a configuration of the past for the group's first.
+    PastConfigurationIsAFirstStart,
+    /// A follower that lacks what it acknowledged does not begin to doubt, and is never repaired.
+    LossGoesUnnoticed,
+    /// A leader repeats at once a probe that such a follower has refused.
+    RefusedProbeIsRepeated,
+
+    // --- lives ---
+    /// A restarted follower asks its leader without a write: the next life uses the same numbers.
+    LifeNotRecorded,
+    /// Its request leaves before that write is durable.
+    RequestBeforeLifeIsRecorded,
+    /// A survey keeps the number that it had before a leader was heard, as at the first start.
+    SurveyKeepsItsNumber,
+    /// A forwarded command is done whatever the entry at the reported place holds.
+    AnyEntryIsTheSubmittedOne,
 
     // --- liveness ---
     /// The loss of a leader of a quiet group goes unnoticed (tikv#16429).
@@ -187,6 +203,8 @@ pub enum Bug {
     CopiesAreProposedAgain,
     /// Who waits for an answer that was lost waits for ever (openraft#1747).
     WaiterHangs,
+    /// A follower that waits for a commit hears of it only with the next heartbeat.
+    CommitWaitsForHeartbeat,
 }
 
 #[cfg(feature = "planted-bugs")]
@@ -256,10 +274,18 @@ impl Bug {
         Self::AnySurveyCounts,
         Self::BlankReplicaVotesAtOnce,
         Self::NamedReplicaIsCertain,
+        Self::PastConfigurationIsAFirstStart,
+        Self::LossGoesUnnoticed,
+        Self::RefusedProbeIsRepeated,
+        Self::LifeNotRecorded,
+        Self::RequestBeforeLifeIsRecorded,
+        Self::SurveyKeepsItsNumber,
+        Self::AnyEntryIsTheSubmittedOne,
         Self::QuietLeaderStays,
         Self::AnotherLifeLeads,
         Self::CopiesAreProposedAgain,
         Self::WaiterHangs,
+        Self::CommitWaitsForHeartbeat,
     ];
 }
 

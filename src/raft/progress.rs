@@ -48,6 +48,10 @@ pub(super) struct Progress {
     /// How far the follower has said that it knows the log to be committed. Zero again when it may
     /// have begun anew.
     pub(super) known_commit: Index,
+    /// The last entry that a caller on the follower waits for: of a proposal or a read that it forwarded. Never falls.
+    pub(super) awaited_commit: Index,
+    /// How far the messages sent so far let the follower commit. Zero again when they may have been lost or refused.
+    sent_commit: Index,
     /// How to send.
     pub(super) state: ProgressState,
     /// What is read from the disk for it.
@@ -130,6 +134,8 @@ impl Progress {
             in_doubt: false,
             next_index: last_index.next(),
             known_commit: Index::ZERO,
+            awaited_commit: Index::ZERO,
+            sent_commit: Index::ZERO,
             state: ProgressState::Probe { asked_at: None },
             fetch: Fetch::default(),
             heard_at: now,
@@ -213,6 +219,17 @@ impl Progress {
         self.next_index = last_index.next();
     }
 
+    /// Notes that a message left by which the follower can commit up to `index`.
+    pub(super) fn commit_sent(&mut self, index: Index) {
+        self.sent_commit = self.sent_commit.max(index);
+    }
+
+    /// Whether the follower waits for a commit, and an append that commits up to `index` would bring it nearer.
+    pub(super) fn awaits_news_of(&self, index: Index) -> bool {
+        self.sent_commit < self.awaited_commit.min(index)
+            && matches!(self.state, ProgressState::Replicate { .. })
+    }
+
     /// Notes that a heartbeat left.
     pub(super) fn heartbeat_sent(&mut self, now: Time) {
         self.sent_at = now;
@@ -278,13 +295,16 @@ impl Progress {
 
     /// Takes a refusal of the append after `rejected_index`, the follower having proposed to go on
     /// after `resume_after`. Returns whether it says anything new: refusals come late and twice.
+    ///
+    /// A refusal of what the follower has acknowledged is late, or the follower has lost its log. The same probe would
+    /// be refused again at once, without end; a heartbeat shows such a follower its loss (`doubt`).
     pub(super) fn reject(&mut self, rejected_index: Index, resume_after: Index) -> bool {
         let stale = match &self.state {
             ProgressState::Probe { .. } => self.next_index.previous() != rejected_index,
-            ProgressState::Replicate { .. } => rejected_index <= self.match_index,
+            ProgressState::Replicate { .. } => false,
             ProgressState::Snapshot { .. } => true,
         };
-        if stale {
+        if stale || rejected_index <= self.match_index {
             return false;
         }
         let next = rejected_index.min(resume_after.next()).max(self.match_index.next());
@@ -367,6 +387,7 @@ impl Progress {
     fn become_probe(&mut self, next_index: Index) {
         assert!(next_index > self.match_index, "probes {next_index}, has {}", self.match_index);
         self.next_index = next_index;
+        self.sent_commit = Index::ZERO;
         self.state = ProgressState::Probe { asked_at: None };
     }
 

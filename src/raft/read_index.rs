@@ -190,13 +190,14 @@ impl Raft {
             self.look_for_leader(now, output);
             return Err(ReadError::NoLeader);
         };
+        self.number_requests(now);
         let Role::Follower(follower) = &mut self.role else { return Err(ReadError::NoLeader) };
         self.read_requests += 1;
         let request = self.read_requests;
         let hangs = self.config.has(Bug::LostForwardedReadHangs);
         let deadline = if hangs { NEVER } else { now + self.config.election_timeout };
         follower.reads.push(request, context, deadline);
-        self.answer(leader, MessageBody::ReadIndex { request }, output);
+        self.ask_leader(leader, MessageBody::ReadIndex { request }, output);
         Ok(())
     }
 
@@ -214,8 +215,9 @@ impl Raft {
             self.begin_round(now, Origin::Follower(from, request), output);
         } else {
             let body = MessageBody::ReadIndexResponse { request, index: None };
-            self.answer(from, body, output);
+            return self.answer(from, body, output);
         }
+        self.note_awaited(from, self.log.commit_index(), output);
     }
 
     pub(super) fn handle_read_index_response(

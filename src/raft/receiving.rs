@@ -12,8 +12,16 @@ impl Raft {
     /// Takes a message in. Source: Raft, figure 2, "Rules for servers"; what differs with pre-vote
     /// and check-quorum is etcd's `Step`.
     pub(super) fn receive(&mut self, now: Time, message: Message, output: &mut Output) {
+        if let MessageBody::Survey { request } = message.body
+            && message.from == self.config.node
+        {
+            return self.handle_life_token(request, output);
+        }
         if !self.is_admissible(&message) {
             return;
+        }
+        if let Some(life) = &mut self.life {
+            life.hear(now, &message);
         }
         self.note_contact(now, message.from);
         self.wake(now);

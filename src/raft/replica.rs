@@ -5,15 +5,19 @@ use sunstar_base::{Index, NodeId, Term, Time, WallTime};
 
 use super::contacts::Contacts;
 use super::doubt::Doubting;
-use super::forwarding::Forwarding;
+use super::forwarding::{Forwarding, LIFE_SHIFT};
 use super::lease::Promise;
+use super::life::Life;
 use super::liveness::Liveness;
 use super::log::Log;
 use super::membership::Membership;
 use super::replication::Sender;
 use super::role::{Follower, Leader, Role};
 use super::waiters::Waiters;
-use super::{Entry, HardState, Input, Message, MessageBody, Output, RaftConfig, RoleKind, Stored};
+use super::{
+    Configuration, Doubt, Entry, HardState, Input, Message, MessageBody, Output, RaftConfig,
+    RoleKind, Stored,
+};
 
 /// One replica of one Raft group. See the module's documentation for how to drive it.
 #[derive(Debug)]
@@ -39,6 +43,8 @@ pub struct Raft {
     /// What this replica may have forgotten, and how far it is in finding out; `None` if nothing.
     /// While there is, it is a follower that does not vote. Ended by `reconsider_doubt` only.
     pub(super) doubting: Option<Doubting>,
+    /// How this life's requests differ from earlier ones'; `None` where the host has drawn a number for that.
+    pub(super) life: Option<Life>,
     /// The number of the last read sent to a leader; outlives roles, so that a late answer never
     /// fits a new question.
     pub(super) read_requests: u64,
@@ -55,25 +61,42 @@ pub struct Raft {
 impl Raft {
     /// Starts a replica from what its disk holds. Everything in `stored` is durable.
     ///
-    /// `config.seed` should differ between starts, or a read's answer that was on its way when the
-    /// process died could fit a question of its successor.
+    /// The seed and `now` may be the same at every start. To tell this start's requests from those of earlier ones, a
+    /// follower that restarts within a term writes its hard state once, before it first asks its leader anything.
+    ///
+    /// A disk that lost its hard state ([`Doubt::Votes`], [`Doubt::Blank`]) cannot count starts. If a message from before
+    /// the loss may still arrive, start with another seed or another `now` than before it, or use [`Raft::with_life`].
     ///
     /// # Panics
-    /// If the stored entries do not follow the snapshot and each other: recovery checks them.
+    /// If this node or a member is node 0. If the stored entries do not follow the snapshot and each other: recovery
+    /// checks them.
     pub fn new(now: Time, config: RaftConfig, stored: Stored) -> Self {
-        let life = config.seed;
-        Self::with_life(now, config, stored, life)
+        let (seed, doubt) = (config.seed, stored.doubt);
+        let mut raft = Self::recover(now, config, stored, seed);
+        raft.life = Some(Life::new(now, &raft));
+        raft.start(now, doubt)
     }
 
     /// Starts a replica as [`Raft::new`] does, for a host that has a source of randomness.
     ///
     /// `life` must be drawn at random for each start of each replica. It tells this start's requests from those of
-    /// earlier ones, and takes the place of `config.seed`.
+    /// earlier ones, also after a lost disk and without a write, and takes the place of `config.seed`.
     ///
     /// # Panics
     /// As [`Raft::new`].
     pub fn with_life(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Self {
-        let random = fastrand::Rng::with_seed(life);
+        let doubt = stored.doubt;
+        Self::recover(now, config, stored, life).start(now, doubt)
+    }
+
+    fn recover(now: Time, config: RaftConfig, stored: Stored, seed: u64) -> Self {
+        let Configuration { voters, outgoing, learners, .. } = &stored.snapshot.configuration;
+        let has_zero = [voters, outgoing, learners].iter().any(|list| list.contains(&NodeId(0)));
+        assert!(
+            !has_zero && config.node.0 > 0,
+            "0 is not a valid node ID: number the nodes from 1"
+        );
+        let random = fastrand::Rng::with_seed(seed);
         let mut membership =
             Membership::new(stored.snapshot.index, stored.snapshot.configuration.clone());
         stored.entries.iter().for_each(|entry| membership.append(entry));
@@ -95,6 +118,7 @@ impl Raft {
             promise,
             contacts: Contacts::default(),
             doubting: None,
+            life: None,
             read_requests: 0,
             waiters: Waiters::default(),
             forwarding: Forwarding::new(0, hard_state.term),
@@ -103,11 +127,17 @@ impl Raft {
         };
         raft.wait_for_leader(now);
         // The upper half stays free: the counter never overflows.
-        raft.read_requests = u64::from(raft.random.u32(..)) << 31;
-        raft.forwarding = Forwarding::new(raft.read_requests, hard_state.term);
-        raft.doubting = stored.doubt.map(|doubt| Doubting::new(now, doubt, raft.random.u64(1..)));
-        raft.plant_at_start(now);
+        raft.read_requests = u64::from(raft.random.u32(..)) << LIFE_SHIFT;
+        raft.forwarding.number_from(raft.read_requests);
         raft
+    }
+
+    fn start(mut self, now: Time, doubt: Option<Doubt>) -> Self {
+        if let Some(doubt) = doubt {
+            self.begin_doubt(now, doubt);
+        }
+        self.plant_at_start(now);
+        self
     }
 
     /// Takes one input in. The only way in besides `propose` and `read`. Appends to `output`,

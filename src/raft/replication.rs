@@ -1,8 +1,9 @@
 //! The leader's side of replication: proposing, sending, counting what came back.
 //!
 //! The leader sends an entry while its own disk still writes it; its own copy counts, like any
-//! follower's, once it is durable (thesis, section 10.2.1). Commitment is not announced by a
-//! message of its own: the next append or heartbeat carries it, unless followers count, too (`counting`).
+//! follower's, once it is durable (thesis, section 10.2.1). The next append or heartbeat carries the
+//! commit index. Only a follower that waits for it, having forwarded a proposal or a read, is told by a message of its
+//! own; where followers count too (`counting`), none needs that.
 //!
 //! Source: Raft, sections 5.3 and 5.4.2.
 
@@ -100,6 +101,7 @@ impl Raft {
     /// no completion can speak of one since replaced (A→B→A). A follower's acknowledgements travel in
     /// `messages_after_durable`; here it counts for itself, if followers do.
     pub(super) fn appended(&mut self, now: Time, term: Term, index: Index, output: &mut Output) {
+        self.note_durable_term(term, output);
         let last = self.log.last_index();
         if term != self.hard_state.term && !self.config.has(Bug::CompletionOfAnyTerm) {
             return;
@@ -137,6 +139,21 @@ impl Raft {
             self.commit_to(index, output);
             self.confirm_reads(output);
             self.continue_reconfiguration(now, before, output);
+            if let Some((leader, sender)) = self.as_leader() {
+                leader.peers.iter_mut().for_each(|peer| sender.announce_if_awaited(peer, output));
+            }
+        }
+    }
+
+    /// A caller on `follower` waits until that replica knows `index` to be committed.
+    pub(super) fn note_awaited(&mut self, follower: NodeId, index: Index, output: &mut Output) {
+        if self.config.counts_everywhere || self.config.has(Bug::CommitWaitsForHeartbeat) {
+            return;
+        }
+        let Some((leader, sender)) = self.as_leader() else { return };
+        if let Some(peer) = leader.peer_mut(follower) {
+            peer.awaited_commit = peer.awaited_commit.max(index);
+            sender.announce_if_awaited(peer, output);
         }
     }
 
@@ -169,6 +186,12 @@ impl Raft {
             self.advance_transfer(from, output);
         }
         self.promote_if_caught_up(now, output);
+        // A probe's answer may have come after the commit.
+        if let Some((leader, sender)) = self.as_leader()
+            && let Some(peer) = leader.peer_mut(from)
+        {
+            sender.announce_if_awaited(peer, output);
+        }
     }
 
     pub(super) fn handle_append_reject(
@@ -194,6 +217,8 @@ impl Raft {
             output.snapshots.push(SnapshotRequest { to: from });
         } else if peer.reject(rejected_index, resume_after) {
             sender.send_appends(peer, now, output);
+        } else if sender.config.has(Bug::RefusedProbeIsRepeated) && peer.is_probing() {
+            sender.announce_commit(peer, output);
         }
     }
 
@@ -302,8 +327,18 @@ impl Sender<'_> {
         let bytes = self.log.read(peer.next_index, bytes_max, entries_max, &mut entries);
         let last_index = previous_index.plus(entries.len() as u64);
         peer.append_sent(now, last_index, bytes);
+        peer.commit_sent(self.log.commit_index().min(last_index));
         let append = self.append(previous_index, previous_term, entries);
         output.messages.push(self.message(peer.node, append));
+    }
+
+    /// Tells a follower that waits for a commit how far the entries sent to it are committed, if that is news.
+    fn announce_if_awaited(&self, peer: &mut Progress, output: &mut Output) {
+        let index = self.log.commit_index().min(peer.next_index.previous());
+        if peer.awaits_news_of(index) && index >= self.log.base_index() {
+            peer.commit_sent(index);
+            self.announce_commit(peer, output);
+        }
     }
 
     /// Asks what became of the appends on their way: the answer to an empty one tells. While a
@@ -356,6 +391,9 @@ impl Sender<'_> {
         let unproven = self.config.has(Bug::HeartbeatCommitsUnproven);
         let proven = if unproven { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(proven);
+        if !peer.in_doubt {
+            peer.commit_sent(commit_index);
+        }
         let body = MessageBody::Heartbeat { commit_index, round };
         output.messages.push(self.message(peer.node, body));
     }

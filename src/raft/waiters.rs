@@ -15,7 +15,8 @@
 //!   The first entry of the next leader decides so over everything its predecessor left behind.
 //! - That this replica removes the entry from its log decides nothing: another may have it still,
 //!   be elected, and bring it back.
-//! - *Unknown* when a snapshot jumped over the index, when this replica has been removed from the
+//! - *Unknown* when a snapshot jumped over the index, when the entry is not shown to be the forwarded
+//!   command (`life`), when this replica has been removed from the
 //!   group and will hear no more, or when it has not heard from a leader for `PATIENCE` election
 //!   timeouts. No waiter hangs: a leader that reaches no quorum steps down (with check-quorum;
 //!   without it, its waiters wait with it), and from then on the same patience counts.
@@ -25,8 +26,10 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::checksum::crc32c;
 use sunstar_base::{Index, Micros, Term, Time};
 
+use super::log::Log;
 use super::planted::Bug;
 use super::role::Role;
 use super::{Output, Raft, Refusal, SnapshotMeta};
@@ -62,6 +65,8 @@ pub(super) struct Waiter {
     /// As given to `submit`.
     pub(super) context: u64,
     pub(super) wait_for: WaitFor,
+    /// Of a forwarded command whose answer may be one to an earlier life (`life`): the payload's CRC32C.
+    pub(super) checksum: Option<u32>,
 }
 
 /// A waiter whose entry has a place.
@@ -112,7 +117,8 @@ impl Raft {
         let refusal = Refusal::NotLeader { leader: self.leader() };
         let index = self.log.commit_index();
         let term = self.log.term_at(index).expect("what is committed last is at the base or after");
-        self.waiters.settle((term, index), |index| self.log.term_at(index), refusal, output);
+        let (term_at, checksum_at) = (|index| self.log.term_at(index), checksums(&self.log));
+        self.waiters.settle((term, index), term_at, checksum_at, refusal, output);
         self.waiters.applied(self.log.applied_index(), output);
     }
 
@@ -131,7 +137,7 @@ impl Raft {
             index if agrees => self.log.term_at(index),
             _ => None,
         };
-        self.waiters.settle(place, term_at, refusal, output);
+        self.waiters.settle(place, term_at, checksums(&self.log), refusal, output);
         self.waiters.applied(snapshot.index, output);
     }
 
@@ -210,14 +216,20 @@ impl Waiters {
         &mut self,
         (commit_term, commit_index): (Term, Index),
         term_at: impl Fn(Index) -> Option<Term>,
+        checksum_at: impl Fn(Index) -> Option<u32>,
         refusal: Refusal,
         output: &mut Output,
     ) {
         while let Some(placed) = self.undecided.pop_front_if(|p| p.index <= commit_index) {
+            let is_own = |checksum| checksum_at(placed.index) == Some(checksum);
             match term_at(placed.index) {
-                Some(term) if term == placed.term => self.decided(placed, output),
-                Some(_) => placed.tell(Outcome::Rejected(refusal), output),
-                None => placed.tell(Outcome::Unknown, output),
+                Some(term) if term != placed.term => {
+                    placed.tell(Outcome::Rejected(refusal), output);
+                }
+                Some(_) if placed.waiter.checksum.is_none_or(is_own) => {
+                    self.decided(placed, output);
+                }
+                _ => placed.tell(Outcome::Unknown, output),
             }
         }
         // Terms never fall along a log: what comes after `place` is of no earlier term.
@@ -267,9 +279,18 @@ impl Placed {
 }
 
 impl Waiter {
+    pub(super) fn new(context: u64, wait_for: WaitFor) -> Self {
+        Self { context, wait_for, checksum: None }
+    }
+
     pub(super) fn tell(self, outcome: Outcome, output: &mut Output) {
         output.outcomes.push((self.context, outcome));
     }
+}
+
+/// The checksum of the payload at an index, if that entry is in memory.
+fn checksums(log: &Log) -> impl Fn(Index) -> Option<u32> {
+    |index| log.entry(index).map(|entry| crc32c(&entry.payload))
 }
 
 /// Mostly at the end: entries come in order, answers about forwarded ones nearly so.

@@ -32,6 +32,8 @@ pub(crate) struct Laws {
     pub(crate) committed: BTreeMap<Index, Entry>,
     /// Reads under way, by node and context: what they must at least see.
     reads: BTreeMap<(NodeId, u64), Index>,
+    /// The numbers of all requests that left a node, and whether each was a proposal.
+    requests: BTreeSet<(NodeId, bool, u64)>,
     /// What was submitted.
     pub(crate) submissions: Submissions,
     /// The committed configurations by their place, the first one at 0.
@@ -85,6 +87,8 @@ impl Laws {
     /// A node lost its disk: what comes back under its name has given no vote.
     pub(crate) fn wiped(&mut self, node: NodeId) {
         self.votes.retain(|key, _| key.1 != node);
+        // With no count of its lives, a plain host's replica may repeat numbers.
+        self.requests.retain(|request| request.0 != node);
     }
 
     /// A node's disk is blank under the same name. Its vote for itself was counted only by the life that gave it, so where
@@ -114,6 +118,9 @@ impl Laws {
         if raft.role() == RoleKind::Leader {
             self.check_leader(id, raft);
             self.check_changes(id, raft, &output.entries);
+        }
+        if output.messages_after_durable.iter().any(is_life_token) {
+            self.tally.count("requests held for the disk");
         }
         if output.doubt_ended {
             self.tally.count("doubts that ended");
@@ -161,12 +168,20 @@ impl Laws {
                     self.tally.count("successors that stood");
                 }
             }
+            MessageBody::Propose { request, .. } => self.check_number(node, true, request),
+            MessageBody::ReadIndex { request } => self.check_number(node, false, request),
             MessageBody::AppendReject { .. } => {
                 let term = node.disk.term();
                 assert!(term >= message.term, "{id}: term {} is not durable", message.term);
             }
             _ => {}
         }
+    }
+
+    /// No two proposals of a node have one number, nor two reads, in whichever lives.
+    fn check_number(&mut self, node: &Node, is_proposal: bool, request: u64) {
+        let is_new = self.requests.insert((node.id, is_proposal, request));
+        assert!(is_new, "{} uses the number {request} again", node.id);
     }
 
     /// What is newly committed is on a quorum's disks: of the configuration in force, or of the one
@@ -312,6 +327,10 @@ impl Laws {
             assert_eq!(raft.term_at(index), Some(entry.term), "{id} leads without {index}");
         }
     }
+}
+
+fn is_life_token(message: &Message) -> bool {
+    message.from == message.to && matches!(message.body, MessageBody::Survey { .. })
 }
 
 fn is_quorum(configuration: &Configuration, nodes: &[NodeId]) -> bool {

@@ -5,6 +5,7 @@
 //! - `storms`: randomised clusters with drops, reordering, crashes, cuts and changing members, each
 //!   with a climate of its own, checked after every step and for progress afterwards.
 //!   `SUNSTAR_RAFT_SEEDS=from..to cargo test --test raft storm` runs others than usual.
+//! - `defaults`: hosts that keep `RaftConfig::new` and start with the same seed and time in every life.
 //! - `paper`: what the Raft paper says, sentence by sentence.
 //! - `matrix`: scenarios of replication, each with and without drops, pre-vote, a shared failure
 //!   detector, and disks and state machines that take their time.
@@ -12,6 +13,7 @@
 
 mod calm;
 mod climate;
+mod defaults;
 mod dependencies;
 mod disk;
 mod group;

@@ -10,6 +10,7 @@ use sunstar_raft::{
 };
 
 /// One node of a `World`.
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) config: RaftConfig,
@@ -37,6 +38,10 @@ pub(crate) struct Node {
     pub(crate) clock_rate: u64,
     /// Lives so far: seeds the next one.
     pub(crate) lives: u64,
+    /// Whether the host has no randomness: it calls `Raft::new` with one seed, and its clock begins at 0 at every start.
+    pub(crate) plain: bool,
+    /// When, by the world's clock, this node's showed 0.
+    clock_origin: Time,
 }
 
 impl Node {
@@ -57,28 +62,35 @@ impl Node {
             reads: Vec::new(),
             clock_rate: 1_000,
             lives: 0,
+            plain: false,
+            clock_origin: Time(0),
         }
     }
 
     /// What this node's clock shows.
     pub(crate) fn clock(&self, now: Time) -> Time {
-        Time(now.0 / 1_000 * self.clock_rate)
+        Time((now.0 - self.clock_origin.0) / 1_000 * self.clock_rate)
     }
 
     /// When, by the world's clock, this node wants a tick.
     pub(crate) fn wakes_at(&self) -> Option<Time> {
         let deadline = self.raft.as_ref()?.deadline();
         let wait = deadline.0.checked_add(self.clock_rate - 1)?;
-        Some(Time(wait / self.clock_rate * 1_000))
+        Some(Time((wait / self.clock_rate * 1_000).checked_add(self.clock_origin.0)?))
     }
 
     /// Starts from what the disk holds.
     pub(crate) fn start(&mut self, now: Time) {
         self.lives += 1;
         self.applied = self.disk.snapshot.clone();
-        let config =
-            RaftConfig { seed: self.config.seed ^ (self.lives << 20), ..self.config.clone() };
-        self.raft = Some(Raft::new(self.clock(now), config, self.disk.recover()));
+        let (config, stored) = (self.config.clone(), self.disk.recover());
+        self.raft = Some(if self.plain {
+            self.clock_origin = now;
+            Raft::new(self.clock(now), config, stored)
+        } else {
+            let life = config.seed ^ (self.lives << 20);
+            Raft::with_life(self.clock(now), config, stored, life)
+        });
     }
 
     /// Stops at once. Of the writes under way the first `survivors` reached the disk, though

@@ -59,7 +59,7 @@ fn refusal(refusal: Refusal) -> String {
 pub(crate) fn write(write: &Write) -> String {
     let mut parts = Vec::new();
     if let Some(hard_state) = write.hard_state {
-        let vote = hard_state.vote.map_or("nobody".to_owned(), |vote| vote.to_string());
+        let vote = hard_state.vote.map_or("nobody".to_owned(), vote);
         parts.push(format!("t{} vote {vote}", hard_state.term));
     }
     if write.doubt_ended {
@@ -72,6 +72,14 @@ pub(crate) fn write(write: &Write) -> String {
         parts.push(entries(&write.entries));
     }
     parts.join(", ")
+}
+
+/// A node; or `mark 1`, `mark 2`… for the IDs by which a replica counts its lives.
+fn vote(vote: NodeId) -> String {
+    match 0x4C49_4646_0000_0000_u64.checked_sub(vote.0) {
+        Some(count @ 1..1_000) => format!("mark {count}"),
+        _ => vote.to_string(),
+    }
 }
 
 pub(crate) fn range(first: &Entry, last: &Entry) -> String {

@@ -3,6 +3,7 @@
 //! | command | does |
 //! |---|---|
 //! | `nodes 3 [learners=n4] [spare=n5] [option=value…]` | started nodes n1…; options for all |
+//! | `nodes 3 host=plain disks=blank` | hosts that start with the same seed and time in every life; disks that begin in doubt |
 //! | `lead n1` | stand for election, settle, and show only the outcome |
 //! | `campaign n1` | stand for election |
 //! | `propose n1 x y` | one command per word |
@@ -24,6 +25,7 @@
 //! | `cut n1->n2`, `cut n1`, `heal` | links fail, one way or all of a node's, and return |
 //! | `crash n1 [survivors=0]`, `restart n1` | writes under way are lost but the first few |
 //! | `forget n1 entries 5`, `forget n1 votes [5]`, `forget n1 all` | a stopped node's disk loses entries from there on, its term and vote too, or everything, and it shows |
+//! | `forget n1 all unnoticed` | the same, but its host starts it without doubt |
 //! | `compact n1 [trailing=0]` | take a snapshot, forget what it covers |
 //! | `evict n1 [keep=0]` | applied entries but the last few leave memory, and stay on the disk |
 //! | `entries n1->n2 [count=9]` | the entries wanted for n2 are read from n1's disk; none: they are gone |
@@ -153,10 +155,13 @@ fn create(words: &[&str], settings: &dyn Fn(&mut RaftConfig)) -> World {
     let count: u64 = words[0].parse().expect("nodes <count>");
     let mut configuration = Configuration::new((1..=count).map(NodeId));
     let (mut options, mut spares) = (Vec::new(), Vec::new());
+    let (mut plain, mut blank) = (false, false);
     for word in &words[1..] {
         match word.split_once('=').expect("option=value") {
             ("learners", ids) => configuration.learners = nodes(ids),
             ("spare", ids) => spares = nodes(ids),
+            ("host", "plain") => plain = true,
+            ("disks", "blank") => blank = true,
             option => options.push(option),
         }
     }
@@ -170,6 +175,8 @@ fn create(words: &[&str], settings: &dyn Fn(&mut RaftConfig)) -> World {
             set_option(&mut world.nodes[at].config, name, value);
         }
         settings(&mut world.nodes[at].config);
+        world.nodes[at].plain = plain;
+        world.nodes[at].disk.doubt = blank.then_some(Doubt::Blank);
         world.start(at);
     }
     world
@@ -487,9 +494,11 @@ impl Scene<'_> {
             "all" => Doubt::Blank,
             other => panic!("cannot forget {other}"),
         };
-        let from = words.get(2).map_or(u64::MAX, |index| index.parse().expect("an index"));
+        let from = words.get(2).filter(|word| **word != "unnoticed");
+        let from = from.map_or(u64::MAX, |index| index.parse().expect("an index"));
         let at = self.at(words[0]);
         self.world.nodes[at].forget(doubt, Index(from));
+        self.world.nodes[at].disk.doubt.take_if(|_| words.contains(&"unnoticed"));
     }
 
     fn status(&mut self) {

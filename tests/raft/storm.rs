@@ -2,7 +2,7 @@
 //! group must work too (`calm`). What must hold is checked after every step (`laws`).
 
 use sunstar_base::{Index, Micros, NodeId};
-use sunstar_raft::{Configuration, Doubt, Input, Message, RoleKind, WaitFor};
+use sunstar_raft::{Configuration, Doubt, Input, Message, RaftConfig, RoleKind, WaitFor};
 
 use crate::climate::{self, Climate, Event};
 use crate::node::Node;
@@ -29,6 +29,25 @@ impl Storm {
         let mut world = climate::group(&mut random);
         climate::settings(&mut random, &mut world, seed);
         Self { world, random, climate, late: Vec::new(), next_context: 0, proposals: 0 }
+    }
+
+    /// A storm whose hosts have no randomness (`Node::plain`), and whose settings are drawn as ever. They keep
+    /// their seeds over a lost disk too, although `Raft::new` cannot then rule out an exact repeat of an earlier life.
+    pub(crate) fn of_plain_hosts(seed: u64) -> Self {
+        let mut storm = Self::new(seed);
+        storm.world.nodes.iter_mut().for_each(|node| node.plain = true);
+        storm
+    }
+
+    /// A storm whose hosts keep `RaftConfig::new`, and do only what the manual requires.
+    pub(crate) fn with_defaults(seed: u64) -> Self {
+        let mut storm = Self::of_plain_hosts(seed);
+        for node in &mut storm.world.nodes {
+            node.config = RaftConfig::new(node.config.group, node.id);
+        }
+        storm.world.reports_links = false;
+        storm.climate.begins_blank = true;
+        storm
     }
 
     /// Starts the nodes and runs the storm, and the calm after it.
@@ -246,8 +265,10 @@ impl Storm {
             ends == (a, b) || ends == (b, a)
         };
         self.world.in_flight.retain(|message| !between(message));
-        self.world.step(at, Input::PeerReset { peer: b });
-        self.world.step(other, Input::PeerReset { peer: a });
+        if self.world.reports_links {
+            self.world.step(at, Input::PeerReset { peer: b });
+            self.world.step(other, Input::PeerReset { peer: a });
+        }
         self.count("links reset");
     }
 

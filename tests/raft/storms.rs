@@ -62,6 +62,21 @@ const MUST_HAPPEN: &[&str] = &[
     "quiet leaders restarted",
 ];
 
+/// What must happen in the storms of hosts that start with the same seed and time in every life.
+const MUST_HAPPEN_TO_PLAIN_HOSTS: &[&str] = &[
+    "first starts",
+    "restarts",
+    "requests held for the disk",
+    "messages doubled",
+    "messages late",
+    "submissions done",
+    "submissions rejected",
+    "reads confirmed",
+    "disks that forgot entries",
+    "disks that forgot everything",
+    "doubts that ended",
+];
+
 /// What each once found:
 /// - 8323: a leader whose transfer failed went on with a joint configuration before it had committed an entry.
 /// - 17982990391864: the first candidate lost its disk before anybody heard of it, and its own vote counted against it.
@@ -78,10 +93,24 @@ fn what_once_broke_a_law_does_so_no_more() {
 
 #[test]
 fn storms_break_no_law_and_pass() {
+    weather_all(Storm::new, MUST_HAPPEN);
+}
+
+#[test]
+fn storms_of_hosts_without_randomness_break_no_law_and_pass() {
+    weather_all(Storm::of_plain_hosts, MUST_HAPPEN_TO_PLAIN_HOSTS);
+}
+
+#[test]
+fn storms_with_the_default_settings_break_no_law_and_pass() {
+    weather_all(Storm::with_defaults, MUST_HAPPEN_TO_PLAIN_HOSTS);
+}
+
+fn weather_all(storm: fn(u64) -> Storm, must_happen: &[&str]) {
     let (mut tally, seeds) = (Tally::default(), seeds());
     let count = seeds.end - seeds.start;
     for seed in seeds {
-        let mut storm = Storm::new(seed);
+        let mut storm = storm(seed);
         storm.world.trace = (count == 1).then(Vec::new);
         let passed = panic::catch_unwind(AssertUnwindSafe(|| storm.weather()));
         passed.unwrap_or_else(|error| raise_alarm(seed, &storm, error));
@@ -89,7 +118,7 @@ fn storms_break_no_law_and_pass() {
     }
     println!("{count} storms\n{tally}");
     if count >= 100 {
-        let missing: Vec<_> = MUST_HAPPEN.iter().filter(|what| tally.get(what) == 0).collect();
+        let missing: Vec<_> = must_happen.iter().filter(|what| tally.get(what) == 0).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
     }
 }

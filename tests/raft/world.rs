@@ -31,6 +31,8 @@ pub(crate) struct World {
     pub(crate) laws: Laws,
     /// What happened since it was last taken, for scripts; `None` where nobody reads it.
     pub(crate) trace: Option<Vec<String>>,
+    /// Whether hosts tell their replicas of links and peers that fail, which is optional.
+    pub(crate) reports_links: bool,
     /// Whether a node's entries are being applied further up the stack.
     applying: bool,
 }
@@ -58,6 +60,7 @@ impl World {
             entries_wanted: Vec::new(),
             laws: Laws::new(configuration),
             trace: None,
+            reports_links: true,
             applying: false,
         }
     }
@@ -397,7 +400,9 @@ impl World {
     pub(crate) fn detect(&mut self, at: usize, other: usize, up: bool) {
         let (peer, incarnation) = (self.nodes[other].id, self.nodes[other].lives);
         let input = if up { Input::PeerUp { peer, incarnation } } else { Input::PeerDown { peer } };
-        self.step(at, input);
+        if self.reports_links {
+            self.step(at, input);
+        }
     }
 
     /// Every failure detector tells the truth about everybody.

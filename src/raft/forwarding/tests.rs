@@ -51,7 +51,7 @@ fn what_is_remembered_is_bounded_and_the_oldest_goes_first() {
 #[test]
 fn each_answer_fits_one_question_of_its_leader() {
     let mut forwarding = Forwarding::new(10, Term(0));
-    let waiter = |context| Waiter { context, wait_for: WaitFor::Committed };
+    let waiter = |context| Waiter::new(context, WaitFor::Committed);
     let first = forwarding.begin(NodeId(2), waiter(1), Time(5));
     let second = forwarding.begin(NodeId(3), waiter(2), Time(6));
     assert_eq!(forwarding.deadline(), Time(5));

@@ -1,7 +1,6 @@
 use sunstar_base::{Bytes, GroupId, WallTime};
 
 use super::*;
-use crate::Configuration;
 
 /// Three replicas, instant links and disks.
 struct Trio {

@@ -8,7 +8,7 @@ const REFUSAL: Refusal = Refusal::NotLeader { leader: Some(NodeId(2)) };
 fn waiters(wait_for: WaitFor, places: &[(u64, u64)]) -> Waiters {
     let mut waiters = Waiters::default();
     for &(term, index) in places {
-        let waiter = Waiter { context: index, wait_for };
+        let waiter = Waiter::new(index, wait_for);
         waiters.push(Placed { term: Term(term), index: Index(index), waiter }, Time(9));
     }
     waiters
@@ -22,7 +22,7 @@ fn settle(waiters: &mut Waiters, terms: &[u64]) -> Vec<(u64, Outcome)> {
         (term > 0).then_some(Term(term))
     };
     let (last, index) = (terms[terms.len() - 1], terms.len() as u64 - 1);
-    waiters.settle((Term(last), Index(index)), term_at, REFUSAL, &mut output);
+    waiters.settle((Term(last), Index(index)), term_at, |_| None, REFUSAL, &mut output);
     output.outcomes
 }
 
@@ -53,7 +53,7 @@ fn a_later_term_before_an_entry_rules_it_out() {
 fn one_that_comes_late_is_settled_all_the_same() {
     let mut waiters = waiters(WaitFor::Committed, &[(4, 9)]);
     assert_eq!(settle(&mut waiters, &[0, 4]), []);
-    let waiter = Waiter { context: 7, wait_for: WaitFor::Committed };
+    let waiter = Waiter::new(7, WaitFor::Committed);
     waiters.push(Placed { term: Term(3), index: Index(7), waiter }, Time(9));
     assert_eq!(settle(&mut waiters, &[0, 4]), [(7, Outcome::Rejected(REFUSAL))]);
 }
@@ -81,7 +81,7 @@ fn applying_completes_by_itself_and_is_certain_once_committed() {
 fn patience_counts_from_the_first_and_is_put_off_by_leaders() {
     let mut waiters = waiters(WaitFor::Committed, &[]);
     assert_eq!(waiters.deadline(), Time(u64::MAX));
-    let waiter = Waiter { context: 1, wait_for: WaitFor::Committed };
+    let waiter = Waiter::new(1, WaitFor::Committed);
     waiters.push(Placed { term: Term(1), index: Index(1), waiter }, Time(9));
     waiters.push(Placed { term: Term(1), index: Index(2), waiter }, Time(11));
     assert_eq!(waiters.deadline(), Time(9));
