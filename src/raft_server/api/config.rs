@@ -1,0 +1,146 @@
+//! The settings of a host and of a group.
+
+use std::time::Duration;
+
+use sunstar_base::{GroupId, NodeId};
+use sunstar_raft::Lease;
+
+use super::error::ConfigError;
+use super::members::{Address, Members, check_member};
+
+/// The largest command, in bytes.
+pub const COMMAND_BYTES_MAX: usize = 8 << 20;
+
+/// The most lanes of one group.
+pub(crate) const LANES_MAX: u16 = 64;
+
+/// The settings of a host. The defaults suit machines in one region.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct HostConfig {
+    /// The host's ID in all its groups: not 0, and unique among the hosts that share a group with it.
+    pub node: NodeId,
+    /// Where the other hosts reach this one.
+    pub address: Address,
+    /// How long a silent host counts as alive: one second. Give all hosts the same.
+    pub election_timeout: Duration,
+    /// How often a leader with work makes itself heard: 100 ms. At most a fifth of the election timeout.
+    pub heartbeat_interval: Duration,
+    /// How long a call waits for a leader and a majority: ten seconds.
+    pub request_timeout: Duration,
+    /// Lets leaders answer reads without asking a majority, which trusts the rates of the clocks. Off by default.
+    pub lease: Option<Lease>,
+    /// Bytes of log after which snapshots are taken, shared evenly by the host's groups: 64 MiB. A group also waits
+    /// until its log is as large as its last snapshot.
+    pub log_bytes: u64,
+    /// Bytes of unanswered calls of one group, past which it rejects further ones: 64 MiB.
+    pub pending_bytes_max: usize,
+}
+
+impl HostConfig {
+    /// The default settings for a host with this ID and address.
+    pub fn new(node: NodeId, address: impl Into<Address>) -> Self {
+        Self {
+            node,
+            address: address.into(),
+            election_timeout: Duration::from_secs(1),
+            heartbeat_interval: Duration::from_millis(100),
+            request_timeout: Duration::from_secs(10),
+            lease: None,
+            log_bytes: 64 << 20,
+            pending_bytes_max: 64 << 20,
+        }
+    }
+
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        const HOUR: Duration = Duration::from_hours(1);
+        const MILLISECOND: Duration = Duration::from_millis(1);
+        let require = |holds: bool, setting, rule| {
+            if holds { Ok(()) } else { Err(ConfigError::Setting { setting, rule }) }
+        };
+        check_member(self.node, &self.address)?;
+        require(self.election_timeout <= HOUR, "election_timeout", "at most an hour")?;
+        require(
+            (MILLISECOND..=self.election_timeout / 5).contains(&self.heartbeat_interval),
+            "heartbeat_interval",
+            "between 1 ms and a fifth of election_timeout",
+        )?;
+        require(self.request_timeout >= MILLISECOND, "request_timeout", "at least 1 ms")?;
+        let drift = self.lease.map_or(0, |lease| lease.drift_percent);
+        require(drift <= 100, "lease.drift_percent", "at most 100")
+    }
+}
+
+/// Which group a server belongs to, and how it finds the group if its storage is empty.
+///
+/// A server that has stored the group reads the members from there. So a program may pass the same `GroupConfig` at
+/// every start, also after the members have changed.
+#[derive(Clone, Debug)]
+pub struct GroupConfig {
+    pub(crate) group: GroupId,
+    pub(crate) origin: Origin,
+}
+
+/// How a server with empty storage comes to be a member.
+#[derive(Clone, Debug)]
+pub(crate) enum Origin {
+    /// It founds the group with the others, unless one of them knows the group already.
+    Found(Founding),
+    /// It asks these hosts to be added, and never founds.
+    Join(Vec<Address>),
+}
+
+/// What the founders of a group must agree on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Founding {
+    pub(crate) members: Members,
+    pub(crate) lanes: u16,
+}
+
+impl GroupConfig {
+    /// A group with one leader, which begins with these members. Pass the same members on each of them.
+    ///
+    /// The group is founded once all its voters have met, because an empty storage may be a lost one. If another
+    /// member knows the group already, this server gets its copy from there.
+    pub fn new(group: GroupId, members: Members) -> Self {
+        Self::with_lanes(group, members, 1)
+    }
+
+    /// As [`new`](Self::new), but with `lanes` logs, which have a leader each and are merged into one order. The number
+    /// cannot be changed later.
+    pub fn with_lanes(group: GroupId, members: Members, lanes: u16) -> Self {
+        Self { group, origin: Origin::Found(Founding { members, lanes }) }
+    }
+
+    /// A server for a group that exists. One contact that is a member is enough.
+    ///
+    /// If the group does not list this host yet, the contact adds it as a learner. Without contacts, the server waits
+    /// until the group calls it. It never founds a group.
+    pub fn join<A: Into<Address>>(group: GroupId, contacts: impl IntoIterator<Item = A>) -> Self {
+        Self { group, origin: Origin::Join(contacts.into_iter().map(Into::into).collect()) }
+    }
+
+    /// The group's ID.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        if self.group >= GroupId::END {
+            return Err(ConfigError::GroupId { id: self.group.0, end: GroupId::END.0 });
+        }
+        match &self.origin {
+            Origin::Found(founding) => founding.check(),
+            Origin::Join(contacts) => contacts.iter().try_for_each(Address::check),
+        }
+    }
+}
+
+impl Founding {
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        if !(1..=LANES_MAX).contains(&self.lanes) {
+            return Err(ConfigError::Lanes { lanes: self.lanes, max: LANES_MAX });
+        }
+        self.members.check()
+    }
+}

@@ -1,0 +1,227 @@
+//! Why a call failed, and whether it may have happened all the same.
+
+use sunstar_base::{GroupId, NodeId};
+
+use super::members::{Address, Members};
+use super::storage_error::StorageError;
+
+/// A call that did not succeed. The variant says whether it is safe to repeat.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The call had no effect, and will have none.
+    #[error("{0}")]
+    Rejected(Reason),
+    /// The call may have taken effect, or may do so later, at most once.
+    #[error("the outcome is unknown: {0}")]
+    Unknown(Reason),
+}
+
+impl Error {
+    /// Why the call failed.
+    pub fn reason(&self) -> &Reason {
+        let (Self::Rejected(reason) | Self::Unknown(reason)) = self;
+        reason
+    }
+
+    /// Whether the call may have taken effect.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, Self::Unknown(_))
+    }
+}
+
+impl From<ConfigError> for Error {
+    fn from(error: ConfigError) -> Self {
+        Self::Rejected(Reason::Config(error))
+    }
+}
+
+impl From<StorageError> for Error {
+    fn from(error: StorageError) -> Self {
+        Self::Rejected(Reason::Storage(error))
+    }
+}
+
+/// Why a call failed, or why a server stopped.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Reason {
+    /// `request_timeout` has passed.
+    #[error(
+        "no leader with a majority answered in time: check that most voters run and reach each other"
+    )]
+    TimedOut,
+    /// `request_timeout` has passed, and this server with empty storage has not found its group.
+    #[error(
+        "this server has not found its group yet: a new group needs all its founders running, and a joiner \
+         needs a contact that is a member"
+    )]
+    NotFound,
+    /// The calls that wait take `pending_bytes_max`.
+    #[error("too many calls wait: await some answers first, or raise pending_bytes_max")]
+    Overloaded,
+    /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX).
+    #[error("a command of {bytes} bytes is larger than the limit of {max}: split it")]
+    #[non_exhaustive]
+    TooLarge {
+        /// The command's size.
+        bytes: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// This server fell behind and loaded a snapshot, which does not say what became of its commands.
+    #[error("this server caught up by a snapshot, which holds no results")]
+    SnapshotInstalled,
+    /// A later change of the members, or of the leader, took this one's place before it was complete.
+    #[error("a later change took its place")]
+    Superseded,
+    /// The group does not list this host.
+    #[error("this host is not a member of the group: call a member, or have one add this host")]
+    NotAMember,
+    /// A voter that is to lead does not answer.
+    #[error("{0} does not answer")]
+    Unreachable(NodeId),
+    /// The server or its host was stopped.
+    #[error("the server has stopped")]
+    Stopped,
+    /// A setting or an argument is wrong.
+    #[error(transparent)]
+    Config(ConfigError),
+    /// The storage failed, or is damaged.
+    #[error(transparent)]
+    Storage(StorageError),
+    /// [`StateMachine::restore`](crate::StateMachine::restore) returned this error.
+    #[error("the state machine cannot read a snapshot: {0}")]
+    Restore(String),
+    /// An entry or a snapshot of a later version of this library.
+    #[error("the group's data cannot be read ({0}): upgrade this program")]
+    Unreadable(String),
+    /// This server founded a group alone, and then heard from an older group with the same ID that lists it.
+    #[error(
+        "{0} belongs to another group of this ID, which lists this host: it seems that this host lost its storage. \
+         Save what was written here since, empty the storage, and start with GroupConfig::join"
+    )]
+    RivalGroup(NodeId),
+    /// The operating system refused a thread, an `io_uring` or a socket.
+    #[error("{0}")]
+    System(String),
+}
+
+/// A setting or an argument that makes no sense.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// Node IDs begin at 1.
+    #[error("a node's ID cannot be 0: count from 1")]
+    NodeZero,
+    /// An address is empty or too long.
+    #[error("an address has {bytes} bytes, and must have 1 to {}", Address::BYTES_MAX)]
+    AddressLength {
+        /// Its length.
+        bytes: usize,
+    },
+    /// A member in a list is not `ID=ADDRESS`.
+    #[error("{0:?} is no member: write it as 1=host:port, or as learner:1=host:port")]
+    MemberSyntax(String),
+    /// A group would have no voter.
+    #[error("a group needs at least one voter")]
+    NoVoters,
+    /// A group would have too many members.
+    #[error("a group cannot have {count} members: the limit is {max}")]
+    TooManyMembers {
+        /// How many it would have.
+        count: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// A list names one node twice.
+    #[error("{0} is listed twice")]
+    ListedTwice(NodeId),
+    /// Two members would have one address.
+    #[error("{} and {} both have the address {address}", nodes[0], nodes[1])]
+    SharedAddress {
+        /// The two members.
+        nodes: [NodeId; 2],
+        /// Their address.
+        address: Address,
+    },
+    /// The founders do not include this host.
+    #[error("{node} is not among the founders {members}: add it there, or use GroupConfig::join")]
+    NotAFounder {
+        /// This host.
+        node: NodeId,
+        /// The founders.
+        members: Members,
+    },
+    /// The group lists this host's ID with another address.
+    #[error(
+        "the group lists {node} at {listed}, but this host's address is {own}: use that address, change it in \
+         the group, or take another ID"
+    )]
+    OtherAddress {
+        /// This host.
+        node: NodeId,
+        /// What the group says.
+        listed: Address,
+        /// What the host's settings say.
+        own: Address,
+    },
+    /// Another founder was given other members or lanes.
+    #[error(
+        "{node} wants to found the group with {members} and {lanes} lane(s): give all founders the same"
+    )]
+    FoundersDiffer {
+        /// The other founder.
+        node: NodeId,
+        /// Its members.
+        members: Members,
+        /// Its number of lanes.
+        lanes: u16,
+    },
+    /// The group's ID is too large.
+    #[error("a group's ID must be below {end}, not {id}")]
+    GroupId {
+        /// The ID.
+        id: u32,
+        /// The first that is too large.
+        end: u32,
+    },
+    /// The number of lanes is out of range.
+    #[error("a group can have 1 to {max} lanes, not {lanes}")]
+    Lanes {
+        /// The number asked for.
+        lanes: u16,
+        /// The limit.
+        max: u16,
+    },
+    /// The group was founded with another number of lanes.
+    #[error("the group was founded with {founded} lane(s), and cannot change to {asked}")]
+    LanesDiffer {
+        /// The group's number.
+        founded: u16,
+        /// The number asked for.
+        asked: u16,
+    },
+    /// The group has no such lane.
+    #[error("the group has no lane {lane}: its lanes are 0 to {}", lanes - 1)]
+    NoSuchLane {
+        /// The lane asked for.
+        lane: u16,
+        /// The group's number of lanes.
+        lanes: u16,
+    },
+    /// Only a voter can lead.
+    #[error("{0} is not a voter of the group")]
+    NotAVoter(NodeId),
+    /// The host has a server of this group.
+    #[error("{0} runs on this host: stop it first")]
+    Running(GroupId),
+    /// A field of [`HostConfig`](crate::HostConfig) is out of range.
+    #[error("{setting} must be {rule}")]
+    Setting {
+        /// The field's name.
+        setting: &'static str,
+        /// What it must be.
+        rule: &'static str,
+    },
+}

@@ -1,0 +1,8 @@
+//! The plain types that callers pass and get back.
+
+pub(crate) mod config;
+pub(crate) mod error;
+pub(crate) mod machine;
+pub(crate) mod members;
+pub(crate) mod status;
+pub(crate) mod storage_error;

@@ -1,0 +1,64 @@
+//! What a server knows of its group.
+
+use sunstar_base::{GroupId, NodeId};
+
+use super::members::Members;
+
+/// One server's view of its group. Other members may know of later events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// This host.
+    pub node: NodeId,
+    /// The group.
+    pub group: GroupId,
+    /// What this server is doing.
+    pub phase: Phase,
+    /// The members that were last asked for; none while the server seeks its group.
+    pub members: Members,
+    /// Whether the group is still on its way to those members.
+    pub is_changing: bool,
+    /// The other members that do not answer this host.
+    pub unreachable: Vec<NodeId>,
+    /// The group's logs: one, unless it was founded with lanes.
+    pub lanes: Vec<LaneStatus>,
+    /// The number of commands in this server's state.
+    pub applied: u64,
+    /// The number of commands in its stored snapshot.
+    pub snapshot: u64,
+}
+
+impl Status {
+    /// The leader of the group, or of its first lane.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.lanes.first().and_then(|lane| lane.leader)
+    }
+}
+
+/// What a server is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Phase {
+    /// Its storage is empty. It waits for the other founders, or for a member's answer.
+    Seeking,
+    /// It is new, or has lost its storage. It takes calls and copies the log, but counts in no majority yet.
+    CatchingUp,
+    /// It is a voter or a learner like any other.
+    Serving,
+    /// The group has removed it. It rejects commands and reads, and can be stopped.
+    Removed,
+}
+
+/// One server's view of one Raft log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LaneStatus {
+    /// The leader, if one is known.
+    pub leader: Option<NodeId>,
+    /// The latest term seen.
+    pub term: u64,
+    /// The last entry known to be committed. An entry holds the commands that one member submitted together.
+    pub commit_index: u64,
+    /// The last entry of this server's log.
+    pub last_index: u64,
+}

@@ -1,0 +1,11 @@
+//! Connects the protocol to the parts and to its callers, on any runtime.
+//!
+//! Callers put requests into a mailbox and get futures. One future, `turns::run`, owns the protocol and the parts. So no
+//! call can re-enter the protocol, not even one from within a state machine.
+
+pub(crate) mod handle;
+pub(crate) mod host;
+mod jobs;
+mod mailbox;
+pub(crate) mod server;
+mod turns;

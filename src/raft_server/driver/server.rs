@@ -1,0 +1,268 @@
+//! One member of one group, for callers on its host's thread.
+
+use std::any::Any;
+use std::cell::{OnceCell, RefCell};
+use std::fmt;
+use std::rc::Rc;
+
+use sunstar_base::{GroupId, NodeId};
+
+use super::handle::Handle;
+use super::host::Host;
+use super::mailbox::{answer, ask};
+use crate::api::error::{Error, Reason};
+use crate::api::machine::StateMachine;
+use crate::api::members::{Address, Members};
+use crate::api::status::Status;
+use crate::protocol::calls::{Call, Done, Request};
+use crate::protocol::roster::Change;
+
+/// One member of a group. Every call works on every member, whether or not it leads.
+///
+/// A call begins at once, and goes on if its future is dropped. Calls that are in flight together may take effect in any
+/// order. While the group has no leader they wait, for up to `request_timeout`.
+///
+/// A server belongs to its host's thread; other threads use its [`handle`](Self::handle). Clones are cheap and mean the
+/// same server.
+pub struct Server<M>(Rc<Shared<M>>);
+
+struct Shared<M> {
+    host: Host,
+    group: GroupId,
+    /// Which of the group's servers on this host it is.
+    number: u64,
+    state: Rc<RefCell<M>>,
+    ended: Rc<OnceCell<Reason>>,
+}
+
+impl<M: StateMachine> Server<M> {
+    pub(super) fn new(
+        host: &Host,
+        group: GroupId,
+        number: u64,
+        state: Rc<RefCell<M>>,
+        ended: Rc<OnceCell<Reason>>,
+    ) -> Self {
+        Self(Rc::new(Shared { host: host.clone(), group, number, state, ended }))
+    }
+
+    /// The group's ID.
+    pub fn group(&self) -> GroupId {
+        self.0.group
+    }
+
+    /// The host that it runs on.
+    pub fn host(&self) -> &Host {
+        &self.0.host
+    }
+
+    /// Returns a handle for other threads.
+    pub fn handle(&self) -> Handle<M> {
+        Handle::new(self.0.host.handle(), self.0.group, self.0.number)
+    }
+
+    /// Replicates a command, and returns its output once a majority has stored it and this member has applied it.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] if the command will never be applied, and [`Error::Unknown`] if it may be.
+    pub fn submit<C: Into<Vec<u8>>>(
+        &self,
+        command: C,
+    ) -> impl Future<Output = Result<M::Output, Error>> + use<M, C> {
+        let (answerer, answer) = answer();
+        self.submit_then(command.into(), move |result| answerer.give(result));
+        answer
+    }
+
+    /// Replicates a command whose output is not needed. The future completes once the command is durable and its place
+    /// in the order is certain, which is before it is executed. Every later read and command still sees it.
+    ///
+    /// # Errors
+    /// As for [`submit`](Self::submit).
+    pub fn enqueue<C: Into<Vec<u8>>>(
+        &self,
+        command: C,
+    ) -> impl Future<Output = Result<(), Error>> + use<M, C> {
+        ask(|done| self.call(Call::Enqueue(command.into(), done)))
+    }
+
+    /// Reads linearizably: `query` sees every command that was answered, on any member, before this call. Nothing is
+    /// written to the log.
+    ///
+    /// # Errors
+    /// If no majority confirms the leader in time. A read can always be repeated.
+    pub fn read<R, F: FnOnce(&M) -> R>(
+        &self,
+        query: F,
+    ) -> impl Future<Output = Result<R, Error>> + use<M, R, F> {
+        let (barrier, server) = (self.read_barrier(), self.clone());
+        async move { barrier.await.map(|()| server.read_stale(query)) }
+    }
+
+    /// Waits until this member has applied every command that was answered, on any member, before this call.
+    ///
+    /// # Errors
+    /// As for [`read`](Self::read).
+    pub fn read_barrier(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| self.call(Call::Barrier(done)))
+    }
+
+    /// Reads this member's state as it is, without asking anybody. It may lack commands that were answered.
+    ///
+    /// # Panics
+    /// If it is called from within this server's [`StateMachine::apply`].
+    pub fn read_stale<R>(&self, query: impl FnOnce(&M) -> R) -> R {
+        query(&self.0.state.borrow())
+    }
+
+    /// Waits, without a timeout, until the group has a leader and this member has caught up.
+    ///
+    /// # Errors
+    /// If the server stops first, or is no member.
+    pub fn ready(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| self.call(Call::Ready(done)))
+    }
+
+    /// Replaces the members, any number at once, by joint consensus. New voters first catch up as learners. When the
+    /// future completes, the members that leave can be stopped.
+    ///
+    /// The change is in the log, and goes on if this member fails. Catching up has no timeout: if a new voter never
+    /// comes, ask for other members. [`Status::members`] shows the latest request.
+    ///
+    /// # Errors
+    /// If the members make no group, the change cannot be logged in time, or a later one takes its place.
+    pub fn change_members(
+        &self,
+        members: Members,
+    ) -> impl Future<Output = Result<(), Error>> + use<M> {
+        self.change(Change::Members(members))
+    }
+
+    /// Adds a voter, promotes a learner, or changes a voter's address.
+    ///
+    /// # Errors
+    /// As for [`change_members`](Self::change_members).
+    pub fn add_voter<A: Into<Address>>(
+        &self,
+        node: NodeId,
+        address: A,
+    ) -> impl Future<Output = Result<(), Error>> + use<M, A> {
+        self.change(Change::Voter(node, address.into()))
+    }
+
+    /// Adds a learner, demotes a voter, or changes a learner's address. It does not wait for the learner to catch up.
+    ///
+    /// # Errors
+    /// As for [`change_members`](Self::change_members).
+    pub fn add_learner<A: Into<Address>>(
+        &self,
+        node: NodeId,
+        address: A,
+    ) -> impl Future<Output = Result<(), Error>> + use<M, A> {
+        self.change(Change::Learner(node, address.into()))
+    }
+
+    /// Removes a voter or a learner, which need not be running.
+    ///
+    /// # Errors
+    /// As for [`change_members`](Self::change_members).
+    pub fn remove_member(&self, node: NodeId) -> impl Future<Output = Result<(), Error>> + use<M> {
+        self.change(Change::Remove(node))
+    }
+
+    /// Makes a voter the leader, of the first lane if there are several. It stays the preferred leader, and takes over
+    /// again after a failure once it is back.
+    ///
+    /// # Errors
+    /// If it is no voter, does not answer, or does not take over in time.
+    pub fn transfer_leadership(
+        &self,
+        to: NodeId,
+    ) -> impl Future<Output = Result<(), Error>> + use<M> {
+        self.transfer_lane(0, to)
+    }
+
+    /// As [`transfer_leadership`](Self::transfer_leadership), for one of the lanes. They count from 0.
+    ///
+    /// # Errors
+    /// Also if there is no such lane.
+    pub fn transfer_lane(
+        &self,
+        lane: u16,
+        to: NodeId,
+    ) -> impl Future<Output = Result<(), Error>> + use<M> {
+        self.change(Change::Leader(lane, to))
+    }
+
+    /// Stores a snapshot of this member's state, and frees the log before it. Servers also do that by themselves.
+    ///
+    /// # Errors
+    /// If the storage fails. The server then goes on with the snapshot before.
+    pub fn snapshot(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| self.call(Call::Snapshot(done)))
+    }
+
+    /// Returns what this member knows of the group, without asking anybody.
+    ///
+    /// # Errors
+    /// If the server has stopped.
+    pub fn status(&self) -> impl Future<Output = Result<Status, Error>> + use<M> {
+        ask(|done| self.call(Call::Status(done)))
+    }
+
+    /// Stops this server, which stays a member. It first hands its leadership over and finishes its calls, for up to an
+    /// election timeout.
+    ///
+    /// # Errors
+    /// If a failure has stopped it already.
+    pub fn stop(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| self.call(Call::Stop(done)))
+    }
+
+    /// Waits until the server has stopped.
+    ///
+    /// # Errors
+    /// If a failure stopped it, such as a write that the storage could not do.
+    pub fn stopped(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| self.watch(done))
+    }
+
+    fn change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
+        ask(|done| self.call(Call::Change(change, done)))
+    }
+
+    pub(super) fn watch(&self, done: Done<()>) {
+        self.call(Call::Watch(done));
+    }
+
+    pub(super) fn submit_then(
+        &self,
+        command: Vec<u8>,
+        done: impl FnOnce(Result<M::Output, Error>) + 'static,
+    ) {
+        let take = |output: &mut dyn Any| {
+            let output = output.downcast_mut().and_then(Option::<M::Output>::take);
+            output.expect("the output of this server's machine")
+        };
+        self.call(Call::Submit(command, Box::new(move |result| done(result.map(take)))));
+    }
+
+    pub(super) fn call(&self, call: Call) {
+        match self.0.ended.get() {
+            Some(reason) => call.fail(Error::Rejected(reason.clone())),
+            None => self.0.host.mailbox().push(Request::Call(self.0.group, call)),
+        }
+    }
+}
+
+impl<M> Clone for Server<M> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<M> fmt::Debug for Server<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Server").field(&self.0.host.node()).field(&self.0.group).finish()
+    }
+}

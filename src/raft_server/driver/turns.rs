@@ -1,0 +1,197 @@
+//! The host's loop: each poll of its future is one turn of the protocol.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use sunstar_base::{GroupId, Time};
+
+use super::handle::Inlet;
+use super::host::Host;
+use super::jobs;
+use crate::api::config::HostConfig;
+use crate::api::error::{Error, Reason};
+use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
+use crate::protocol::calls::{Request, ending};
+use crate::protocol::jobs::{Job, Report};
+use crate::protocol::{NEVER, Protocol};
+
+/// The jobs that load or save at a time. A thousand groups that start together would run out of files.
+const DISK_JOBS_MAX: usize = 8;
+/// The arrivals of one turn, so that a flood cannot keep the turn from ending.
+const ARRIVALS_MAX: usize = 256;
+
+type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Closes a host's mailboxes however its future ends, so that no caller waits for ever.
+pub(super) struct Attendant {
+    pub host: Host,
+    pub inlet: Inlet,
+}
+
+impl Attendant {
+    fn close(&mut self, reason: &Reason) {
+        self.host.close(reason);
+        self.inlet.close(reason);
+    }
+}
+
+impl Drop for Attendant {
+    fn drop(&mut self) {
+        self.close(&Reason::Stopped);
+    }
+}
+
+pub(super) async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
+    config: HostConfig,
+    parts: Parts<S, T, D, C>,
+    mut attendant: Attendant,
+) -> Result<(), Error> {
+    let Parts { storage, mut transport, detector, clock } = parts;
+    let node = config.node;
+    let mut protocol = Protocol::new(config, Box::new(detector), clock.seed());
+    let mut turns = Turns {
+        storage: &storage,
+        transport: &mut transport,
+        clock: &clock,
+        write: None,
+        jobs: Vec::new(),
+        waiting_jobs: VecDeque::new(),
+        timer: None,
+        requests: Vec::new(),
+    };
+    let result = poll_fn(|context| turns.poll(context, &mut protocol, &mut attendant)).await;
+    drop(turns);
+    transport.close().await;
+    let closed = storage.close().await;
+    let reason = result.and(closed).map_or_else(Reason::Storage, |()| Reason::Stopped);
+    if !matches!(reason, Reason::Stopped) {
+        tracing::error!(%node, "the host has stopped: {reason}");
+    }
+    attendant.close(&reason);
+    for done in protocol.abandon(&reason) {
+        done(ending(&reason));
+    }
+    ending(&reason)
+}
+
+struct Turns<'a, S, T, C> {
+    storage: &'a S,
+    transport: &'a mut T,
+    clock: &'a C,
+    write: Option<Task<'a, Result<(), StorageError>>>,
+    jobs: Vec<Running<'a>>,
+    waiting_jobs: VecDeque<(GroupId, Job)>,
+    /// Set anew only for an earlier deadline: a turn too many is cheaper than a timer for each turn.
+    timer: Option<(Time, Task<'a, ()>)>,
+    /// Empty between turns, and kept for its capacity.
+    requests: Vec<Request>,
+}
+
+struct Running<'a> {
+    group: GroupId,
+    /// Whether it counts towards `DISK_JOBS_MAX`. Transfers wait for peers, and have a limit of their own.
+    is_counted: bool,
+    task: Task<'a, Report>,
+}
+
+impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
+    fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        protocol: &mut Protocol,
+        attendant: &mut Attendant,
+    ) -> Poll<Result<(), StorageError>> {
+        let mailbox = attendant.host.mailbox();
+        mailbox.mute();
+        let mut has_more = attendant.inlet.serve(context, &attendant.host);
+        mailbox.take(context.waker(), &mut self.requests);
+        // A lease is judged by this time, so it is read after the calls that the lease may answer were made.
+        protocol.begin_turn(self.clock.now(), self.clock.wall());
+        self.poll_storage(context, protocol)?;
+        has_more |= self.poll_transport(context, protocol);
+        self.requests.drain(..).for_each(|request| protocol.request(request));
+        protocol.finish_turn();
+        protocol.send_frames(|address, frame| self.transport.send(address, frame));
+        if protocol.has_stopped() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.begin_work(protocol) {
+            has_more |= self.poll_storage(context, protocol)?;
+        }
+        self.poll_timer(context, if has_more { Time(0) } else { protocol.deadline() });
+        Poll::Pending
+    }
+
+    /// Returns whether anything has completed.
+    fn poll_storage(
+        &mut self,
+        context: &mut Context<'_>,
+        protocol: &mut Protocol,
+    ) -> Result<bool, StorageError> {
+        let mut has_completed = false;
+        if let Some(Poll::Ready(result)) = self.write.as_mut().map(|it| it.as_mut().poll(context)) {
+            self.write = None;
+            result?;
+            protocol.written();
+            has_completed = true;
+        }
+        self.jobs.retain_mut(|job| {
+            let Poll::Ready(report) = job.task.as_mut().poll(context) else { return true };
+            protocol.report(job.group, report);
+            has_completed = true;
+            false
+        });
+        Ok(has_completed)
+    }
+
+    /// Returns whether more may have arrived.
+    fn poll_transport(&mut self, context: &mut Context<'_>, protocol: &mut Protocol) -> bool {
+        for _ in 0..ARRIVALS_MAX {
+            let Poll::Ready(arrival) = self.transport.poll_receive(context) else { return false };
+            // A follower promises a lease from this time on, so it must not be from before the frame arrived.
+            protocol.begin_turn(self.clock.now(), self.clock.wall());
+            protocol.arrive(arrival);
+        }
+        true
+    }
+
+    /// Returns whether a write or a job has begun, which must be polled once.
+    fn begin_work(&mut self, protocol: &mut Protocol) -> bool {
+        let (storage, running) = (self.storage, self.jobs.len());
+        let records = protocol.take_records();
+        let has_records = records.is_some();
+        if let Some(records) = records {
+            self.write = Some(Box::pin(storage.write(records)));
+        }
+        let begin = |(group, job), is_counted| Running {
+            group,
+            is_counted,
+            task: Box::pin(jobs::perform(storage, group, job)),
+        };
+        for job in protocol.take_jobs() {
+            match job.1 {
+                Job::Send(_) | Job::Receive(..) => self.jobs.push(begin(job, false)),
+                Job::Load(..) | Job::Save(..) | Job::Remove => self.waiting_jobs.push_back(job),
+            }
+        }
+        let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_counted).count();
+        let next = self.waiting_jobs.drain(..free.min(self.waiting_jobs.len()));
+        self.jobs.extend(next.map(|job| begin(job, true)));
+        has_records || self.jobs.len() > running
+    }
+
+    fn poll_timer(&mut self, context: &mut Context<'_>, deadline: Time) {
+        // A timer that has rung caused this turn. One that was set in this turn and has rung must cause the next.
+        self.timer.take_if(|(at, timer)| deadline < *at || timer.as_mut().poll(context).is_ready());
+        if self.timer.is_none() && deadline != NEVER {
+            let mut timer: Task<'_, ()> = Box::pin(self.clock.sleep_until(deadline));
+            if timer.as_mut().poll(context).is_ready() {
+                context.waker().wake_by_ref();
+            } else {
+                self.timer = Some((deadline, timer));
+            }
+        }
+    }
+}

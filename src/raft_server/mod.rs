@@ -1,0 +1,52 @@
+//! A Raft server for your own state machine.
+//!
+//! You write a [`StateMachine`]. The server keeps equal copies of it on several machines, and gives you futures to
+//! submit commands and to read on any of them. `docs/raft.md` is the manual.
+//!
+//! ```text
+//!  other threads, tokio        one core
+//!                           ╎  Server ─┐            ┌─▶ Storage           one log for all groups
+//!         Handle ───────────╎─▶ Server ─┼─▶ Host ────┼─▶ Transport         one connection for all groups
+//!                           ╎  Server ─┘            ├─▶ FailureDetector   so that idle groups send nothing
+//!                           ╎  one for each group   └─▶ Clock
+//! ```
+//!
+//! | type | is |
+//! |---|---|
+//! | [`Host`] | one core's share of all groups. It has a node ID and an address |
+//! | [`Server`] | one member of one group, on that core |
+//! | [`HostHandle`], [`Handle`] | the same calls for other threads and runtimes |
+//! | [`parts`] | the traits that a host runs on, for those who bring their own |
+//!
+//! # Code map
+//! `a ← b` means that b may import a.
+//!
+//! ```text
+//! api ← parts ← protocol ← driver ← io, testing
+//! ```
+//! `api` has the plain types. `protocol` is deterministic and does no I/O: it takes calls, frames and completions, and
+//! leaves frames, records and jobs. `driver` connects it to the parts in one future, on any runtime. `io` has the real
+//! parts, and `testing` those in memory. The bytes are in `schema/raft-server.md`.
+//!
+//! # Deliberately absent
+//! A protocol for your clients, and sessions that outlive a process: a command whose outcome is
+//! [unknown](Error::Unknown) may run twice if you submit it again.
+
+mod api;
+mod driver;
+pub mod io;
+pub mod parts;
+mod protocol;
+pub mod testing;
+
+pub use api::config::{COMMAND_BYTES_MAX, GroupConfig, HostConfig};
+pub use api::error::{ConfigError, Error, Reason};
+pub use api::machine::{BoxError, Position, StateMachine};
+pub use api::members::{Address, Members};
+pub use api::status::{LaneStatus, Phase, Status};
+pub use driver::handle::{Handle, HostHandle, Pending};
+pub use driver::host::Host;
+pub use driver::server::Server;
+pub use futures_lite::future::block_on;
+pub use sunstar_base::{GroupId, NodeId, WallTime};
+pub use sunstar_raft::Lease;

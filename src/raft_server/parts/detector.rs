@@ -1,0 +1,100 @@
+//! Which other hosts are alive.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sunstar_base::{Micros, NodeId, Time};
+
+/// Decides which other hosts are alive, for all groups of this one. That is why an idle group needs no heartbeats.
+///
+/// The host pings its peers every two heartbeat intervals, and reports what it sees. A detector may use that, or a
+/// source of its own such as gossip. It may be late or wrong: that costs time or an election, never safety.
+pub trait FailureDetector: 'static {
+    /// A peer has answered a ping, so both directions work.
+    fn answered(&mut self, now: Time, peer: NodeId);
+
+    /// The transport has lost its connection to a peer.
+    fn disconnected(&mut self, now: Time, peer: NodeId);
+
+    /// Whether a peer is alive. The host asks at each ping, and after each report.
+    fn is_alive(&mut self, now: Time, peer: NodeId) -> bool;
+
+    /// The host shares no group with a peer any more.
+    fn forget(&mut self, _peer: NodeId) {}
+}
+
+/// Takes a peer for dead when its connection breaks, or when it has answered no ping for a while.
+#[derive(Debug)]
+pub struct TimeoutDetector {
+    silence_max: Micros,
+    /// The peers that have answered since their connection last broke.
+    peers: BTreeMap<NodeId, Watch>,
+}
+
+#[derive(Debug)]
+struct Watch {
+    /// How long the peer has been silent while this host was running.
+    silence: Micros,
+    /// When `silence` was last brought up to date.
+    counted_at: Time,
+}
+
+impl TimeoutDetector {
+    /// A detector that tolerates this much silence. The election timeout suits.
+    pub fn new(silence_max: Duration) -> Self {
+        Self { silence_max: silence_max.into(), peers: BTreeMap::new() }
+    }
+}
+
+impl FailureDetector for TimeoutDetector {
+    fn answered(&mut self, now: Time, peer: NodeId) {
+        self.peers.insert(peer, Watch { silence: Micros(0), counted_at: now });
+    }
+
+    fn disconnected(&mut self, _: Time, peer: NodeId) {
+        self.peers.remove(&peer);
+    }
+
+    fn is_alive(&mut self, now: Time, peer: NodeId) -> bool {
+        let Some(watch) = self.peers.get_mut(&peer) else { return false };
+        // A longer gap means that this host stood still. It sent no pings meanwhile, so the peer is not to blame.
+        let gap = now.since(watch.counted_at).0.min(self.silence_max.0 / 2);
+        *watch = Watch { silence: Micros(watch.silence.0 + gap), counted_at: now };
+        watch.silence <= self.silence_max
+    }
+
+    fn forget(&mut self, peer: NodeId) {
+        self.peers.remove(&peer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PEER: NodeId = NodeId(2);
+
+    fn at(millis: u64) -> Time {
+        Time(0) + Micros::from_millis(millis)
+    }
+
+    #[test]
+    fn a_peer_is_alive_from_its_answer_until_silence_or_a_broken_connection() {
+        let mut detector = TimeoutDetector::new(Duration::from_secs(1));
+        assert!(!detector.is_alive(at(0), PEER));
+        detector.answered(at(0), PEER);
+        assert!((1..=5).all(|round| detector.is_alive(at(200 * round), PEER)));
+        assert!(!detector.is_alive(at(1200), PEER));
+        detector.answered(at(1300), PEER);
+        assert!(detector.is_alive(at(1300), PEER));
+        detector.disconnected(at(1300), PEER);
+        assert!(!detector.is_alive(at(1300), PEER));
+    }
+
+    #[test]
+    fn a_pause_of_this_host_is_not_held_against_the_peer() {
+        let mut detector = TimeoutDetector::new(Duration::from_secs(1));
+        detector.answered(at(0), PEER);
+        assert!(detector.is_alive(at(60_000), PEER));
+    }
+}

@@ -1,0 +1,133 @@
+//! Where logs and snapshots are kept.
+
+use sunstar_base::{GroupId, Index, Term};
+use sunstar_raft::{Doubt, Entry, HardState};
+
+use crate::api::storage_error::StorageError;
+
+/// The largest chunk of a snapshot, in bytes.
+pub const CHUNK_BYTES_MAX: usize = 1 << 20;
+
+/// Keeps the logs and snapshots of all groups of one host.
+///
+/// A group has one snapshot, and one log for each lane. Logs are named by a [`GroupId`] that includes the lane.
+///
+/// Whatever a call has reported as durable must survive a loss of power. If it is gone or damaged later, return
+/// [`StorageError::Damaged`]: to return less would let this host forget what it has acknowledged.
+pub trait Storage: 'static {
+    /// Writes one snapshot.
+    type Writer: SnapshotWriter;
+    /// Reads one snapshot.
+    type Reader: SnapshotReader;
+
+    /// Returns what [`write`](Self::write) has stored of a log, or `None` if there is no record of it.
+    fn read_log(
+        &self,
+        log: GroupId,
+    ) -> impl Future<Output = Result<Option<StoredLog>, StorageError>>;
+
+    /// Makes the records durable. A crash before this completes may keep any prefix of them.
+    ///
+    /// The host has one write in flight at a time. After an error it stops, since it cannot know what was stored.
+    fn write(
+        &self,
+        records: Vec<(GroupId, Record)>,
+    ) -> impl Future<Output = Result<(), StorageError>>;
+
+    /// Begins a snapshot that is to replace the group's present one. A group has one writer at a time.
+    fn create_snapshot(
+        &self,
+        group: GroupId,
+    ) -> impl Future<Output = Result<Self::Writer, StorageError>>;
+
+    /// Opens the group's snapshot, if it has one. The reader goes on with that snapshot when another replaces it.
+    fn open_snapshot(
+        &self,
+        group: GroupId,
+    ) -> impl Future<Output = Result<Option<Self::Reader>, StorageError>>;
+
+    /// Removes the group's snapshot durably, if it has one.
+    fn remove_snapshot(&self, group: GroupId) -> impl Future<Output = Result<(), StorageError>>;
+
+    /// Releases the storage, so that it can be opened again. The host calls it last.
+    fn close(self) -> impl Future<Output = Result<(), StorageError>>
+    where
+        Self: Sized,
+    {
+        async { Ok(()) }
+    }
+}
+
+/// Writes a snapshot, chunk by chunk. Dropping it before [`commit`](Self::commit) leaves the old snapshot in place.
+pub trait SnapshotWriter: 'static {
+    /// Appends a chunk of 1 to [`CHUNK_BYTES_MAX`] bytes.
+    fn write(&mut self, chunk: &[u8]) -> impl Future<Output = Result<(), StorageError>>;
+
+    /// Makes the snapshot durable and puts it in the old one's place, atomically.
+    fn commit(self) -> impl Future<Output = Result<(), StorageError>>;
+}
+
+/// Reads a snapshot in the chunks in which it was written.
+pub trait SnapshotReader: 'static {
+    /// Returns the next chunk, or `None` once the snapshot is known to be complete.
+    fn read(&mut self) -> impl Future<Output = Result<Option<Vec<u8>>, StorageError>>;
+}
+
+/// One change of a log. [`StoredLog::apply`] defines the effect of each.
+///
+/// The enum is exhaustive on purpose: a storage that skipped a new kind of record would lose data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Record {
+    /// Sets the term and the vote.
+    HardState(HardState),
+    /// Appends an entry. If the log has one at that index, that one and all after it are removed first.
+    Entry(Entry),
+    /// Sets what the member may have forgotten, or says that it is certain again.
+    Doubt(Option<Doubt>),
+    /// Removes all entries. The next one follows this place, which a durable snapshot covers.
+    Reset {
+        /// The index of the snapshot's last entry.
+        index: Index,
+        /// The term of that entry.
+        term: Term,
+    },
+    /// Entries up to this index are in a durable snapshot. The storage may drop them when it likes, from the front.
+    Trim(Index),
+    /// Removes the log. Its next record, if there is one, is a `Reset`, followed by a `HardState` and a `Doubt`.
+    Remove,
+}
+
+/// What a storage holds of one log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredLog {
+    /// The last term and vote.
+    pub hard_state: HardState,
+    /// The last doubt.
+    pub doubt: Option<Doubt>,
+    /// The index of the last [`Record::Reset`].
+    pub reset: Index,
+    /// The entries, without gaps. Some at the front may have been trimmed already.
+    pub entries: Vec<Entry>,
+}
+
+impl StoredLog {
+    /// Applies a record to a log in memory. A storage that keeps the records as they are can replay them with this.
+    pub fn apply(log: &mut Option<Self>, record: Record) {
+        let stored = log.get_or_insert_default();
+        match record {
+            Record::HardState(hard_state) => stored.hard_state = hard_state,
+            Record::Entry(entry) => {
+                while stored.entries.pop_if(|last| last.index >= entry.index).is_some() {}
+                stored.entries.push(entry);
+            }
+            Record::Doubt(doubt) => stored.doubt = doubt,
+            Record::Reset { index, .. } => (stored.reset, stored.entries) = (index, Vec::new()),
+            Record::Trim(index) => {
+                let covered = stored.entries.partition_point(|entry| entry.index <= index);
+                stored.entries.drain(..covered);
+            }
+            Record::Remove => *log = None,
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! What callers ask of the protocol, each with the callback that takes its answer.
+
+use std::any::Any;
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+use sunstar_base::GroupId;
+
+use super::machine::Machine;
+use super::roster::Change;
+use crate::api::config::GroupConfig;
+use crate::api::error::{Error, Reason};
+use crate::api::status::Status;
+
+/// Takes a call's answer. It runs within a turn, so it may only store the answer and wake somebody.
+pub(crate) type Done<T> = Box<dyn FnOnce(Result<T, Error>)>;
+
+/// Takes a command's output, out of an `Option` of the state machine's `Output`.
+pub(crate) type OutputDone = Box<dyn FnOnce(Result<&mut dyn Any, Error>)>;
+
+/// A call to a host.
+pub(crate) enum Request {
+    Call(GroupId, Call),
+    Start(Box<Start>, Done<()>),
+    Delete(GroupId, Done<()>),
+    Stop(Done<()>),
+}
+
+/// A server that is to start.
+pub(crate) struct Start {
+    pub config: GroupConfig,
+    pub machine: Rc<dyn Machine>,
+    /// Set when the server has ended. Its callers then know that the group's ID no longer means this server.
+    pub ended: Rc<OnceCell<Reason>>,
+}
+
+/// A call to one server.
+pub(crate) enum Call {
+    /// A command, answered with its output.
+    Submit(Vec<u8>, OutputDone),
+    /// A command, answered once its place in the order is certain.
+    Enqueue(Vec<u8>, Done<()>),
+    Barrier(Done<()>),
+    /// A barrier without a timeout.
+    Ready(Done<()>),
+    Change(Change, Done<()>),
+    Snapshot(Done<()>),
+    Status(Done<Status>),
+    Stop(Done<()>),
+    /// Answered when the server has ended.
+    Watch(Done<()>),
+}
+
+impl Request {
+    pub(crate) fn fail(self, error: Error) {
+        match self {
+            Self::Call(_, call) => call.fail(error),
+            Self::Start(_, done) | Self::Delete(_, done) => done(Err(error)),
+            Self::Stop(done) => done(ending(error.reason())),
+        }
+    }
+}
+
+impl Call {
+    pub(crate) fn fail(self, error: Error) {
+        match self {
+            Self::Submit(_, done) => done(Err(error)),
+            Self::Status(done) => done(Err(error)),
+            Self::Stop(done) | Self::Watch(done) => done(ending(error.reason())),
+            Self::Enqueue(_, done)
+            | Self::Barrier(done)
+            | Self::Ready(done)
+            | Self::Change(_, done)
+            | Self::Snapshot(done) => done(Err(error)),
+        }
+    }
+}
+
+/// The answer for a caller that waits for an end: success, unless a failure caused it.
+pub(crate) fn ending(reason: &Reason) -> Result<(), Error> {
+    match reason {
+        Reason::Stopped => Ok(()),
+        failure => Err(Error::Rejected(failure.clone())),
+    }
+}

@@ -1,0 +1,77 @@
+//! What the groups of a host share.
+
+use std::fmt;
+
+use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
+
+use super::jobs::{Job, Transfers};
+use super::journal::Journal;
+use super::outbox::Outbox;
+use super::peers::Peers;
+use crate::api::config::HostConfig;
+use crate::parts::FailureDetector;
+
+/// The least time between two warnings about what other hosts send.
+const COMPLAINT_INTERVAL: Micros = Micros::from_secs(5);
+
+pub(super) struct Context {
+    pub config: HostConfig,
+    pub election_timeout: Micros,
+    pub heartbeat_interval: Micros,
+    /// The time of this turn.
+    pub now: Time,
+    pub wall: WallTime,
+    pub random: fastrand::Rng,
+    pub peers: Peers,
+    pub outbox: Outbox,
+    pub journal: Journal,
+    /// Jobs that the driver has not taken yet.
+    pub jobs: Vec<(GroupId, Job)>,
+    pub transfers: Transfers,
+    pub group_count: usize,
+    /// Until then, no further warning is logged.
+    silent_until: Time,
+}
+
+impl Context {
+    pub(super) fn new(config: HostConfig, detector: Box<dyn FailureDetector>, seed: u64) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        Self {
+            election_timeout: config.election_timeout.into(),
+            heartbeat_interval: config.heartbeat_interval.into(),
+            now: Time(0),
+            wall: WallTime(0),
+            peers: Peers::new(&config, detector),
+            outbox: Outbox::new(config.node, config.address.clone(), random.u64(..)),
+            journal: Journal::default(),
+            jobs: Vec::new(),
+            transfers: Transfers::default(),
+            group_count: 0,
+            silent_until: Time(0),
+            random,
+            config,
+        }
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.config.node
+    }
+
+    /// When a call that is made now times out.
+    pub(super) fn request_deadline(&self) -> Time {
+        self.now + self.config.request_timeout.into()
+    }
+
+    /// The time after so many election timeouts.
+    pub(super) fn after_timeouts(&self, count: u64) -> Time {
+        self.now + Micros(self.election_timeout.0 * count)
+    }
+
+    /// Warns of what another host sent. A wrong setting there repeats it many times a second.
+    pub(super) fn complain(&mut self, what: fmt::Arguments<'_>) {
+        if self.now >= self.silent_until {
+            self.silent_until = self.now + COMPLAINT_INTERVAL;
+            tracing::warn!(node = %self.config.node, "{what}");
+        }
+    }
+}

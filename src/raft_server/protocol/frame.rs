@@ -1,0 +1,227 @@
+//! What hosts say to each other. Format: `schema/raft-server.md`.
+
+use sunstar_base::{GroupId, Index, NodeId, WallTime};
+use sunstar_raft::Message;
+
+use super::codec::{Malformed, Put, Reader, VERSION};
+use super::roster::{Charter, Roster, decode_founding, encode_founding};
+use crate::api::config::Founding;
+
+/// One host's notes of one turn for one other.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Frame<'a> {
+    pub sender: Sender<'a>,
+    /// The node that is meant, unless the sender knows only its address.
+    pub to: Option<NodeId>,
+    pub notes: Vec<(GroupId, Note<'a>)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Sender<'a> {
+    pub node: NodeId,
+    /// Differs between two starts of the host.
+    pub life: u64,
+    pub address: &'a str,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Note<'a> {
+    Ping,
+    Pong,
+    /// Asks for a description of the group, and perhaps to be added to it.
+    Ask {
+        joins: bool,
+    },
+    /// The sender has no group to describe, and would found this one, or none.
+    Blank(Option<Founding>),
+    Description(Box<Description>),
+    /// No server of this group runs on the sender.
+    Absent,
+    /// From one member to another of the group with this identity.
+    Member {
+        identity: u64,
+        word: Word<'a>,
+    },
+}
+
+/// What a member knows of its group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Description {
+    pub charter: Charter,
+    pub roster: Roster,
+    /// Whether the group may have held an election.
+    pub has_begun: bool,
+    /// Whether every lane has the roster's voters.
+    pub is_complete: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Word<'a> {
+    Raft {
+        lane: u16,
+        message: Message,
+    },
+    /// The sender's merge waits until this lane, which the receiver leads, has reached the stamp.
+    Fill {
+        lane: u16,
+        stamp: WallTime,
+    },
+    /// The sender leads this lane, and has a snapshot for the receiver. It ends at `place` in the lane's log, and at
+    /// `merged` in the merged order.
+    Offer {
+        lane: u16,
+        place: Index,
+        merged: Index,
+    },
+    /// Asks for a chunk of the receiver's snapshot. The asker draws the transfer's number.
+    Fetch {
+        transfer: u64,
+        sequence: u64,
+    },
+    /// Answers a fetch. An empty chunk ends the snapshot.
+    Chunk {
+        transfer: u64,
+        sequence: u64,
+        bytes: &'a [u8],
+    },
+}
+
+const PING: u8 = 1;
+const PONG: u8 = 2;
+const ASK: u8 = 3;
+const BLANK: u8 = 4;
+const DESCRIPTION: u8 = 5;
+const ABSENT: u8 = 6;
+const RAFT: u8 = 7;
+const FILL: u8 = 8;
+const OFFER: u8 = 9;
+const FETCH: u8 = 10;
+const CHUNK: u8 = 11;
+
+impl<'a> Frame<'a> {
+    /// Appends what comes before the notes.
+    pub(super) fn encode_head(sender: &Sender<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
+        out.push(VERSION);
+        out.put_u64(sender.node.0);
+        out.put_u64(sender.life);
+        out.put_bytes(sender.address.as_bytes());
+        out.put_u64(to.map_or(0, |to| to.0));
+    }
+
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let mut reader = Reader(bytes);
+        reader.version()?;
+        let sender =
+            Sender { node: reader.node()?, life: reader.u64()?, address: reader.address()? };
+        let to = Some(NodeId(reader.u64()?)).filter(|to| to.0 != 0);
+        let mut notes = Vec::new();
+        while !reader.is_empty() {
+            let (kind, group, body) = (reader.u8()?, GroupId(reader.u32()?), reader.bytes()?);
+            notes.extend(Note::decode(kind, Reader(body))?.map(|note| (group, note)));
+        }
+        Ok(Self { sender, to, notes })
+    }
+}
+
+impl<'a> Note<'a> {
+    pub(super) fn encode(&self, group: GroupId, out: &mut Vec<u8>) {
+        out.push(self.kind());
+        out.put_u32(group.0);
+        out.put_nested(|out| match self {
+            Self::Ping | Self::Pong | Self::Absent | Self::Blank(None) => {}
+            Self::Ask { joins } => out.push((*joins).into()),
+            Self::Blank(Some(founding)) => encode_founding(founding, out),
+            Self::Description(description) => {
+                description.charter.encode(out);
+                description.roster.encode(out);
+                out.extend([description.has_begun, description.is_complete].map(u8::from));
+            }
+            Self::Member { identity, word } => {
+                out.put_u64(*identity);
+                word.encode(out);
+            }
+        });
+    }
+
+    fn kind(&self) -> u8 {
+        match self {
+            Self::Ping => PING,
+            Self::Pong => PONG,
+            Self::Ask { .. } => ASK,
+            Self::Blank(_) => BLANK,
+            Self::Description(_) => DESCRIPTION,
+            Self::Absent => ABSENT,
+            Self::Member { word: Word::Raft { .. }, .. } => RAFT,
+            Self::Member { word: Word::Fill { .. }, .. } => FILL,
+            Self::Member { word: Word::Offer { .. }, .. } => OFFER,
+            Self::Member { word: Word::Fetch { .. }, .. } => FETCH,
+            Self::Member { word: Word::Chunk { .. }, .. } => CHUNK,
+        }
+    }
+
+    /// `None` for a kind of a later version, which a rolling upgrade must get past.
+    fn decode(kind: u8, mut body: Reader<'a>) -> Result<Option<Self>, Malformed> {
+        Ok(Some(match kind {
+            PING => Self::Ping,
+            PONG => Self::Pong,
+            ASK => Self::Ask { joins: body.flag()? },
+            BLANK if body.is_empty() => Self::Blank(None),
+            BLANK => Self::Blank(Some(decode_founding(&mut body)?)),
+            DESCRIPTION => Self::Description(Box::new(Description {
+                charter: Charter::decode(&mut body)?,
+                roster: Roster::decode(&mut body)?,
+                has_begun: body.flag()?,
+                is_complete: body.flag()?,
+            })),
+            ABSENT => Self::Absent,
+            RAFT..=CHUNK => Self::Member { identity: body.u64()?, word: Word::decode(kind, body)? },
+            _ => return Ok(None),
+        }))
+    }
+}
+
+impl<'a> Word<'a> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Raft { lane, message } => {
+                out.put_u16(*lane);
+                message.encode(out);
+            }
+            Self::Fill { lane, stamp } => {
+                out.put_u16(*lane);
+                out.put_u64(stamp.0);
+            }
+            Self::Offer { lane, place, merged } => {
+                out.put_u16(*lane);
+                out.put_u64(place.0);
+                out.put_u64(merged.0);
+            }
+            Self::Fetch { transfer, sequence } => {
+                out.put_u64(*transfer);
+                out.put_u64(*sequence);
+            }
+            Self::Chunk { transfer, sequence, bytes } => {
+                out.put_u64(*transfer);
+                out.put_u64(*sequence);
+                out.extend_from_slice(bytes);
+            }
+        }
+    }
+
+    fn decode(kind: u8, mut body: Reader<'a>) -> Result<Self, Malformed> {
+        Ok(match kind {
+            RAFT => Self::Raft {
+                lane: body.u16()?,
+                message: Message::decode(body.0).map_err(|_| Malformed::Invalid("Raft message"))?,
+            },
+            FILL => Self::Fill { lane: body.u16()?, stamp: WallTime(body.u64()?) },
+            OFFER => Self::Offer {
+                lane: body.u16()?,
+                place: Index(body.u64()?),
+                merged: Index(body.u64()?),
+            },
+            FETCH => Self::Fetch { transfer: body.u64()?, sequence: body.u64()? },
+            _ => Self::Chunk { transfer: body.u64()?, sequence: body.u64()?, bytes: body.0 },
+        })
+    }
+}

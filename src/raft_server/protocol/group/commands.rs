@@ -1,0 +1,301 @@
+//! A server's own commands, from the call to the answer.
+//!
+//! ```text
+//!   queued ──submit──▶ sent ──its entry is committed──▶ ──merged and applied──▶ answered
+//!      ▲                 │
+//!      └── refused, or ──┘
+//!          outlived by its term
+//! ```
+//! A leader appends a proposal only in the term in which it was sent. So once an entry of a later term is committed,
+//! and the proposal was not before it, it is in no log that counts and can be sent again. That is why callers seldom
+//! notice a change of leader.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{Bytes, Index, Micros, Term, Time};
+
+use crate::api::config::COMMAND_BYTES_MAX;
+use crate::api::error::{Error, Reason};
+use crate::protocol::NEVER;
+use crate::protocol::calls::{Done, OutputDone};
+use crate::protocol::context::Context;
+use crate::protocol::payload::{Draft, Ticket};
+use crate::protocol::roster::Change;
+
+/// An entry of this many bytes takes no further command.
+const BATCH_BYTES: usize = 256 << 10;
+/// Bytes of entries that are sent and not applied, past which the rest stays queued.
+const SENT_BYTES_MAX: usize = 16 << 20;
+/// What a waiting call costs besides its command, about.
+pub(super) const CALL_BYTES: usize = 128;
+
+/// Who waits for a command.
+pub(super) enum Reply {
+    Output(OutputDone),
+    /// Waits only until the command's place is certain.
+    Place(Done<()>),
+    Change(Done<()>),
+    Given,
+}
+
+pub(super) struct Commands {
+    origin: u64,
+    /// The batches made so far, and the attempts to log one.
+    batches: u64,
+    attempts: u64,
+    /// By their numbers, so that a batch that is sent again goes before later ones.
+    queued: BTreeMap<u64, Batch>,
+    /// By attempt.
+    sent: BTreeMap<u64, Sent>,
+    /// The attempts that are committed and have a `Reply::Place`.
+    unplaced: Vec<u64>,
+    /// The cost of all batches, and the bytes of those in `sent`.
+    bytes: usize,
+    sent_bytes: usize,
+    /// After a refusal, nothing is sent before then.
+    held_until: Time,
+    /// No batch times out before then.
+    expires_at: Time,
+}
+
+/// The commands of one entry.
+struct Batch {
+    number: u64,
+    draft: Draft,
+    /// One for each command.
+    replies: Vec<Reply>,
+    has_places: bool,
+    /// That of its first command.
+    deadline: Time,
+}
+
+struct Sent {
+    batch: Batch,
+    lane: u16,
+    term: Term,
+    /// Its entry, once that is committed.
+    index: Option<Index>,
+}
+
+impl Commands {
+    pub(super) fn new(origin: u64) -> Self {
+        Self {
+            origin,
+            batches: 0,
+            attempts: 0,
+            queued: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            unplaced: Vec::new(),
+            bytes: 0,
+            sent_bytes: 0,
+            held_until: Time(0),
+            expires_at: NEVER,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub(super) fn held_until(&self) -> Time {
+        self.held_until
+    }
+
+    pub(super) fn expires_at(&self) -> Time {
+        self.expires_at
+    }
+
+    pub(super) fn push(&mut self, context: &Context, command: &[u8], reply: Reply) {
+        if command.len() > COMMAND_BYTES_MAX {
+            let reason = Reason::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX };
+            return reply.fail(Error::Rejected(reason));
+        }
+        // A command shares its batch's deadline, which must be nearly its own.
+        let slack = Micros::from(context.config.request_timeout / 128);
+        let takes = |batch: &Batch| {
+            batch.draft.holds_commands()
+                && batch.draft.len() + command.len() <= BATCH_BYTES
+                && batch.deadline + slack >= context.request_deadline()
+        };
+        let mut batch = match self.queued.last_entry().filter(|last| takes(last.get())) {
+            Some(last) => last.remove(),
+            None => self.begin_batch(context, Draft::of_commands()),
+        };
+        self.bytes -= batch.cost();
+        batch.draft.push(command);
+        batch.has_places |= matches!(reply, Reply::Place(_));
+        batch.replies.push(reply);
+        self.bytes += batch.cost();
+        self.queued.insert(batch.number, batch);
+    }
+
+    pub(super) fn push_change(&mut self, context: &Context, change: &Change, done: Done<()>) {
+        let mut batch = self.begin_batch(context, Draft::of_change(change));
+        batch.replies.push(Reply::Change(done));
+        self.bytes += CALL_BYTES;
+        self.queued.insert(batch.number, batch);
+    }
+
+    fn begin_batch(&mut self, context: &Context, draft: Draft) -> Batch {
+        let deadline = context.request_deadline();
+        self.batches += 1;
+        self.bytes += draft.len();
+        self.expires_at = self.expires_at.min(deadline);
+        Batch { number: self.batches, draft, replies: Vec::new(), has_places: false, deadline }
+    }
+
+    /// The size of the batch that may be sent next.
+    pub(super) fn next_bytes(&self, now: Time) -> Option<usize> {
+        let may_send = now >= self.held_until && self.sent_bytes < SENT_BYTES_MAX;
+        self.queued.first_key_value().filter(|_| may_send).map(|(_, batch)| batch.draft.len())
+    }
+
+    /// Takes the next batch for a lane in this term. Returns the attempt's number, and the entry's bytes.
+    pub(super) fn send(&mut self, lane: u16, term: Term) -> (u64, Bytes) {
+        let (_, mut batch) = self.queued.pop_first().expect("`next_bytes` has found one");
+        self.attempts += 1;
+        let ticket = Ticket { origin: self.origin, attempt: self.attempts };
+        let payload = Bytes::copy_of(batch.draft.stamped(ticket));
+        self.sent_bytes += payload.len();
+        self.sent.insert(ticket.attempt, Sent { batch, lane, term, index: None });
+        (ticket.attempt, payload)
+    }
+
+    /// Raft says that an attempt is in no log.
+    pub(super) fn refused(&mut self, attempt: u64, held_until: Time) {
+        if let Some(batch) = self.take_sent(attempt) {
+            self.queued.insert(batch.number, batch);
+            self.held_until = held_until;
+        }
+    }
+
+    /// A lane has committed its first entry of this term, and all before it were passed to [`Self::committed`].
+    pub(super) fn term_began(&mut self, lane: u16, term: Term) {
+        let is_lost = |sent: &Sent| sent.lane == lane && sent.term < term && sent.index.is_none();
+        for attempt in self.attempts_where(is_lost) {
+            self.refused(attempt, Time(0));
+        }
+        self.held_until = Time(0);
+    }
+
+    /// An entry is committed, of whichever member.
+    pub(super) fn committed(&mut self, index: Index, payload: &[u8]) {
+        let Some(attempt) = self.own_attempt(payload) else { return };
+        if let Some(sent) = self.sent.get_mut(&attempt) {
+            sent.index = Some(index);
+            self.unplaced.extend(sent.batch.has_places.then_some(attempt));
+        }
+    }
+
+    /// Answers those who wait for a place, as far as `fixed_index` says that a lane's places are certain. Returns
+    /// whether there were any.
+    pub(super) fn answer_placed(&mut self, fixed_index: impl Fn(u16) -> Index) -> bool {
+        let mut has_answered = false;
+        self.unplaced.retain(|attempt| {
+            let Some(sent) = self.sent.get_mut(attempt) else { return false };
+            let is_fixed = sent.index.is_some_and(|index| index <= fixed_index(sent.lane));
+            if is_fixed {
+                sent.batch.replies.iter_mut().for_each(Reply::answer_place);
+                has_answered = true;
+            }
+            !is_fixed
+        });
+        has_answered
+    }
+
+    /// Who waits for the commands of an entry that is being applied; nobody if it is another member's.
+    pub(super) fn take_replies(&mut self, payload: &[u8]) -> Vec<Reply> {
+        let batch = self.own_attempt(payload).and_then(|attempt| self.take_sent(attempt));
+        batch.map_or_else(Vec::new, |batch| self.release(batch))
+    }
+
+    /// Fails the batches whose time is over. Returns whether there were any.
+    pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
+        if now < self.expires_at {
+            return false;
+        }
+        let before = self.bytes;
+        self.fail_queued(|batch| batch.deadline <= now, reason);
+        self.fail_sent(|sent| sent.batch.deadline <= now, reason);
+        let batches = self.queued.values().chain(self.sent.values().map(|sent| &sent.batch));
+        self.expires_at = batches.map(|batch| batch.deadline).min().unwrap_or(NEVER);
+        self.bytes < before
+    }
+
+    pub(super) fn fail_all(&mut self, reason: &Reason) {
+        self.reject_queued(reason);
+        self.give_up_sent(reason);
+    }
+
+    pub(super) fn reject_queued(&mut self, reason: &Reason) {
+        self.fail_queued(|_| true, reason);
+    }
+
+    pub(super) fn give_up_sent(&mut self, reason: &Reason) {
+        self.fail_sent(|_| true, reason);
+    }
+
+    fn fail_queued(&mut self, is_meant: impl Fn(&Batch) -> bool, reason: &Reason) {
+        for (_, batch) in self.queued.extract_if(.., |_, it| is_meant(it)).collect::<Vec<_>>() {
+            for reply in self.release(batch) {
+                reply.fail(Error::Rejected(reason.clone()));
+            }
+        }
+    }
+
+    fn fail_sent(&mut self, is_meant: impl Fn(&Sent) -> bool, reason: &Reason) {
+        for attempt in self.attempts_where(is_meant) {
+            let batch = self.take_sent(attempt).expect("found just now");
+            for reply in self.release(batch) {
+                reply.fail(Error::Unknown(reason.clone()));
+            }
+        }
+    }
+
+    fn attempts_where(&self, is_meant: impl Fn(&Sent) -> bool) -> Vec<u64> {
+        self.sent.iter().filter(|(_, sent)| is_meant(sent)).map(|(&attempt, _)| attempt).collect()
+    }
+
+    fn own_attempt(&self, payload: &[u8]) -> Option<u64> {
+        Ticket::of(payload).filter(|it| it.origin == self.origin).map(|it| it.attempt)
+    }
+
+    fn take_sent(&mut self, attempt: u64) -> Option<Batch> {
+        let Sent { batch, .. } = self.sent.remove(&attempt)?;
+        self.sent_bytes -= batch.draft.len();
+        Some(batch)
+    }
+
+    fn release(&mut self, batch: Batch) -> Vec<Reply> {
+        self.bytes -= batch.cost();
+        batch.replies
+    }
+}
+
+impl Batch {
+    fn cost(&self) -> usize {
+        self.draft.len() + self.replies.len() * CALL_BYTES
+    }
+}
+
+impl Reply {
+    /// Answers if only a place was waited for.
+    pub(super) fn answer_place(&mut self) {
+        match std::mem::replace(self, Self::Given) {
+            Self::Place(done) => done(Ok(())),
+            other => *self = other,
+        }
+    }
+
+    pub(super) fn fail(self, error: Error) {
+        match self {
+            Self::Output(done) => done(Err(error)),
+            Self::Place(done) | Self::Change(done) => done(Err(error)),
+            Self::Given => {}
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! One Raft log of a group, and how it is made from what the storage holds.
+
+use sunstar_base::{GroupId, Term, Time, WallTime};
+use sunstar_merge::{self as merge, Content, Point};
+use sunstar_raft::{
+    Configuration, Entry, EntryKind, Input, Output, Raft, RaftConfig, RoleKind, SnapshotMeta,
+    Stored,
+};
+
+use crate::api::status::LaneStatus;
+use crate::parts::{Record, StorageError, StoredLog};
+use crate::protocol::context::Context;
+use crate::protocol::image::Header;
+use crate::protocol::roster::{Charter, INCARNATION};
+
+pub(super) struct Lane {
+    pub number: u16,
+    /// Its name in the storage and in the merge.
+    pub log: GroupId,
+    pub raft: Raft,
+    pub output: Output,
+    /// The term of the last entry that Raft handed out as committed.
+    pub committed_term: Term,
+    /// The configuration at the last entry that is merged.
+    pub merged: Configuration,
+    /// Before then, a leader does not hand over to the preferred one.
+    pub balance_at: Time,
+    /// While the merge waits for this lane: a stamp that it lacks, and when to tell its leader.
+    pub reminder: Option<(WallTime, Time)>,
+    /// This server is stopping, and has asked another to lead.
+    pub is_handed_over: bool,
+}
+
+impl Lane {
+    pub(super) fn new(
+        context: &mut Context,
+        header: &Header,
+        log: GroupId,
+        stored: StoredLog,
+    ) -> Result<Self, StorageError> {
+        let number = u16::try_from(log.lane()).expect("a lane's number fits its bits");
+        let snapshot = place_of(&header.charter, &header.cut.lanes[&log]);
+        let StoredLog { hard_state, doubt, reset, entries } = stored;
+        let start = entries.first().map_or(reset, |first| first.index.previous());
+        if start > snapshot.index {
+            let detail =
+                format!("it ends at entry {}, but its log begins after {start}", snapshot.index);
+            return Err(StorageError::damaged(format!("the snapshot of {}", log.base()), detail));
+        }
+        let entries = entries_after(&snapshot, entries);
+        let SnapshotMeta { index, term, .. } = snapshot;
+        let record =
+            if entries.is_empty() { Record::Reset { index, term } } else { Record::Trim(index) };
+        context.journal.stage(log, record);
+        let config = RaftConfig {
+            incarnation: Some(INCARNATION),
+            seed: context.random.u64(..),
+            election_timeout: context.election_timeout,
+            heartbeat_interval: context.heartbeat_interval,
+            preferred_leader: Some(header.roster.preferred_leader(log.base(), number)),
+            shared_detector: true,
+            lease: context.config.lease,
+            // With several lanes, every member waits for the commits of lanes that others lead.
+            counts_everywhere: header.cut.lanes.len() > 1,
+            ..RaftConfig::new(log, context.node())
+        };
+        let (committed_term, merged) = (snapshot.term, snapshot.configuration.clone());
+        let stored = Stored { hard_state, snapshot, entries, doubt };
+        Ok(Self {
+            number,
+            log,
+            raft: Raft::with_life(context.now, config, stored, context.random.u64(..)),
+            output: Output::default(),
+            committed_term,
+            merged,
+            balance_at: context.now,
+            reminder: None,
+            is_handed_over: false,
+        })
+    }
+
+    pub(super) fn step(&mut self, context: &Context, input: Input) {
+        self.raft.step(context.now, input, &mut self.output);
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.raft.role() == RoleKind::Leader
+    }
+
+    /// Whether this server can append to the lane itself.
+    pub(super) fn takes_proposals(&self) -> bool {
+        self.is_leader() && self.raft.transfer_target().is_none()
+    }
+
+    pub(super) fn status(&self) -> LaneStatus {
+        LaneStatus {
+            leader: self.raft.leader(),
+            term: self.raft.term().0,
+            commit_index: self.raft.commit_index().0,
+            last_index: self.raft.last_index().0,
+        }
+    }
+}
+
+/// A lane's point in a cut, as Raft names a snapshot.
+pub(super) fn place_of(charter: &Charter, point: &Point) -> SnapshotMeta {
+    let configuration = if point.configuration.is_empty() {
+        charter.first_configuration()
+    } else {
+        Configuration::decode(&point.configuration).expect("checked with its entry or header")
+    };
+    SnapshotMeta { index: point.index, term: point.term, timestamp: point.timestamp, configuration }
+}
+
+pub(super) fn for_merge(entry: Entry) -> merge::Entry {
+    let Entry { term, index, timestamp, kind, payload } = entry;
+    let content = match kind {
+        EntryKind::Configuration => Content::Configuration(payload),
+        EntryKind::Command if !payload.is_empty() => Content::Commands(payload),
+        EntryKind::Command | EntryKind::Noop => Content::Nothing,
+    };
+    merge::Entry { index, term, timestamp, content }
+}
+
+/// The stored entries that follow a snapshot. A snapshot can be durable before the log's last writes are. A log that
+/// lacks the snapshot's last entry is from before those writes, and nothing of it counts.
+fn entries_after(snapshot: &SnapshotMeta, mut entries: Vec<Entry>) -> Vec<Entry> {
+    let covered = entries.partition_point(|entry| entry.index <= snapshot.index);
+    let follows = entries[..covered]
+        .last()
+        .is_none_or(|last| (last.index, last.term) == (snapshot.index, snapshot.term));
+    if follows { entries.split_off(covered) } else { Vec::new() }
+}

@@ -1,0 +1,392 @@
+//! One server's life: it loads or seeks its group, runs a replica, and ends.
+//!
+//! ```text
+//!   Loading ──empty──▶ Seeking ──charter──▶ Enrolling ──durable──▶ Running ──stop, failure──▶ Ending
+//!      └──────────────────────stored─────────────────────────────────▲
+//! ```
+//! Commands and reads are taken in every stage before the last, and wait for the replica.
+
+mod commands;
+mod lane;
+mod reads;
+mod replica;
+mod seeker;
+mod snapshots;
+mod steering;
+mod transfers;
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+use sunstar_base::{GroupId, Index, NodeId, Term, Time};
+use sunstar_raft::HardState;
+
+use self::commands::{Commands, Reply};
+use self::reads::Reads;
+use self::replica::Replica;
+use self::seeker::{Enrolment, Seeker};
+use super::NEVER;
+use super::calls::{Call, Done, Start, ending};
+use super::context::Context;
+use super::frame::{Note, Sender};
+use super::image::Image;
+use super::jobs::{Job, Report, Wanted};
+use super::journal::Sequel;
+use super::machine::Machine;
+use super::peers::PeerEvent;
+use super::roster::Change;
+use crate::api::config::{LANES_MAX, Origin};
+use crate::api::error::{ConfigError, Error, Reason};
+use crate::api::members::{Address, Members};
+use crate::api::status::{Phase, Status};
+use crate::parts::{Record, StoredLog};
+
+pub(super) struct Group {
+    stage: Stage,
+    desk: Desk,
+    /// Set once the server is to stop: how long it may take to hand over and to finish its calls.
+    leaves_at: Option<Time>,
+    /// Who waits for the end.
+    watchers: Vec<Done<()>>,
+    ended: Rc<OnceCell<Reason>>,
+    /// The time of its item in the host's timers.
+    pub armed: Time,
+}
+
+enum Stage {
+    Loading {
+        machine: Rc<dyn Machine>,
+        seeker: Seeker,
+        started: Done<()>,
+    },
+    Seeking {
+        machine: Rc<dyn Machine>,
+        seeker: Seeker,
+    },
+    Enrolling {
+        machine: Rc<dyn Machine>,
+        enrolment: Box<Enrolment>,
+    },
+    Running(Box<Replica>),
+    /// No server runs, and the group's data is being removed.
+    Deleting,
+    /// Waits for its jobs and records, so that the group's next server finds the storage at rest.
+    Ending(Reason),
+}
+
+/// What a group has in every stage.
+struct Desk {
+    id: GroupId,
+    commands: Commands,
+    reads: Reads,
+    /// The jobs and flushes that have not come back.
+    outstanding: usize,
+    /// Replaced to give up the jobs.
+    wanted: Rc<()>,
+}
+
+impl Desk {
+    fn begin_job(&mut self, context: &mut Context, job: impl FnOnce(Wanted) -> Job) {
+        self.outstanding += 1;
+        context.jobs.push((self.id, job(Wanted(Rc::downgrade(&self.wanted)))));
+    }
+
+    fn flush(&mut self, context: &mut Context) {
+        self.outstanding += 1;
+        context.journal.then(self.id, Sequel::Flushed);
+    }
+}
+
+impl Group {
+    pub(super) fn start(
+        context: &mut Context,
+        start: Box<Start>,
+        rumour: Option<Address>,
+        started: Done<()>,
+    ) -> Self {
+        let Start { config, machine, ended } = *start;
+        let seeker = Seeker::new(config.origin, rumour);
+        let stage = Stage::Loading { machine: machine.clone(), seeker, started };
+        let mut group = Self::new(context, config.group, stage, ended);
+        group.desk.begin_job(context, |wanted| Job::Load(machine, wanted));
+        group
+    }
+
+    /// Removes the logs first. If the host dies in between, the snapshot shows that the deletion must be repeated.
+    pub(super) fn delete(context: &mut Context, id: GroupId, done: Done<()>) -> Self {
+        let mut group = Self::new(context, id, Stage::Deleting, Rc::default());
+        for lane in 0..LANES_MAX {
+            context.journal.stage(id.with_lane(lane), Record::Remove);
+        }
+        group.desk.flush(context);
+        group.watchers.push(done);
+        group
+    }
+
+    fn new(context: &mut Context, id: GroupId, stage: Stage, ended: Rc<OnceCell<Reason>>) -> Self {
+        let (commands, reads) = (Commands::new(context.random.u64(..)), Reads::default());
+        let desk = Desk { id, commands, reads, outstanding: 0, wanted: Rc::default() };
+        Self { stage, desk, leaves_at: None, watchers: Vec::new(), ended, armed: NEVER }
+    }
+
+    pub(super) fn call(&mut self, context: &mut Context, call: Call) {
+        if let Err(reason) = self.admit(context, &call) {
+            return call.fail(Error::Rejected(reason));
+        }
+        let Desk { commands, reads, .. } = &mut self.desk;
+        match call {
+            Call::Submit(command, done) => commands.push(context, &command, Reply::Output(done)),
+            Call::Enqueue(command, done) => commands.push(context, &command, Reply::Place(done)),
+            Call::Change(change, done) => commands.push_change(context, &change, done),
+            Call::Barrier(done) => reads.push(context.request_deadline(), done),
+            Call::Ready(done) => reads.push(NEVER, done),
+            Call::Snapshot(done) => match &mut self.stage {
+                Stage::Running(replica) => replica.want_snapshot(done),
+                _ => done(Err(Error::Rejected(Reason::NotFound))),
+            },
+            Call::Status(done) => done(Ok(self.status(context))),
+            Call::Watch(done) => self.watchers.push(done),
+            Call::Stop(done) => {
+                self.watchers.push(done);
+                self.leave(context);
+            }
+        }
+    }
+
+    fn admit(&self, context: &Context, call: &Call) -> Result<(), Reason> {
+        let bytes = match call {
+            Call::Status(_) | Call::Watch(_) | Call::Stop(_) => return Ok(()),
+            Call::Submit(command, _) | Call::Enqueue(command, _) => command.len(),
+            Call::Change(change, _) => change.check().map(|()| 0).map_err(Reason::Config)?,
+            Call::Barrier(_) | Call::Ready(_) | Call::Snapshot(_) => 0,
+        };
+        match (&self.stage, call) {
+            (Stage::Ending(reason), _) => return Err(reason.clone()),
+            _ if self.leaves_at.is_some() => return Err(Reason::Stopped),
+            (Stage::Running(replica), Call::Change(Change::Leader(_, node), _)) => {
+                replica.check_may_lead(context, *node)?;
+            }
+            _ => {}
+        }
+        // A command that is larger than the limit passes alone: it could never pass otherwise.
+        let pending = self.desk.commands.bytes() + self.desk.reads.bytes();
+        let fits = pending == 0 || pending + bytes <= context.config.pending_bytes_max;
+        if fits { Ok(()) } else { Err(Reason::Overloaded) }
+    }
+
+    /// Begins to stop.
+    pub(super) fn leave(&mut self, context: &mut Context) {
+        self.leaves_at.get_or_insert(context.after_timeouts(1));
+    }
+
+    pub(super) fn receive(&mut self, context: &mut Context, sender: &Sender<'_>, note: Note<'_>) {
+        let result = match &mut self.stage {
+            Stage::Running(replica) => replica.receive(context, &mut self.desk, sender, note),
+            Stage::Seeking { seeker, .. } => seeker.receive(context, self.desk.id, sender, note),
+            // The sender repeats what matters.
+            _ => Ok(()),
+        };
+        self.end_on_failure(context, result);
+    }
+
+    pub(super) fn peer_event(&mut self, context: &mut Context, event: PeerEvent) {
+        if let Stage::Running(replica) = &mut self.stage {
+            replica.peer_event(context, event);
+        }
+    }
+
+    pub(super) fn each_member(&self, visit: impl FnMut(NodeId)) {
+        if let Stage::Running(replica) = &self.stage {
+            replica.peers().for_each(visit);
+        }
+    }
+
+    /// Goes on after records have become durable.
+    pub(super) fn resume(&mut self, context: &mut Context, sequel: Sequel) {
+        self.desk.outstanding -= usize::from(matches!(sequel, Sequel::Flushed));
+        match (&mut self.stage, sequel) {
+            (Stage::Running(replica), Sequel::Lane { lane, messages, last }) => {
+                replica.lane_is_durable(context, lane, messages, last);
+            }
+            (Stage::Enrolling { enrolment, .. }, Sequel::Flushed) => {
+                let (header, records) = (enrolment.header.clone(), std::iter::empty());
+                let save = |wanted| Job::Save(Box::new(header), Box::new(records), wanted);
+                self.desk.begin_job(context, save);
+            }
+            (Stage::Deleting, Sequel::Flushed) => self.desk.begin_job(context, |_| Job::Remove),
+            _ => {}
+        }
+    }
+
+    pub(super) fn report(&mut self, context: &mut Context, report: Report) {
+        self.desk.outstanding -= 1;
+        context.transfers.count_out(self.desk.id, &report);
+        let result = match (&mut self.stage, report) {
+            (Stage::Running(replica), report) => replica.report(context, &mut self.desk, report),
+            (Stage::Loading { .. }, Report::Load(loaded)) => {
+                loaded.and_then(|loaded| self.loaded(context, loaded))
+            }
+            (Stage::Enrolling { machine, enrolment }, Report::Save(saved)) => {
+                let (machine, logs) = (machine.clone(), enrolment.logs());
+                let description = enrolment.description.take();
+                let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
+                replica.map(|mut replica| {
+                    description.into_iter().for_each(|it| replica.note_description(context, it));
+                    self.stage = Stage::Running(Box::new(replica));
+                })
+            }
+            (Stage::Deleting, Report::Remove(removed)) => removed.and(Err(Reason::Stopped)),
+            _ => Ok(()),
+        };
+        self.end_on_failure(context, result);
+    }
+
+    fn loaded(
+        &mut self,
+        context: &mut Context,
+        loaded: Option<(Image, Vec<StoredLog>)>,
+    ) -> Result<(), Reason> {
+        let Stage::Loading { machine, seeker, .. } = &self.stage else { return Ok(()) };
+        let (machine, mut seeker) = (machine.clone(), seeker.clone());
+        let next = if let Some((image, logs)) = loaded {
+            let founded = image.header.charter.founding.lanes;
+            if let Origin::Found(founding) = seeker.origin()
+                && founding.lanes != founded
+            {
+                let asked = founding.lanes;
+                return Err(Reason::Config(ConfigError::LanesDiffer { founded, asked }));
+            }
+            Stage::Running(Box::new(Replica::new(context, machine, image, logs)?))
+        } else {
+            seeker.begin(context).map_err(Reason::Config)?;
+            Stage::Seeking { machine, seeker }
+        };
+        if let Stage::Loading { started, .. } = std::mem::replace(&mut self.stage, next) {
+            started(Ok(()));
+        }
+        Ok(())
+    }
+
+    /// Does all that the inputs so far allow. Returns when the group is due again.
+    pub(super) fn advance(&mut self, context: &mut Context) -> Time {
+        let is_running = matches!(self.stage, Stage::Running(_));
+        let timeout = if is_running { Reason::TimedOut } else { Reason::NotFound };
+        let has_expired = self.desk.commands.expire(context.now, &timeout)
+            | self.desk.reads.expire(context.now, &timeout);
+        let (mut due, mut may_end) = (NEVER, true);
+        match &mut self.stage {
+            Stage::Seeking { machine, seeker } => match seeker.advance(context, self.desk.id) {
+                Some(enrolment) => {
+                    let machine = machine.clone();
+                    self.enrol(context, machine, enrolment);
+                }
+                None => due = seeker.deadline(),
+            },
+            Stage::Running(replica) => {
+                if has_expired {
+                    replica.doubt_membership();
+                }
+                if self.leaves_at.is_some() {
+                    replica.leave();
+                }
+                let result = replica.advance(context, &mut self.desk);
+                due = replica.deadline(context, &self.desk);
+                may_end = replica.has_handed_over() && self.desk.is_idle();
+                self.end_on_failure(context, result);
+            }
+            Stage::Loading { .. } | Stage::Enrolling { .. } => {}
+            Stage::Deleting | Stage::Ending(_) => return NEVER,
+        }
+        if let Some(leaves_at) = self.leaves_at {
+            if may_end || leaves_at <= context.now {
+                self.end_on_failure(context, Err(Reason::Stopped));
+            }
+            due = due.min(leaves_at);
+        }
+        due.min(self.desk.commands.expires_at()).min(self.desk.reads.expires_at())
+    }
+
+    /// Stores the logs before the snapshot. The snapshot makes this host a member, whose logs must then say that they
+    /// began empty.
+    fn enrol(&mut self, context: &mut Context, machine: Rc<dyn Machine>, enrolment: Enrolment) {
+        for log in enrolment.header.charter.logs(self.desk.id) {
+            context.journal.stage(log, Record::Reset { index: Index::ZERO, term: Term::ZERO });
+            context.journal.stage(log, Record::HardState(HardState::default()));
+            context.journal.stage(log, Record::Doubt(Some(enrolment.doubt)));
+        }
+        self.desk.flush(context);
+        self.stage = Stage::Enrolling { machine, enrolment: Box::new(enrolment) };
+    }
+
+    fn end_on_failure(&mut self, context: &mut Context, result: Result<(), Reason>) {
+        let Err(reason) = result else { return };
+        if matches!(self.stage, Stage::Ending(_)) {
+            return;
+        }
+        if !matches!(reason, Reason::Stopped) {
+            tracing::error!(node = %context.node(), group = %self.desk.id, "stopping: {reason}");
+        }
+        if let Stage::Running(replica) = &self.stage {
+            replica.say_goodbye(context);
+        }
+        self.close(&reason);
+        self.desk.flush(context);
+    }
+
+    /// Fails all calls, and gives up the jobs.
+    fn close(&mut self, reason: &Reason) {
+        self.desk.wanted = Rc::default();
+        self.desk.commands.fail_all(reason);
+        self.desk.reads.fail_all(reason);
+        match std::mem::replace(&mut self.stage, Stage::Ending(reason.clone())) {
+            // Told last, so that it can start the group again at once.
+            Stage::Loading { started, .. } => {
+                let error = Error::Rejected(reason.clone());
+                self.watchers.push(Box::new(|_| started(Err(error))));
+            }
+            Stage::Running(replica) => replica.close(reason),
+            _ => {}
+        }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.stage, Stage::Ending(_)) && self.desk.outstanding == 0
+    }
+
+    pub(super) fn finish(self) {
+        let Stage::Ending(reason) = self.stage else { unreachable!("it has ended") };
+        let reason = self.ended.get_or_init(|| reason);
+        for done in self.watchers {
+            done(ending(reason));
+        }
+    }
+
+    /// Ends at once, because the host does.
+    pub(super) fn abandon(mut self, reason: &Reason) {
+        self.close(reason);
+        self.finish();
+    }
+
+    fn status(&self, context: &Context) -> Status {
+        match &self.stage {
+            Stage::Running(replica) => replica.status(context),
+            _ => Status {
+                node: context.node(),
+                group: self.desk.id,
+                phase: Phase::Seeking,
+                members: Members::default(),
+                is_changing: false,
+                unreachable: Vec::new(),
+                lanes: Vec::new(),
+                applied: 0,
+                snapshot: 0,
+            },
+        }
+    }
+}
+
+impl Desk {
+    fn is_idle(&self) -> bool {
+        self.commands.bytes() + self.reads.bytes() == 0
+    }
+}

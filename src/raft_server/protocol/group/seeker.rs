@@ -1,0 +1,185 @@
+//! How a server with empty storage finds its group, or founds it.
+//!
+//! Empty storage may be lost storage, so the server asks before it does anything else. If any host describes the
+//! group, the server enrols in that one. Only the founder with the lowest ID founds, and only when
+//!
+//! - every other founding voter has answered that it is empty too, and was given the same members;
+//! - it has listened for an election timeout, in which members that joined later would have called;
+//! - every host that did call has since said that it knows no such group.
+//!
+//! A single founder that is cut off from the others cannot tell that from a first start. It founds a group with another
+//! identity, so no log is harmed, and stops when it hears of the older one.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_merge::Cut;
+use sunstar_raft::Doubt;
+
+use crate::api::config::{Founding, Origin};
+use crate::api::error::{ConfigError, Reason};
+use crate::api::members::{Address, Members};
+use crate::parts::StoredLog;
+use crate::protocol::context::Context;
+use crate::protocol::frame::{Description, Note, Sender};
+use crate::protocol::image::Header;
+use crate::protocol::roster::Charter;
+
+#[derive(Clone)]
+pub(super) struct Seeker {
+    origin: Origin,
+    /// The hosts that took this one for a member, and have not said since that they know no such group.
+    callers: BTreeSet<Address>,
+    /// The founders that have answered that they are empty.
+    blank: BTreeSet<NodeId>,
+    /// Before then the group is not founded.
+    listens_until: Time,
+    ask_at: Time,
+    /// A description that lists this host.
+    found: Option<Description>,
+}
+
+/// What a server stores before it takes part in a group.
+pub(super) struct Enrolment {
+    /// The state before the group's first entry.
+    pub header: Header,
+    pub doubt: Doubt,
+    /// What a member said of the group, unless this server founds it.
+    pub description: Option<Description>,
+}
+
+impl Seeker {
+    pub(super) fn new(origin: Origin, rumour: Option<Address>) -> Self {
+        let (callers, blank) = (rumour.into_iter().collect(), BTreeSet::new());
+        Self { origin, callers, blank, listens_until: Time(0), ask_at: Time(0), found: None }
+    }
+
+    pub(super) fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    /// The storage has turned out to be empty.
+    pub(super) fn begin(&mut self, context: &Context) -> Result<(), ConfigError> {
+        self.listens_until = context.after_timeouts(1);
+        match &self.origin {
+            Origin::Found(Founding { members, .. }) if !lists_host(context, members)? => {
+                Err(ConfigError::NotAFounder { node: context.node(), members: members.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        context: &mut Context,
+        group: GroupId,
+        sender: &Sender<'_>,
+        note: Note<'_>,
+    ) -> Result<(), Reason> {
+        let founding = if let Origin::Found(it) = &self.origin { Some(it) } else { None };
+        if matches!(note, Note::Blank(_) | Note::Absent) {
+            self.callers.remove(&sender.address.into());
+        }
+        match (note, founding) {
+            (Note::Ask { .. }, _) => {
+                context.outbox.reply(sender, group, &Note::Blank(founding.cloned()));
+            }
+            (Note::Member { .. }, _) if self.callers.insert(sender.address.into()) => {
+                self.ask_at = context.now;
+            }
+            (Note::Blank(Some(theirs)), Some(ours)) if theirs == *ours => {
+                self.blank.insert(sender.node);
+            }
+            (Note::Blank(Some(Founding { members, lanes })), Some(_)) => {
+                let error = ConfigError::FoundersDiffer { node: sender.node, members, lanes };
+                return Err(Reason::Config(error));
+            }
+            (Note::Description(description), _) => {
+                if lists_host(context, &description.roster.members).map_err(Reason::Config)? {
+                    self.found = Some(*description);
+                } else if founding.is_some_and(|it| *it == description.charter.founding) {
+                    return Err(Reason::NotAMember);
+                } else {
+                    // It may not have applied this host's admission yet. Either way the group exists.
+                    self.callers.insert(sender.address.into());
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Asks around if that is due. Returns the enrolment once the group is found or founded.
+    pub(super) fn advance(&mut self, context: &mut Context, group: GroupId) -> Option<Enrolment> {
+        let own = context.node();
+        if let Some(description) = self.found.take() {
+            let charter = description.charter.clone();
+            // A blank founder trusts the first configuration. In a group that has begun, that may long be outdated.
+            let has_voted =
+                description.has_begun && charter.founding.members.voters.contains_key(&own);
+            let doubt = if has_voted { Doubt::Votes } else { Doubt::Blank };
+            return Some(Enrolment::new(group, charter, doubt, Some(description)));
+        }
+        if let Origin::Found(founding) = &self.origin
+            && self.may_found(context, &founding.members)
+        {
+            tracing::info!(node = %own, %group, members = %founding.members, "founding the group");
+            let charter = Charter { identity: context.random.u64(..), founding: founding.clone() };
+            return Some(Enrolment::new(group, charter, Doubt::Blank, None));
+        }
+        if context.now >= self.ask_at {
+            self.ask_at = context.now + Micros(2 * context.heartbeat_interval.0);
+            let (contacts, joins): (BTreeSet<&Address>, bool) = match &self.origin {
+                Origin::Found(founding) => (founding.members.all().map(|it| it.1).collect(), false),
+                Origin::Join(contacts) => (contacts.iter().collect(), !contacts.is_empty()),
+            };
+            let callers = self.callers.iter().filter(|caller| !contacts.contains(caller));
+            for address in contacts.iter().copied().chain(callers) {
+                if *address != context.config.address {
+                    context.outbox.send_to_address(address, group, &Note::Ask { joins });
+                }
+            }
+        }
+        None
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.ask_at
+    }
+
+    fn may_found(&self, context: &Context, members: &Members) -> bool {
+        let mut voters = members.voters.keys();
+        voters.next() == Some(&context.node())
+            && voters.all(|voter| self.blank.contains(voter))
+            && self.callers.is_empty()
+            && context.now >= self.listens_until
+    }
+}
+
+/// Whether the members include this host.
+fn lists_host(context: &Context, members: &Members) -> Result<bool, ConfigError> {
+    let (node, own) = (context.node(), &context.config.address);
+    match members.address(node) {
+        Some(listed) if listed != own => {
+            Err(ConfigError::OtherAddress { node, listed: listed.clone(), own: own.clone() })
+        }
+        listed => Ok(listed.is_some()),
+    }
+}
+
+impl Enrolment {
+    fn new(
+        group: GroupId,
+        charter: Charter,
+        doubt: Doubt,
+        description: Option<Description>,
+    ) -> Self {
+        let (roster, cut) = (charter.first_roster(), Cut::first(charter.logs(group)));
+        Self { header: Header { charter, roster, commands: 0, cut }, doubt, description }
+    }
+
+    pub(super) fn logs(&self) -> Vec<StoredLog> {
+        let log = StoredLog { doubt: Some(self.doubt), ..StoredLog::default() };
+        vec![log; self.header.cut.lanes.len()]
+    }
+}

@@ -1,0 +1,245 @@
+//! When a replica takes a snapshot, and what a durable one does to its lanes.
+//!
+//! A snapshot is of the whole group, at one cut of all lanes. Only one is written at a time, taken here or fetched, and
+//! none is older than the last. A lane forgets or skips entries only once the stored snapshot covers them.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{Index, NodeId, Time};
+use sunstar_merge::Cut;
+use sunstar_raft::Input;
+
+use super::Desk;
+use super::lane::{Lane, place_of};
+use super::replica::Replica;
+use super::transfers::{Fetching, Sending};
+use crate::api::error::{Error, Reason};
+use crate::parts::Record;
+use crate::protocol::NEVER;
+use crate::protocol::calls::Done;
+use crate::protocol::context::Context;
+use crate::protocol::image::{Header, Image};
+use crate::protocol::jobs::{Job, Report};
+use crate::protocol::machine::Restoring;
+
+/// The least bytes of log between two snapshots, however many groups share the host.
+const LOG_BYTES_MIN: u64 = 16 << 10;
+
+pub(super) struct Snapshots {
+    pub stored: Image,
+    pub writing: Writing,
+    /// The followers that fetch a snapshot from here.
+    pub sendings: BTreeMap<NodeId, Sending>,
+    /// Bytes of the entries applied since the last snapshot began.
+    log_bytes: u64,
+    /// Whether the stored snapshot could not be read. The state in memory is sound, so a new one mends it.
+    is_unreadable: bool,
+    /// After a failure, no snapshot is written before then unless a caller asks.
+    pub retry_at: Time,
+    /// The callers, each with the place in the merged order that its snapshot must reach.
+    waiters: Vec<(Index, Done<()>)>,
+}
+
+pub(super) enum Writing {
+    Nothing,
+    /// With the bytes of log that it covers.
+    Saving(u64),
+    Fetching(Fetching),
+    /// A fetch was given up, and its job has not ended yet.
+    Abandoned,
+}
+
+impl Snapshots {
+    pub(super) fn new(stored: Image) -> Self {
+        Self {
+            stored,
+            writing: Writing::Nothing,
+            sendings: BTreeMap::new(),
+            log_bytes: 0,
+            is_unreadable: false,
+            retry_at: Time(0),
+            waiters: Vec::new(),
+        }
+    }
+
+    pub(super) fn count_applied(&mut self, bytes: usize) {
+        self.log_bytes += bytes as u64;
+    }
+
+    /// Waiting for a log of the snapshot's size bounds the bytes written for each byte of commands.
+    fn is_due(&self, context: &Context) -> bool {
+        self.is_unreadable || self.log_bytes >= log_share(context).max(self.stored.bytes)
+    }
+
+    pub(super) fn deadline(&self, context: &Context) -> Time {
+        let own = match &self.writing {
+            Writing::Nothing if self.is_due(context) => self.retry_at,
+            Writing::Fetching(fetching) => fetching.deadline(),
+            _ => NEVER,
+        };
+        self.sendings.values().map(Sending::deadline).fold(own, Time::min)
+    }
+
+    pub(super) fn close(mut self, reason: &Reason) {
+        self.fail_waiters(reason);
+    }
+
+    fn fail_waiters(&mut self, reason: &Reason) {
+        for (_, done) in self.waiters.drain(..) {
+            done(Err(Error::Unknown(reason.clone())));
+        }
+    }
+}
+
+fn log_share(context: &Context) -> u64 {
+    let share = context.config.log_bytes / context.group_count.max(1) as u64;
+    share.max(LOG_BYTES_MIN.min(context.config.log_bytes)).max(1)
+}
+
+impl Replica {
+    pub(super) fn want_snapshot(&mut self, done: Done<()>) {
+        self.snapshots.waiters.push((self.merge.index(), done));
+    }
+
+    pub(super) fn tend_snapshots(&mut self, context: &mut Context, desk: &mut Desk) {
+        self.tend_transfers(context);
+        let snapshots = &mut self.snapshots;
+        let stored = snapshots.stored.header.cut.index;
+        for (_, done) in snapshots.waiters.extract_if(.., |(index, _)| *index <= stored) {
+            done(Ok(()));
+        }
+        let is_due = snapshots.is_due(context) && context.now >= snapshots.retry_at;
+        if matches!(snapshots.writing, Writing::Nothing)
+            && (is_due || !snapshots.waiters.is_empty())
+        {
+            snapshots.writing = Writing::Saving(snapshots.log_bytes);
+            let (charter, roster) = (self.charter.clone(), self.roster.clone());
+            let header = Header { charter, roster, commands: self.commands, cut: self.merge.cut() };
+            let records = self.machine.snapshot();
+            desk.begin_job(context, |wanted| Job::Save(Box::new(header), records, wanted));
+        }
+    }
+
+    pub(super) fn report(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Desk,
+        report: Report,
+    ) -> Result<(), Reason> {
+        let written = match report {
+            Report::Save(saved) => saved.map(|image| (image, None)),
+            Report::Receive(received) => received.map(|(image, machine)| (image, Some(machine))),
+            Report::Send(Ok(()) | Err(Reason::Stopped)) => return Ok(()),
+            Report::Send(Err(reason)) => {
+                tracing::error!(node = %context.node(), group = %self.id, "replacing the snapshot: {reason}");
+                self.snapshots.is_unreadable = true;
+                return Ok(());
+            }
+            Report::Load(_) | Report::Remove(_) => unreachable!("a replica asks for neither"),
+        };
+        let writing = std::mem::replace(&mut self.snapshots.writing, Writing::Nothing);
+        match written {
+            Ok((image, machine)) => {
+                if let Writing::Saving(covered) = writing {
+                    self.snapshots.log_bytes -= covered;
+                }
+                self.adopt(context, desk, image, machine);
+            }
+            Err(Reason::Stopped) => {}
+            // The logs still have everything, so a full disk need not end the server here.
+            Err(reason @ Reason::Storage(_)) => {
+                tracing::error!(node = %context.node(), group = %self.id, "no snapshot: {reason}");
+                self.snapshots.retry_at = context.after_timeouts(10);
+                self.snapshots.fail_waiters(&reason);
+            }
+            Err(reason) => return Err(reason),
+        }
+        Ok(())
+    }
+
+    /// A snapshot is durable. `machine` is its state, if it came from another member.
+    fn adopt(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Desk,
+        image: Image,
+        machine: Option<Box<dyn Restoring>>,
+    ) {
+        self.perform(context, desk);
+        let header = &image.header;
+        if let Some(machine) = machine
+            && self.merge.install(header.cut.clone())
+        {
+            tracing::info!(node = %context.node(), group = %self.id, bytes = image.bytes, "installed a snapshot");
+            machine.install();
+            (self.commands, self.roster) = (header.commands, header.roster.clone());
+            self.snapshots.log_bytes = 0;
+            for lane in &mut self.lanes {
+                lane.merged = place_of(&self.charter, &header.cut.lanes[&lane.log]).configuration;
+            }
+            self.roster_changed(context);
+            desk.commands.give_up_sent(&Reason::SnapshotInstalled);
+        }
+        let previous = std::mem::replace(&mut self.snapshots.stored, image).header.cut;
+        self.snapshots.is_unreadable = false;
+        for at in 0..self.lanes.len() {
+            if !self.skip_to_snapshot(context, at) {
+                self.compact(context, at, &previous);
+            }
+        }
+    }
+
+    /// Lets a lane that has committed less than the stored snapshot covers go on after it. Returns whether it did. The
+    /// lane's output must be empty.
+    pub(super) fn skip_to_snapshot(&mut self, context: &mut Context, at: usize) -> bool {
+        let lane = &mut self.lanes[at];
+        let snapshot = place_of(&self.charter, &self.snapshots.stored.header.cut.lanes[&lane.log]);
+        let (index, term) = (snapshot.index, snapshot.term);
+        if !lane.raft.wants_snapshot(index) {
+            return false;
+        }
+        assert!(lane.output.is_empty(), "Raft would take back entries that are not staged yet");
+        let follows = lane.raft.term_at(index) == Some(term);
+        let members = snapshot.configuration.voters.iter().copied();
+        let anybody =
+            members.chain(lane.raft.configuration().members()).find(|&it| it != context.node());
+        let from = lane.raft.leader().or(anybody).unwrap_or(context.node());
+        lane.step(context, Input::SnapshotInstalled { from, snapshot });
+        // The entries that Raft keeps are stored already. A reset would lose them if only part of the write survived.
+        lane.output.entries.clear();
+        context.journal.stage(
+            lane.log,
+            if follows { Record::Trim(index) } else { Record::Reset { index, term } },
+        );
+        self.steering.unsettle();
+        true
+    }
+
+    fn compact(&mut self, context: &mut Context, at: usize, previous: &Cut) {
+        let lane = &self.lanes[at];
+        let snapshot = place_of(&self.charter, &self.snapshots.stored.header.cut.lanes[&lane.log]);
+        // A leader cannot skip. It has been replaced, and will be offered a snapshot once it knows.
+        if snapshot.index > lane.raft.applied_index() {
+            return;
+        }
+        let followers = lane.raft.configuration().members().filter(|&it| self.reaches(context, it));
+        let slowest = followers.filter_map(|node| lane.raft.match_index(node)).min();
+        // A follower that lags may still need what came after the previous snapshot, or after the one that it fetches.
+        let lagging = slowest.map(|index| index.max(previous.lanes[&lane.log].index));
+        let fetching = self.snapshots.sendings.values().map(|it| it.cut.lanes[&lane.log].index);
+        let trailing = trailing_after(lane, snapshot.index, log_share(context) / 4);
+        let keep_from = fetching.chain(lagging).fold(trailing, Index::min).next();
+        context.journal.stage(lane.log, Record::Trim(snapshot.index));
+        self.lanes[at].step(context, Input::Compacted { snapshot, keep_from });
+    }
+}
+
+/// The place after which about `bytes` of entries lead up to `index`. They stay in memory, so that a follower that is a
+/// little behind needs no snapshot.
+fn trailing_after(lane: &Lane, mut index: Index, mut bytes: u64) -> Index {
+    while let Some(left) = lane.raft.entry(index).and_then(|it| bytes.checked_sub(it.cost() as u64))
+    {
+        (index, bytes) = (index.previous(), left);
+    }
+    index
+}

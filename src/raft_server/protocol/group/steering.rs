@@ -1,0 +1,398 @@
+//! Brings the lanes to the members and the leaders that the roster names.
+//!
+//! Each lane's leader derives its next step from the roster and the configurations, so whoever leads finishes what
+//! was begun. A lane's leader must hear all other lanes, which gives three steps:
+//!
+//! ```text
+//!   {1 2 3} ──▶ {1 2 3} + learners 4 5 ──▶ {3 4 5} + learners 1 2 ──▶ {3 4 5}
+//!          in each lane            once every lane has 4 and 5       once no lane has 1 or 2 as a voter
+//! ```
+//! The middle step is Raft's: it waits until the new voters have caught up, and goes through a joint configuration.
+//! A change is *complete* after that step, when the leavers can be switched off.
+
+use std::collections::BTreeSet;
+
+use sunstar_base::{NodeId, Term, Time};
+use sunstar_raft::{Configuration, Doubt};
+
+use super::Desk;
+use super::commands::Reply;
+use super::lane::Lane;
+use super::replica::Replica;
+use crate::api::error::{Error, Reason};
+use crate::api::members::Members;
+use crate::protocol::NEVER;
+use crate::protocol::calls::Done;
+use crate::protocol::context::Context;
+use crate::protocol::frame::{Description, Note, Sender};
+use crate::protocol::roster::{Change, Roster, configuration};
+
+/// The preferred leader takes over only if it lacks no more entries than this: proposals wait while it catches up.
+const HANDOVER_LAG_MAX: u64 = 64;
+
+pub(super) struct Steering {
+    /// Whether every lane has the roster's members and no others. Nothing need be looked at until that changes.
+    is_settled: bool,
+    /// What another member said, as long as it is not older than the roster here.
+    told: Option<Description>,
+    /// Whether the roster here has ever listed this host. A joiner replays rosters from before its time.
+    was_listed: bool,
+    is_removed: bool,
+    /// Whether a call has failed in a way that an unnoticed removal would explain.
+    has_doubts: bool,
+    /// Before then the others are not asked again.
+    ask_at: Time,
+    is_leaving: bool,
+    waiters: Vec<Waiter>,
+}
+
+/// A caller whose change is in the roster, and not complete.
+struct Waiter {
+    change: Change,
+    /// The first roster that has it.
+    generation: u64,
+    /// Only a change of leader has one. New members may take hours to catch up.
+    deadline: Time,
+    done: Done<()>,
+}
+
+impl Steering {
+    pub(super) fn new(context: &Context) -> Self {
+        Self {
+            is_settled: false,
+            told: None,
+            was_listed: false,
+            is_removed: false,
+            has_doubts: false,
+            ask_at: context.after_timeouts(1),
+            is_leaving: false,
+            waiters: Vec::new(),
+        }
+    }
+
+    pub(super) fn unsettle(&mut self) {
+        self.is_settled = false;
+    }
+
+    pub(super) fn doubt_membership(&mut self) {
+        self.has_doubts = true;
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed
+    }
+
+    pub(super) fn close(self, reason: &Reason) {
+        for waiter in self.waiters {
+            (waiter.done)(Err(Error::Unknown(reason.clone())));
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn apply_change(
+        &mut self,
+        context: &mut Context,
+        change: Change,
+        reply: Option<Reply>,
+    ) {
+        let is_in_a_lane = |node| self.lanes.iter().any(|lane| lane.merged.is_member(node));
+        self.steering.was_listed |= self.roster.lists(context.node());
+        let result = self.roster.apply(&change, self.charter.founding.lanes, is_in_a_lane);
+        self.roster_changed(context);
+        let deadline = match change {
+            Change::Leader(lane, _) if result.is_ok() => {
+                self.lanes[usize::from(lane)].balance_at = context.now;
+                context.request_deadline()
+            }
+            _ => NEVER,
+        };
+        let Some(Reply::Change(done)) = reply else { return };
+        let generation = self.roster.generation;
+        match result {
+            Ok(()) => self.steering.waiters.push(Waiter { change, generation, deadline, done }),
+            Err(error) => done(Err(error.into())),
+        }
+    }
+
+    pub(super) fn roster_changed(&mut self, context: &mut Context) {
+        self.steering.unsettle();
+        self.steering.told.take_if(|told| told.roster.generation < self.roster.generation);
+        for (node, address) in self.newest_roster().addresses() {
+            context.peers.learn(context.now, node, address);
+        }
+        for lane in &mut self.lanes {
+            lane.raft
+                .set_preferred_leader(Some(self.roster.preferred_leader(self.id, lane.number)));
+        }
+    }
+
+    pub(super) fn newest_roster(&self) -> &Roster {
+        self.steering.told.as_ref().map_or(&self.roster, |told| &told.roster)
+    }
+
+    /// Whether the newest roster's voters decide in every lane, and all its members get every log.
+    pub(super) fn is_complete(&self) -> bool {
+        let told = self.steering.told.as_ref();
+        let Members { voters, learners } = &self.roster.members;
+        let has_them = |Lane { merged, .. }: &Lane| {
+            merged.voters.iter().eq(voters.keys())
+                && learners.keys().all(|&node| merged.is_member(node))
+                && !merged.is_joint()
+                && !merged.is_staged()
+        };
+        told.is_some_and(|told| told.is_complete)
+            || self.newest_roster().generation == self.roster.generation
+                && self.lanes.iter().all(has_them)
+    }
+
+    /// Refuses to name a leader that could not take over, before the roster keeps it.
+    pub(super) fn check_may_lead(&self, context: &Context, node: NodeId) -> Result<(), Reason> {
+        let is_voter = self.roster.members.voters.contains_key(&node);
+        let is_down = context.peers.event_of(node).is_some() && !self.reaches(context, node);
+        if is_voter && is_down { Err(Reason::Unreachable(node)) } else { Ok(()) }
+    }
+
+    pub(super) fn doubt_membership(&mut self) {
+        self.steering.doubt_membership();
+    }
+
+    pub(super) fn steer(&mut self, context: &mut Context, desk: &mut Desk) {
+        let own = context.node();
+        if !self.steering.is_settled {
+            self.steering.is_settled = self.change_members(context);
+            self.steering.was_listed |= self.roster.lists(own);
+            let knows = self.steering.was_listed || self.steering.told.is_some();
+            self.steering.is_removed =
+                knows && !self.newest_roster().lists(own) && self.is_complete();
+        }
+        if self.steering.is_removed {
+            desk.commands.reject_queued(&Reason::NotAMember);
+            desk.reads.fail_all(&Reason::NotAMember);
+        }
+        (0..self.lanes.len()).for_each(|at| self.move_leader(context, at));
+        self.answer_waiters(context);
+        if context.now >= self.steering.ask_at && self.wants_description(own) {
+            (self.steering.ask_at, self.steering.has_doubts) = (context.after_timeouts(1), false);
+            for (node, _) in self.newest_roster().members.all().filter(|&(node, _)| node != own) {
+                context.outbox.send(node, self.id, &Note::Ask { joins: false });
+            }
+        }
+    }
+
+    /// Takes the next step in each lane that is led here. Returns whether no lane has one left.
+    fn change_members(&mut self, context: &Context) -> bool {
+        let merged: Vec<_> = self.lanes.iter().map(|lane| &lane.merged).collect();
+        let logged: Vec<_> = self.lanes.iter().map(|lane| lane.raft.configuration()).collect();
+        let step = |own: &&Configuration| next_step(&self.roster.members, own, &merged, &logged);
+        let steps: Vec<_> = logged.iter().map(step).collect();
+        let is_settled =
+            merged == logged && steps.iter().all(Option::is_none) && self.is_complete();
+        for (lane, target) in self.lanes.iter_mut().zip(steps) {
+            // A roster from before the configuration in force would undo it.
+            let point = self.merge.point(lane.log).expect("every lane takes part");
+            if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
+            {
+                let stamp = self.merge.stamp(context.wall, lane.raft.last_timestamp());
+                // Raft refuses unless this member leads and may begin a change. The next input tries again.
+                _ = lane.raft.change_members(context.now, stamp, &target, &mut lane.output);
+            }
+        }
+        is_settled
+    }
+
+    /// Who is to take over a lane that is led here.
+    fn successor(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
+        if !lane.takes_proposals() {
+            return None;
+        }
+        if self.steering.is_leaving {
+            return lane.raft.successor(|node| self.reaches(context, node));
+        }
+        lane.raft.config().preferred_leader.filter(|&node| {
+            node != context.node()
+                && self.reaches(context, node)
+                && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
+        })
+    }
+
+    fn move_leader(&mut self, context: &Context, at: usize) {
+        let Some(successor) = self.successor(context, &self.lanes[at]) else { return };
+        let lane = &mut self.lanes[at];
+        if self.steering.is_leaving {
+            lane.is_handed_over |=
+                lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
+        } else if context.now >= lane.balance_at {
+            let is_ready = lane.raft.lag(successor).is_some_and(|lag| lag <= HANDOVER_LAG_MAX);
+            let has_begun =
+                is_ready && lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
+            // A transfer that fails stops proposals for an election timeout, so the next one is a long way off.
+            lane.balance_at = if has_begun {
+                context.after_timeouts(10)
+            } else {
+                context.now + context.heartbeat_interval
+            };
+        }
+    }
+
+    fn answer_waiters(&mut self, context: &Context) {
+        for waiter in std::mem::take(&mut self.steering.waiters) {
+            let roster = self.newest_roster();
+            let is_done = match waiter.change {
+                Change::Leader(lane, node) => {
+                    self.lanes[usize::from(lane)].raft.leader() == Some(node)
+                }
+                _ => self.is_complete(),
+            };
+            assert!(roster.generation >= waiter.generation, "the roster has gone back");
+            if !roster.fulfils(&waiter.change) {
+                (waiter.done)(Err(Error::Unknown(Reason::Superseded)));
+            } else if is_done {
+                (waiter.done)(Ok(()));
+            } else if waiter.deadline <= context.now {
+                (waiter.done)(Err(Error::Unknown(Reason::TimedOut)));
+            } else {
+                self.steering.waiters.push(waiter);
+            }
+        }
+    }
+
+    /// Whether to ask the others how the group stands. A member that was removed may get no further entry.
+    fn wants_description(&self, own: NodeId) -> bool {
+        let is_leaderless = self.lanes.iter().any(|lane| lane.raft.leader().is_none());
+        !self.steering.is_removed
+            && (self.steering.has_doubts || is_leaderless || !self.newest_roster().lists(own))
+    }
+
+    pub(super) fn steering_deadline(&self, context: &Context) -> Time {
+        let ask_at = self.wants_description(context.node()).then_some(self.steering.ask_at);
+        let is_due =
+            |lane: &&Lane| !self.steering.is_leaving && self.successor(context, lane).is_some();
+        let handovers = self.lanes.iter().filter(is_due).map(|lane| lane.balance_at);
+        let waiters = self.steering.waiters.iter().map(|waiter| waiter.deadline);
+        handovers.chain(waiters).chain(ask_at).fold(NEVER, Time::min)
+    }
+
+    pub(super) fn describe(
+        &self,
+        context: &mut Context,
+        desk: &mut Desk,
+        asker: &Sender<'_>,
+        joins: bool,
+    ) {
+        let roster = self.newest_roster();
+        if joins
+            && !roster.lists(asker.node)
+            && desk.commands.bytes() < context.config.pending_bytes_max
+        {
+            let change = Change::Admit(asker.node, asker.address.into());
+            // The joiner asks until a description lists it.
+            desk.commands.push_change(context, &change, Box::new(|_| {}));
+        }
+        let is_untouched =
+            |lane: &Lane| lane.raft.term() == Term::ZERO && lane.raft.doubt() != Some(Doubt::Votes);
+        let is_founder = self.charter.founding.members.address(context.node()).is_some();
+        let description = Description {
+            charter: self.charter.clone(),
+            roster: roster.clone(),
+            has_begun: !(is_founder && self.lanes.iter().all(is_untouched)),
+            is_complete: self.is_complete(),
+        };
+        context.outbox.reply(asker, self.id, &Note::Description(Box::new(description)));
+    }
+
+    pub(super) fn note_description(&mut self, context: &mut Context, description: Description) {
+        let known = (self.newest_roster().generation, self.is_complete());
+        // A joiner's first rosters do not list it either, and neither may those of a member that lags.
+        if (description.roster.generation, description.is_complete) > known {
+            self.steering.told = Some(description);
+            self.roster_changed(context);
+        }
+    }
+
+    /// A member of another group with this ID takes this host for one of its own.
+    pub(super) fn meet_rival(
+        &self,
+        context: &mut Context,
+        sender: &Sender<'_>,
+    ) -> Result<(), Reason> {
+        let is_alone = self.roster.members.all().count() == 1 && self.roster.generation == 0;
+        if is_alone {
+            return Err(Reason::RivalGroup(sender.node));
+        }
+        let (node, address, group) = (sender.node, sender.address, self.id);
+        context
+            .complain(format_args!("{node} at {address:?} belongs to another group named {group}"));
+        context.outbox.reply(sender, self.id, &Note::Absent);
+        Ok(())
+    }
+
+    /// Begins to stop: hands the lanes over, and stands for no election.
+    pub(super) fn leave(&mut self) {
+        self.steering.is_leaving = true;
+        self.lanes.iter_mut().for_each(|lane| lane.raft.bar(true));
+    }
+
+    /// Whether each lane that was handed over has its next leader, which may have needed this member's vote.
+    pub(super) fn has_handed_over(&self) -> bool {
+        let has_successor = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
+        self.lanes.iter().filter(|lane| lane.is_handed_over).all(has_successor)
+    }
+}
+
+/// The configuration that a lane is to ask Raft for next, if any. `own` is the one in force in it; `merged` and `logged`
+/// are those of all lanes, at the merged place and at the end of the logs.
+fn next_step(
+    wanted: &Members,
+    own: &Configuration,
+    merged: &[&Configuration],
+    logged: &[&Configuration],
+) -> Option<Configuration> {
+    let voters: Vec<NodeId> = wanted.voters.keys().copied().collect();
+    let may_lead = |it: &&Configuration| [&it.voters[..], &it.outgoing, &it.voters_next].concat();
+    let leaders = merged.iter().chain(logged).flat_map(may_lead);
+    let members: BTreeSet<NodeId> = wanted.all().map(|(node, _)| node).chain(leaders).collect();
+    let is_on_its_way = own.voters_next == voters && members.iter().all(|&it| own.is_member(it));
+    if own.is_joint() || is_on_its_way {
+        return None;
+    }
+    // A staged change that leads elsewhere is undone first, by asking for the voters in force.
+    let are_everywhere = merged.iter().all(|it| voters.iter().all(|&node| it.is_member(node)));
+    let voters = if are_everywhere && !own.is_staged() { &voters } else { &own.voters };
+    Some(configuration(voters, &members)).filter(|target| target != own)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lane(voters: &[u64], learners: &[u64]) -> Configuration {
+        let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+        configuration(&nodes(voters), &nodes(&[voters, learners].concat()).into_iter().collect())
+    }
+
+    fn step(wanted: &str, own: &Configuration, other: &Configuration) -> Option<Configuration> {
+        next_step(&wanted.parse().expect("a list"), own, &[own, other], &[own, other])
+    }
+
+    #[test]
+    fn a_lane_waits_for_the_others_before_each_step() {
+        let wanted = "3=c,4=d,5=e";
+        let (old, joined) = (lane(&[1, 2, 3], &[]), lane(&[1, 2, 3], &[4, 5]));
+        let (moved, new) = (lane(&[3, 4, 5], &[1, 2]), lane(&[3, 4, 5], &[]));
+        assert_eq!(step(wanted, &old, &old), Some(joined.clone()));
+        assert_eq!(step(wanted, &joined, &old), None);
+        assert_eq!(step(wanted, &joined, &joined), Some(moved.clone()));
+        assert_eq!(step(wanted, &moved, &joined), None);
+        assert_eq!(step(wanted, &moved, &moved), Some(new.clone()));
+        assert_eq!(step(wanted, &new, &moved), None);
+    }
+
+    #[test]
+    fn a_staged_change_goes_on_unless_the_roster_wants_another() {
+        let joined = lane(&[1, 2, 3], &[4]);
+        let staged = Configuration { voters_next: [2, 3, 4].map(NodeId).into(), ..joined.clone() };
+        assert_eq!(step("2=b,3=c,4=d", &staged, &joined), None);
+        assert_eq!(step("1=a,2=b,3=c", &staged, &joined), Some(joined));
+    }
+}

@@ -1,0 +1,219 @@
+//! Moves a snapshot to a follower that lacks entries which its leader no longer has.
+//!
+//! ```text
+//!   leader ──Offer──▶ follower ──Fetch(n)──▶ leader ──Chunk(n)──▶ follower ──Fetch(n + 1)──▶ …
+//! ```
+//! The follower pulls, so it sets the pace, and a lost frame costs only a repeated fetch. Raft repeats the offer until
+//! the follower has caught up, so either side may give a transfer up without a word.
+
+use sunstar_base::{Index, NodeId, Time};
+use sunstar_merge::Cut;
+use sunstar_raft::Input;
+
+use super::Desk;
+use super::replica::Replica;
+use super::snapshots::Writing;
+use crate::api::error::Reason;
+use crate::parts::CHUNK_BYTES_MAX;
+use crate::protocol::NEVER;
+use crate::protocol::context::Context;
+use crate::protocol::frame::Word;
+use crate::protocol::image::Header;
+use crate::protocol::jobs::{Job, Pipe};
+
+/// Election timeouts without a word from the other side, after which a transfer is given up.
+const SILENCE_TIMEOUTS: u64 = 10;
+
+pub(super) struct Fetching {
+    from: NodeId,
+    transfer: u64,
+    /// The chunk that comes next, and whether it was the last.
+    sequence: u64,
+    is_whole: bool,
+    /// To the job, which begins with the header.
+    pipe: Option<Pipe>,
+    /// While the next chunk is asked for: when to ask again, and when to give up.
+    asked: Option<(Time, Time)>,
+}
+
+pub(super) struct Sending {
+    transfer: u64,
+    /// That of the snapshot, or of an older one.
+    pub cut: Cut,
+    pipe: Pipe,
+    /// The chunks sent, and the last of them, in case it is asked for again.
+    count: u64,
+    last: Vec<u8>,
+    is_next_wanted: bool,
+    ends_at: Time,
+}
+
+impl Fetching {
+    pub(super) fn deadline(&self) -> Time {
+        self.asked.map_or(NEVER, |(again_at, _)| again_at)
+    }
+}
+
+impl Sending {
+    pub(super) fn deadline(&self) -> Time {
+        self.ends_at
+    }
+}
+
+impl Replica {
+    pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
+        let (lane, cut) = (&self.lanes[at], &self.snapshots.stored.header.cut);
+        let place = cut.lanes[&lane.log].index;
+        self.send(context, to, Word::Offer { lane: lane.number, place, merged: cut.index });
+    }
+
+    pub(super) fn consider_offer(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Desk,
+        from: NodeId,
+        (lane, place): (u16, Index),
+        merged: Index,
+    ) {
+        let at = usize::from(lane);
+        if at >= self.lanes.len() {
+            return;
+        }
+        self.perform(context, desk);
+        self.skip_to_snapshot(context, at);
+        if !self.lanes[at].raft.wants_snapshot(place) {
+            return self.lanes[at].step(context, Input::SnapshotRefused { from });
+        }
+        if matches!(self.snapshots.writing, Writing::Nothing)
+            && merged > self.merge.index()
+            && context.now >= self.snapshots.retry_at
+            && context.transfers.may_receive()
+        {
+            let transfer = context.random.u64(..);
+            self.snapshots.writing = Writing::Fetching(Fetching {
+                from,
+                transfer,
+                sequence: 0,
+                is_whole: false,
+                pipe: None,
+                asked: None,
+            });
+        }
+    }
+
+    pub(super) fn take_chunk(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Desk,
+        number: (u64, u64),
+        bytes: &[u8],
+    ) -> Result<(), Reason> {
+        let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return Ok(()) };
+        let is_next = number == (fetching.transfer, fetching.sequence) && fetching.asked.is_some();
+        if !is_next || bytes.len() > CHUNK_BYTES_MAX {
+            return Ok(());
+        }
+        (fetching.sequence, fetching.asked) = (fetching.sequence + 1, None);
+        fetching.is_whole = bytes.is_empty();
+        if let Some(pipe) = &fetching.pipe {
+            pipe.push(bytes.to_vec());
+            return Ok(());
+        }
+        let header = Header::decode(bytes)?;
+        let is_newer = header.charter == self.charter
+            && header.cut.newest.base() == self.id
+            && header.cut.index > self.merge.index();
+        if !is_newer || !context.transfers.may_receive() {
+            self.snapshots.writing = Writing::Nothing;
+            return Ok(());
+        }
+        let (ours, theirs) = Pipe::pair();
+        fetching.pipe = Some(ours);
+        context.transfers.receiving.push(self.id);
+        let machine = self.machine.begin_restore();
+        desk.begin_job(context, |_| Job::Receive(Box::new(header), machine, theirs));
+        Ok(())
+    }
+
+    pub(super) fn serve_fetch(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Desk,
+        from: NodeId,
+        transfer: u64,
+        sequence: u64,
+    ) {
+        let sendings = &mut self.snapshots.sendings;
+        if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer != transfer) {
+            sendings.remove(&from);
+            if !context.transfers.may_send() {
+                return;
+            }
+            let (pipe, theirs) = Pipe::pair();
+            let cut = self.snapshots.stored.header.cut.clone();
+            let (count, last, ends_at) = (0, Vec::new(), NEVER);
+            sendings.insert(
+                from,
+                Sending { transfer, cut, pipe, count, last, is_next_wanted: true, ends_at },
+            );
+            context.transfers.sending.push(self.id);
+            desk.begin_job(context, |_| Job::Send(theirs));
+        }
+        let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
+            return;
+        };
+        sending.ends_at = context.after_timeouts(SILENCE_TIMEOUTS);
+        sending.is_next_wanted |= sequence == sending.count;
+        if sending.count.checked_sub(1) == Some(sequence) {
+            self.send_last_chunk(context, from);
+        }
+    }
+
+    pub(super) fn tend_transfers(&mut self, context: &mut Context) {
+        self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
+        let mut served = Vec::new();
+        for (&node, sending) in self.snapshots.sendings.iter_mut().filter(|it| it.1.is_next_wanted)
+        {
+            if let Some(chunk) = sending.pipe.pop() {
+                (sending.count, sending.last, sending.is_next_wanted) =
+                    (sending.count + 1, chunk, false);
+                served.push(node);
+            }
+        }
+        for node in served {
+            self.send_last_chunk(context, node);
+        }
+        self.fetch_next(context);
+    }
+
+    fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
+        let Sending { transfer, count, last, .. } = &self.snapshots.sendings[&to];
+        self.send(
+            context,
+            to,
+            Word::Chunk { transfer: *transfer, sequence: count - 1, bytes: last },
+        );
+    }
+
+    fn fetch_next(&mut self, context: &mut Context) {
+        let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return };
+        let gives_up_at = match fetching.asked {
+            None if fetching.is_whole
+                || fetching.pipe.as_ref().is_some_and(|it| !it.has_room()) =>
+            {
+                return;
+            }
+            None => context.after_timeouts(SILENCE_TIMEOUTS),
+            Some((again_at, _)) if context.now < again_at => return,
+            Some((_, gives_up_at)) => gives_up_at,
+        };
+        let is_repeat = fetching.asked.replace((context.after_timeouts(1), gives_up_at)).is_some();
+        let (from, transfer, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
+        let has_job = fetching.pipe.is_some();
+        if context.now >= gives_up_at || is_repeat && !self.reaches(context, from) {
+            self.snapshots.writing = if has_job { Writing::Abandoned } else { Writing::Nothing };
+        } else {
+            self.send(context, from, Word::Fetch { transfer, sequence });
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! One host's protocol, without I/O: calls, frames and completions go in, and frames, records and jobs come out.
+//!
+//! A turn is a batch, as in Sunstar's reactor. The driver calls [`Protocol::begin_turn`], passes in everything that has
+//! arrived, and calls [`Protocol::finish_turn`]. All groups then share one write, and one frame for each peer.
+//!
+//! Only the groups that got an input or reached a deadline take part in a turn, so idle groups cost nothing.
+
+pub(crate) mod calls;
+mod codec;
+mod context;
+mod frame;
+mod group;
+pub(crate) mod image;
+pub(crate) mod jobs;
+mod journal;
+pub(crate) mod machine;
+mod outbox;
+mod payload;
+mod peers;
+pub(crate) mod roster;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+use sunstar_base::{GroupId, Time, WallTime};
+
+use self::calls::{Done, Request};
+use self::context::Context;
+use self::frame::{Frame, Note, Sender, Word};
+use self::group::Group;
+use self::jobs::{Job, Report};
+use self::outbox::Recipient;
+use crate::api::config::HostConfig;
+use crate::api::error::{ConfigError, Error, Reason};
+use crate::api::members::Address;
+use crate::parts::{Arrival, FailureDetector, Record};
+
+/// A deadline that never comes.
+pub(crate) const NEVER: Time = Time(u64::MAX);
+
+/// The most groups of which a rumour is kept.
+const RUMOURS_MAX: usize = 1 << 16;
+
+/// All groups of one host.
+pub(crate) struct Protocol {
+    context: Context,
+    groups: BTreeMap<GroupId, Group>,
+    /// The groups that take part in this turn.
+    touched: BTreeSet<GroupId>,
+    /// When groups are due. An item is stale unless its time is its group's `armed`.
+    timers: BinaryHeap<Reverse<(Time, GroupId)>>,
+    /// Who took this host for a member of a group that does not run here. Such a group is not founded again before
+    /// that host was asked.
+    rumours: BTreeMap<GroupId, Address>,
+    /// Set once the host is to stop: who waits for that.
+    stopping: Option<Vec<Done<()>>>,
+}
+
+impl Protocol {
+    pub(crate) fn new(config: HostConfig, detector: Box<dyn FailureDetector>, seed: u64) -> Self {
+        Self {
+            context: Context::new(config, detector, seed),
+            groups: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            timers: BinaryHeap::new(),
+            rumours: BTreeMap::new(),
+            stopping: None,
+        }
+    }
+
+    pub(crate) fn begin_turn(&mut self, now: Time, wall: WallTime) {
+        (self.context.now, self.context.wall) = (now, wall);
+    }
+
+    pub(crate) fn request(&mut self, request: Request) {
+        match request {
+            Request::Call(id, call) => match self.groups.get_mut(&id) {
+                Some(group) => {
+                    group.call(&mut self.context, call);
+                    self.touched.insert(id);
+                }
+                None => call.fail(Error::Rejected(Reason::Stopped)),
+            },
+            Request::Start(start, done) => match self.check_vacant(start.config.group) {
+                Ok(id) => {
+                    let rumour = self.rumours.remove(&id);
+                    self.insert(id, |context| Group::start(context, start, rumour, done));
+                }
+                Err(error) => done(Err(error)),
+            },
+            Request::Delete(id, done) => match self.check_vacant(id) {
+                Ok(id) => self.insert(id, |context| Group::delete(context, id, done)),
+                Err(error) => done(Err(error)),
+            },
+            Request::Stop(done) => {
+                self.stopping.get_or_insert_default().push(done);
+                self.each_group(Group::leave);
+            }
+        }
+    }
+
+    pub(crate) fn arrive(&mut self, arrival: Arrival) {
+        match arrival {
+            Arrival::Frame(bytes) => match Frame::decode(&bytes) {
+                Ok(frame) => self.receive(frame),
+                Err(error) => self.context.complain(format_args!("dropped a frame: {error}")),
+            },
+            Arrival::Disconnected(address) => {
+                self.context.peers.disconnected(self.context.now, &address);
+                self.tell_peer_events();
+            }
+        }
+    }
+
+    /// The records of the last [`Self::take_records`] are durable.
+    pub(crate) fn written(&mut self) {
+        self.context.journal.written();
+    }
+
+    pub(crate) fn report(&mut self, id: GroupId, report: Report) {
+        let group = self.groups.get_mut(&id).expect("a group outlives its jobs");
+        group.report(&mut self.context, report);
+        self.touched.insert(id);
+    }
+
+    pub(crate) fn finish_turn(&mut self) {
+        let now = self.context.now;
+        self.watch_peers();
+        while let Some(&Reverse((due, id))) = self.timers.peek().filter(|next| next.0.0 <= now) {
+            self.timers.pop();
+            if let Some(group) = self.groups.get_mut(&id).filter(|group| group.armed == due) {
+                group.armed = NEVER;
+                self.touched.insert(id);
+            }
+        }
+        // Their jobs may have filled or drained a pipe.
+        self.touched.extend(self.context.transfers.groups());
+        loop {
+            while let Some((id, sequel)) = self.context.journal.take_sequel() {
+                if let Some(group) = self.groups.get_mut(&id) {
+                    group.resume(&mut self.context, sequel);
+                    self.touched.insert(id);
+                }
+            }
+            let Some(id) = self.touched.pop_first() else { break };
+            self.advance(id);
+        }
+    }
+
+    /// The next write, unless one is in flight.
+    pub(crate) fn take_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
+        self.context.journal.take_records()
+    }
+
+    pub(crate) fn take_jobs(&mut self) -> Vec<(GroupId, Job)> {
+        std::mem::take(&mut self.context.jobs)
+    }
+
+    pub(crate) fn send_frames(&mut self, mut send: impl FnMut(&Address, Vec<u8>)) {
+        let Context { outbox, peers, .. } = &mut self.context;
+        for (recipient, frame) in outbox.take_frames() {
+            let address = match &recipient {
+                Recipient::Node(node) => peers.address(*node),
+                Recipient::Address(address) => Some(address),
+            };
+            if let Some(address) = address {
+                send(address, frame);
+            }
+        }
+    }
+
+    /// When the next turn is due, if nothing arrives.
+    pub(crate) fn deadline(&self) -> Time {
+        let groups = self.timers.peek().map_or(NEVER, |next| next.0.0);
+        groups.min(self.context.peers.deadline())
+    }
+
+    /// Whether the host was to stop, and all its groups have.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.stopping.is_some() && self.groups.is_empty()
+    }
+
+    /// Fails all that still waits. Returns who waits for the host's end.
+    pub(crate) fn abandon(self, reason: &Reason) -> Vec<Done<()>> {
+        for group in self.groups.into_values() {
+            group.abandon(reason);
+        }
+        self.stopping.unwrap_or_default()
+    }
+
+    fn check_vacant(&self, id: GroupId) -> Result<GroupId, Error> {
+        if self.stopping.is_some() {
+            return Err(Error::Rejected(Reason::Stopped));
+        }
+        if self.groups.contains_key(&id) { Err(ConfigError::Running(id).into()) } else { Ok(id) }
+    }
+
+    fn insert(&mut self, id: GroupId, make: impl FnOnce(&mut Context) -> Group) {
+        self.groups.insert(id, make(&mut self.context));
+        self.context.group_count = self.groups.len();
+    }
+
+    fn advance(&mut self, id: GroupId) {
+        let Some(group) = self.groups.get_mut(&id) else { return };
+        let due = group.advance(&mut self.context);
+        if group.has_ended() {
+            self.groups.remove(&id).expect("found just now").finish();
+            self.context.group_count = self.groups.len();
+        } else if due < group.armed {
+            group.armed = due;
+            self.timers.push(Reverse((due, id)));
+        }
+    }
+
+    fn receive(&mut self, Frame { sender, to, notes }: Frame<'_>) {
+        let own = self.context.config.node;
+        if to.is_some_and(|to| to != own) || sender.node == own {
+            let Sender { node, address, .. } = sender;
+            let to = to.unwrap_or(own);
+            let what = format_args!("dropped a frame from {node} at {address:?} for {to}");
+            return self.context.complain(what);
+        }
+        let pings = notes.iter().any(|(_, note)| matches!(note, Note::Ping));
+        let is_peer = self.context.peers.heard(self.context.now, &sender, pings);
+        self.tell_peer_events();
+        for (id, note) in notes {
+            match note {
+                Note::Ask { .. } | Note::Blank(_) | Note::Description(_) | Note::Absent => {
+                    self.deliver(&sender, id, note);
+                }
+                _ if !is_peer => {
+                    let Sender { node, address, .. } = sender;
+                    let what = format_args!("{address:?} claims to be {node}, which is elsewhere");
+                    self.context.complain(what);
+                }
+                Note::Ping => self.context.outbox.send(sender.node, id, &Note::Pong),
+                Note::Pong => {
+                    self.context.peers.answered(self.context.now, sender.node);
+                    self.tell_peer_events();
+                }
+                Note::Member { .. } => {
+                    self.context.peers.keep(self.context.now, sender.node);
+                    self.deliver(&sender, id, note);
+                }
+            }
+        }
+    }
+
+    fn deliver(&mut self, sender: &Sender<'_>, id: GroupId, note: Note<'_>) {
+        if let Some(group) = self.groups.get_mut(&id) {
+            group.receive(&mut self.context, sender, note);
+            self.touched.insert(id);
+        } else if let Note::Ask { .. } | Note::Member { .. } = note {
+            let is_rumour = matches!(note, Note::Member { word: Word::Raft { .. }, .. });
+            if is_rumour && self.rumours.len() < RUMOURS_MAX {
+                self.rumours.insert(id, sender.address.into());
+            }
+            self.context.outbox.reply(sender, id, &Note::Absent);
+        }
+    }
+
+    fn watch_peers(&mut self) {
+        let Context { now, peers, outbox, .. } = &mut self.context;
+        if peers.is_roll_call_due(*now) {
+            for group in self.groups.values() {
+                group.each_member(|node| peers.keep(*now, node));
+            }
+        }
+        for node in peers.take_pings(*now) {
+            outbox.send(node, GroupId(0), &Note::Ping);
+        }
+        self.tell_peer_events();
+    }
+
+    fn tell_peer_events(&mut self) {
+        for event in self.context.peers.take_events() {
+            self.each_group(|group, context| group.peer_event(context, event));
+        }
+    }
+
+    fn each_group(&mut self, mut visit: impl FnMut(&mut Group, &mut Context)) {
+        for (&id, group) in &mut self.groups {
+            visit(group, &mut self.context);
+            self.touched.insert(id);
+        }
+    }
+}

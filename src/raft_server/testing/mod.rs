@@ -1,0 +1,1 @@
+//! Parts in memory, with seeded faults, for tests of your state machine.
