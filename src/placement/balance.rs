@@ -10,7 +10,7 @@
 //! - **Leaders over cores**: a group's core is its number modulo the node's cores, of which a map knows nothing. So
 //!   of nodes that lead as many, a new group is to be led where few others would share its core, however many
 //!   cores there are. Were they taken in turn, every second of two nodes' groups would fall on the same cores.
-//! - **Lanes** go with their group, each led by another node.
+//! - **Lanes** go with their group, each led by another node unless an operator has chosen otherwise.
 //!
 //! Nothing is drawn by chance and nothing depends on the order of arrival: ties go to the lower id.
 
@@ -262,17 +262,43 @@ pub(super) fn fill_leaders(
     }
 }
 
-/// Has lanes, each of one of `groups`, be where their group is, each led by the next of its members. So all
-/// members lead one while all is well, if there are as many.
-pub(super) fn place_lanes(lanes: &mut [GroupInfo], groups: &[GroupInfo]) {
-    for lane in lanes {
-        let base = groups.binary_search_by_key(&lane.id.base(), |group| group.id);
-        let base = &groups[base.expect("a lane goes with its group")];
-        let first = base.members.iter().position(|member| *member == base.preferred_leader);
-        let place = first.expect("who is to lead is a member") + lane.id.lane() as usize;
-        lane.members.clone_from(&base.members);
-        lane.preferred_leader = base.members[place % base.members.len()];
+/// Puts each lane on the members of its group, and has it led by the next of them. So all members lead one lane while
+/// all is well, if there are as many.
+///
+/// A lane in `handled` keeps the leader that an operator gave it, and the others avoid that member if they can.
+pub(super) fn place_lanes(
+    lanes: &mut [GroupInfo],
+    groups: &[GroupInfo],
+    handled: &BTreeSet<GroupId>,
+) {
+    let mut chosen = BTreeMap::new();
+    for lane in lanes.iter().filter(|lane| handled.contains(&lane.id)) {
+        if group_of(lane, groups).members.contains(&lane.preferred_leader) {
+            chosen.insert(lane.id, lane.preferred_leader);
+        }
     }
+    for lane in lanes {
+        let group = group_of(lane, groups);
+        lane.members.clone_from(&group.members);
+        if chosen.contains_key(&lane.id) {
+            continue;
+        }
+        let first = group.members.iter().position(|member| *member == group.preferred_leader);
+        let first = first.expect("who is to lead is a member");
+        let member = |places: usize| group.members[(first + places) % group.members.len()];
+        let siblings = || chosen.iter().filter(|(id, _)| id.base() == group.id);
+        let mut free = (1..group.members.len())
+            .map(member)
+            .filter(|node| siblings().all(|(_, leader)| leader != node));
+        let number = lane.id.lane() as usize;
+        let served_before = number - 1 - siblings().filter(|(id, _)| **id < lane.id).count();
+        lane.preferred_leader = free.nth(served_before).unwrap_or_else(|| member(number));
+    }
+}
+
+fn group_of<'a>(lane: &GroupInfo, groups: &'a [GroupInfo]) -> &'a GroupInfo {
+    let found = groups.binary_search_by_key(&lane.id.base(), |group| group.id);
+    &groups[found.expect("a lane goes with its group")]
 }
 
 /// Who leads, group after group: the cheapest flow from groups to nodes, by successive shortest paths. What was

@@ -54,7 +54,7 @@ pub enum Command {
     },
     /// Somebody had a member lead a group by hand: it is to lead from now on.
     SetLeader {
-        /// Which.
+        /// The group, or from cluster version 6 on one of its lanes.
         group: GroupId,
         /// The member.
         leader: NodeId,
@@ -76,6 +76,11 @@ impl Command {
     pub const fn needs_version_5(&self) -> bool {
         use Command::{AddNodeIn, Arrange, Catalogue, SetPolicy, Take};
         matches!(self, Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
+    }
+
+    /// Whether it chooses the leader of a lane other than a group's first. Before cluster version 6 that is refused.
+    pub const fn needs_version_6(&self) -> bool {
+        matches!(self, Self::SetLeader { group, .. } if group.lane() > 0)
     }
 }
 

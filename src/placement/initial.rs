@@ -1,4 +1,4 @@
-//! How a first start lays out its groups: a pure function of the node ids and the number of groups.
+//! How a first start lays out its groups: a pure function of the node ids and the numbers of groups and lanes.
 //!
 //! With `n` nodes, node `k` (counted from 0 in the order of ids) leads the `k`-th of `n` contiguous
 //! runs of groups. A group's home core is `group mod smp`, and consecutive numbers fall on all cores
@@ -8,10 +8,12 @@
 //! ring of nodes and just after that. Each place in a run thus gives every node one replica as first
 //! and one as second follower, and when a node fails, its leaderships go to all the others.
 
+use std::collections::BTreeSet;
+
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
-use super::balance::keep_meta;
+use super::balance::{keep_meta, place_lanes};
 use super::{FIRST_EPOCH, GroupInfo, META, Policy, REPLICAS};
 
 /// The owner of each slot: contiguous runs whose lengths differ by at most one.
@@ -31,6 +33,16 @@ pub(super) fn groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
         }
     }
     infos
+}
+
+/// What gives each of `groups` `count` lanes, ascending by id.
+pub(super) fn lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
+    let numbered = |lane| {
+        groups.iter().map(move |group| GroupInfo { id: group.id.with_lane(lane), ..group.clone() })
+    };
+    let mut lanes: Vec<GroupInfo> = (1..count).flat_map(numbered).collect();
+    place_lanes(&mut lanes, groups, &BTreeSet::new());
+    lanes
 }
 
 /// The meta group: on the first of `nodes`, led by the one of them that leads least of `groups`.

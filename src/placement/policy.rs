@@ -45,6 +45,7 @@ pub struct Policy {
     /// Groups that the cluster leaves alone.
     pub pinned: BTreeSet<GroupId>,
     /// Groups whose slots, members or leader were chosen by hand. They are only repaired, until nodes or groups come or go.
+    /// From cluster version 6 on also lanes whose leader was chosen by hand.
     pub handled: BTreeSet<GroupId>,
 }
 

@@ -8,7 +8,7 @@ use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::handovers::{Handover, Handovers};
-use super::{FIRST_EPOCH, Layout, META, PlacementError, initial};
+use super::{FIRST_EPOCH, GROUPS_MAX, Layout, META, PlacementError, Refusal, initial};
 
 /// A node and where it listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,6 +136,26 @@ impl ShardMap {
         let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), Handovers::default());
         let layout = Layout::Manual;
         Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers })
+    }
+
+    /// The first map with `lanes` lanes in each group, each led by another of its members.
+    ///
+    /// # Errors
+    /// If a group has fewer members than lanes, or there are more groups and lanes than allowed.
+    ///
+    /// # Panics
+    /// If the map is not [`ShardMap::initial`].
+    pub fn with_lanes(mut self, lanes: u16) -> Result<Self, Refusal> {
+        assert!(self.epoch == FIRST_EPOCH && self.lanes.is_empty(), "epoch {}", self.epoch);
+        let replicas = self.groups[0].members.len();
+        if usize::from(lanes) > replicas {
+            return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
+        }
+        if lanes > 1 && self.groups.len() * usize::from(lanes) > GROUPS_MAX {
+            return Err(Refusal::TooManyGroups);
+        }
+        self.lanes = initial::lanes(&self.groups, lanes);
+        Ok(self)
     }
 
     /// A map as another node told it.

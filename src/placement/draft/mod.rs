@@ -56,8 +56,12 @@ impl Draft {
     /// stores none, as before cluster version 5.
     fn note_hands(&mut self, command: &Command) {
         let has_policy = self.policy != Policy::default();
-        let (map, handled) = (&self.map, &mut self.policy.handled);
+        let (map, Policy { handled, pinned, .. }) = (&self.map, &mut self.policy);
         match command {
+            // A lane's leader follows from its group's unless this says otherwise, so it is noted in any cluster.
+            Command::SetLeader { group, .. } if group.lane() > 0 => {
+                handled.extend([*group, group.base()]);
+            }
             _ if !has_policy => {}
             Command::SetMembers { group, .. } | Command::SetLeader { group, .. } => {
                 handled.insert(*group);
@@ -72,7 +76,9 @@ impl Draft {
             | Command::Drain(_)
             | Command::Undrain(_)
             | Command::Join { .. }
-            | Command::Forget(_) => handled.clear(),
+            | Command::Forget(_) => {
+                handled.retain(|it| it.lane() > 0 && pinned.contains(&it.base()));
+            }
             _ => {}
         }
     }
@@ -265,6 +271,7 @@ impl Draft {
         self.map.groups.retain(|known| known.id != group);
         self.map.lanes.retain(|lane| lane.id.base() != group);
         self.policy.pinned.remove(&group);
+        self.policy.handled.retain(|it| it.lane() == 0 || it.base() != group);
         self.place_replicas();
         Ok(Reason::Forget(group))
     }
@@ -309,7 +316,7 @@ impl Draft {
         info.members = hosts;
         if can_be {
             spread_leaders(&mut self.map.groups, &self.policy);
-            place_lanes(&mut self.map.lanes, &self.map.groups);
+            place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
             self.noted = Some(group);
         } else {
             // It has others, so that it has to be told even if the map comes to those it named before.
@@ -320,7 +327,8 @@ impl Draft {
     }
 
     fn set_leader(&mut self, group: GroupId, leader: NodeId) -> Result<Reason, Refusal> {
-        let mut groups = std::iter::once(&mut self.map.meta).chain(&mut self.map.groups);
+        let ShardMap { meta, groups, lanes, .. } = &mut self.map;
+        let mut groups = std::iter::once(meta).chain(groups).chain(lanes);
         let info = groups.find(|info| info.id == group).ok_or(Refusal::UnknownGroup(group))?;
         if !info.members.contains(&leader) {
             return Err(Refusal::UnknownNode(leader));
@@ -328,7 +336,7 @@ impl Draft {
         if std::mem::replace(&mut info.preferred_leader, leader) == leader {
             return Err(Refusal::NoChange);
         }
-        place_lanes(&mut self.map.lanes, &self.map.groups);
+        place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
         Ok(Reason::SetLeader { group, leader })
     }
 
@@ -358,7 +366,7 @@ impl Draft {
     fn place_leaders(&mut self) {
         let (hosts, map) = (self.hosts(), &mut self.map);
         spread_leaders(&mut map.groups, &self.policy);
-        place_lanes(&mut map.lanes, &map.groups);
+        place_lanes(&mut map.lanes, &map.groups, &self.policy.handled);
         keep_meta(&mut map.meta, &map.groups, &hosts, &self.policy);
     }
 

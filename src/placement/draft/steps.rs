@@ -28,7 +28,8 @@ impl Draft {
             let info = self.map.group(group).filter(|_| group.lane() == 0);
             info.ok_or(Refusal::UnknownGroup(group))?;
             mark(&mut self.policy.pinned, group, is_pinned);
-            self.policy.handled.remove(&group);
+            // A pinned group's lanes keep the leaders that they were given.
+            self.policy.handled.retain(|it| it.base() != group || is_pinned && it.lane() > 0);
         }
         if let Some(replicas) = change.choices.replicas {
             self.check_replicas(replicas)?;
@@ -151,7 +152,7 @@ impl Draft {
         let slots = self.map.slot_counts();
         fill_leaders(&mut self.map.groups, &slots, &self.policy);
         fill_leaders(std::slice::from_mut(&mut self.map.meta), &slots, &self.policy);
-        place_lanes(&mut self.map.lanes, &self.map.groups);
+        place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
     }
 }
 

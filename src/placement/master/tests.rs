@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use sunstar_base::{NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::*;
-use crate::{META, NodeInfo, REPLICAS};
+use crate::{META, NodeInfo, PolicyChange, REPLICAS};
 
 fn node(id: u64) -> NodeInfo {
     NodeInfo {
@@ -73,6 +73,69 @@ fn groups_that_join_are_led_by_all_cores_alike() {
         };
         assert!(led.iter().all(|cores| gap(cores) <= 3), "{nodes} of {cores}: {led:?}");
     }
+}
+
+/// Who is to lead the lanes of g1.
+fn lane_leaders(master: &Master) -> Vec<u64> {
+    let map = master.latest();
+    map.lanes_of(GroupId(1))
+        .map(|lane| map.group(lane).expect("listed").preferred_leader.0)
+        .collect()
+}
+
+fn with_lanes(nodes: u64, groups: u32, lanes: u16) -> Result<ShardMap, Refusal> {
+    master(nodes, groups).latest().clone().with_lanes(lanes)
+}
+
+fn lead(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
+    apply(master, &Command::SetLeader { group: GroupId(1).with_lane(lane), leader: NodeId(leader) })
+}
+
+#[test]
+fn a_first_map_has_lanes_only_if_asked() {
+    assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(master(3, 5_000).latest()));
+    let map = with_lanes(5, 7, 3).expect("three replicas");
+    assert_eq!(ShardMap::from_parts(map.parts()).as_ref(), Ok(&map));
+    for group in &map.groups {
+        let leader = |lane| map.group(lane).expect("listed").preferred_leader;
+        let leaders: BTreeSet<_> = map.lanes_of(group.id).map(leader).collect();
+        assert!(leaders.iter().eq(&group.members), "{group:?}");
+    }
+    assert_eq!(with_lanes(2, 1, 3), Err(Refusal::TooManyLanes { lanes: 3, replicas: 2 }));
+    assert_eq!(with_lanes(3, 1_366, 3), Err(Refusal::TooManyGroups));
+}
+
+#[test]
+fn a_lane_keeps_the_leader_it_was_given_until_all_is_arranged_anew() {
+    let mut master = Master::new(with_lanes(3, 1, 2).expect("valid"));
+    assert_eq!(lane_leaders(&master), [1, 2]);
+    assert_eq!(lead(&mut master, 1, 3), Ok(2));
+    for first in [2, 1] {
+        lead(&mut master, 0, first).expect("a member");
+        assert_eq!(lane_leaders(&master), [first, 3]);
+    }
+    assert_eq!(lead(&mut master, 1, 4), Err(Refusal::UnknownNode(NodeId(4))));
+    assert_eq!(lead(&mut master, 2, 2), Err(Refusal::UnknownGroup(GroupId(1).with_lane(2))));
+
+    for (is_pinned, leaders) in [(true, [1, 3]), (false, [1, 2])] {
+        let mut master = master.clone();
+        let pins = Vec::from_iter(is_pinned.then_some((GroupId(1), true)));
+        _ = apply(
+            &mut master,
+            &Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() }),
+        );
+        apply(&mut master, &Command::AddNode(node(4))).expect("new");
+        assert_eq!(lane_leaders(&master), leaders);
+    }
+}
+
+#[test]
+fn other_lanes_make_room_for_a_chosen_leader() {
+    let mut master = Master::new(with_lanes(3, 1, 3).expect("valid"));
+    lead(&mut master, 1, 3).expect("a member");
+    assert_eq!(lane_leaders(&master), [1, 3, 2]);
+    lead(&mut master, 2, 1).expect("a member");
+    assert_eq!(lane_leaders(&master), [1, 3, 1], "a node may be relieved of all lanes");
 }
 
 #[test]

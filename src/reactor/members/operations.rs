@@ -1,6 +1,6 @@
 //! How a group's leader carries out an administrator's operation.
 
-use sunstar_base::{GroupId, NodeId, Time};
+use sunstar_base::{ClusterVersion, GroupId, NodeId, Time};
 use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
@@ -30,14 +30,10 @@ pub(crate) fn operate(
         GroupOperation::Members {} => {}
         GroupOperation::Transfer { node } => {
             hand_over(host, now, i, *node)?;
-            // Else it would go back before long to whom the map prefers. Of lanes that follows from the group's.
-            if group.lane() == 0 {
-                movement.tell_done_by_hand(
-                    host,
-                    now,
-                    group,
-                    &Command::SetLeader { group, leader: *node },
-                );
+            // Else it would go back before long to whom the map prefers.
+            let command = Command::SetLeader { group, leader: *node };
+            if !command.needs_version_6() || host.core.cluster_version() >= ClusterVersion::SIXTH {
+                movement.tell_done_by_hand(host, now, group, &command);
             }
         }
         GroupOperation::Replace { node, incarnation } => {

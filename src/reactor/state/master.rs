@@ -88,6 +88,11 @@ impl MasterState {
                 Ok(command) if command.needs_version_5() && !machine.version().has_policy() => {
                     return;
                 }
+                Ok(command @ Command::SetLeader { group, .. })
+                    if command.needs_version_6() && machine.version() < ClusterVersion::SIXTH =>
+                {
+                    Err(Refusal::UnknownGroup(group))
+                }
                 Ok(Command::Catalogue(change)) => {
                     master.change_catalogue(&change, at, machine.version()).map(Some)
                 }
