@@ -19,6 +19,9 @@ const CURVES: [Curve; 3] = [
 
 const FONT: &str = "sans-serif";
 
+const PLOT_WIDTH: u32 = 800;
+const LEGEND_WIDTH: u32 = 90;
+
 /// The text of an SVG file.
 pub(super) fn draw(title: &str, points: &[Point]) -> String {
     let mut svg = String::new();
@@ -34,9 +37,11 @@ fn draw_into(svg: &mut String, title: &str, points: &[Point]) -> Result<(), Box<
     let least = millis(decade(reports().map(|it| it.p50_us).min()));
     let most = millis(10 * decade(reports().map(|it| it.p999_us).max()));
 
-    let area = SVGBackend::with_string(svg, (800, 480)).into_drawing_area();
+    let area = SVGBackend::with_string(svg, (PLOT_WIDTH + LEGEND_WIDTH, 480)).into_drawing_area();
     area.fill(&WHITE)?;
-    let mut chart = ChartBuilder::on(&area)
+    // Points may lie anywhere in the plot, so the legend stands beside it.
+    let (plot, legend) = area.split_horizontally(PLOT_WIDTH);
+    let mut chart = ChartBuilder::on(&plot)
         .caption(title, (FONT, 20))
         .margin(20)
         .x_label_area_size(45)
@@ -52,16 +57,14 @@ fn draw_into(svg: &mut String, title: &str, points: &[Point]) -> Result<(), Box<
         .label_style((FONT, 14))
         .light_line_style(TRANSPARENT)
         .draw()?;
-    for (name, colour, latency) in CURVES {
+    for (row, (name, colour, latency)) in (0..).zip(CURVES) {
         let line = reports().map(|it| (it.ops_per_s, millis(latency(it)).max(least)));
         let style = colour.filled().stroke_width(2);
-        chart
-            .draw_series(LineSeries::new(line, style).point_size(3))?
-            .label(name)
-            .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
+        chart.draw_series(LineSeries::new(line, style).point_size(3))?;
+        // The highest curve is named first.
+        let y = 110 - 22 * row;
+        legend.draw(&PathElement::new([(0, y), (20, y)], style))?;
+        legend.draw(&Text::new(name, (28, y - 5), (FONT, 14)))?;
     }
-    let mut legend = chart.configure_series_labels();
-    legend.position(SeriesLabelPosition::UpperLeft).label_font((FONT, 14));
-    legend.background_style(WHITE).border_style(BLACK).draw()?;
     Ok(area.present()?)
 }

@@ -2,19 +2,22 @@
 
 use std::fmt::Display;
 use std::fs::File;
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 use serde::Serialize;
+use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::slot_runs;
 use sunstar_client::{Access, Options};
 
 use super::access::AccessFlags;
 use super::data_types::{DataType, TypedLoad};
 use super::sweep::{HEAD, Point, sweep};
-use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
+use super::{Distribution, LoadOptions, Progress, Protocol, Workload, byte_size, chart, ports};
 
 /// One value of a flag, not several.
 type SlotRuns = Vec<slot_runs::Run>;
@@ -22,15 +25,15 @@ type SlotRuns = Vec<slot_runs::Run>;
 #[derive(Debug, Args)]
 struct Arguments {
     /// Client addresses of the servers, as comma-separated host:port; one node of a cluster is
-    /// enough.
-    #[arg(long, required = true, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET")]
+    /// enough. A port alone is on 127.0.0.1.
+    #[arg(long, required = true, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET", value_parser = ports::target)]
     target: Vec<String>,
     /// The wire protocol.
     #[arg(long, value_enum, default_value = "native")]
     protocol: ProtocolName,
-    /// The commands to send.
-    #[arg(long, value_enum, default_value = "put")]
-    workload: WorkloadName,
+    /// The commands to send [default: put, or mixed with --read-percent].
+    #[arg(long, value_enum)]
+    workload: Option<WorkloadName>,
     /// Percentage of reads [default: 50 in the mixed workload, 0 in those of Redis' types and scripts].
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=100))]
     read_percent: Option<u32>,
@@ -71,8 +74,8 @@ struct Arguments {
     /// How keys are chosen.
     #[arg(long, value_enum, default_value = "uniform")]
     distribution: DistributionName,
-    /// Size in bytes of each value written or appended.
-    #[arg(long, default_value_t = 16)]
+    /// Size of each value written or appended, such as 100 or 1KiB.
+    #[arg(long, default_value_t = 16, value_parser = value_size)]
     value_size: usize,
     /// Skip filling every key before a workload that reads; reads may then find no value.
     #[arg(long)]
@@ -95,6 +98,48 @@ struct Arguments {
     hgrm: Option<PathBuf>,
     #[command(flatten)]
     access: AccessFlags,
+}
+
+impl Arguments {
+    fn workload(&self) -> WorkloadName {
+        let implied =
+            if self.read_percent.is_some() { WorkloadName::Mixed } else { WorkloadName::Put };
+        self.workload.unwrap_or(implied)
+    }
+
+    /// Refuses what would measure something else than was asked for, or lose what was measured.
+    fn check(&self) -> Result<(), String> {
+        let workload = self.workload();
+        if let Some((asked, fixed)) = self.read_percent.zip(workload.fixed_read_percent())
+            && asked != fixed
+        {
+            return Err(format!(
+                "--read-percent {asked} contradicts --workload {}, which has {fixed} % reads: drop one, or use \
+                 --workload mixed",
+                workload.name()
+            ));
+        }
+        if workload.parts().1.is_some() && self.history.is_some() {
+            return Err("--history records only the workloads put, append, get and mixed".into());
+        }
+        if self.history.is_some() && self.history == self.hgrm {
+            return Err("--history and --hgrm name the same file: give each its own".into());
+        }
+        let mut files = [&self.history, &self.hgrm, &self.svg].into_iter().flatten();
+        files.try_for_each(|path| check_writable(path).map_err(|error| unwritable(path, &error)))
+    }
+
+    /// The options that have no effect on the workload, by their IDs.
+    fn unused(&self) -> Vec<&'static str> {
+        let (workload, data_type) = self.workload().parts();
+        let only_reads = workload == Workload::Get || self.read_percent == Some(100);
+        let has_no_values = matches!(data_type, Some(DataType::Set | DataType::SortedSet));
+        let options = [
+            ("elements", matches!(data_type, None | Some(DataType::Script))),
+            ("value_size", has_no_values || only_reads && self.no_preload),
+        ];
+        options.into_iter().filter_map(|(id, is_unused)| is_unused.then_some(id)).collect()
+    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -133,6 +178,19 @@ enum WorkloadName {
 }
 
 impl WorkloadName {
+    fn name(self) -> String {
+        self.to_possible_value().expect("none is skipped").get_name().to_owned()
+    }
+
+    /// Its share of reads, unless `--read-percent` sets that.
+    const fn fixed_read_percent(self) -> Option<u32> {
+        match self {
+            Self::Put | Self::Append => Some(0),
+            Self::Get => Some(100),
+            _ => None,
+        }
+    }
+
     const fn parts(self) -> (Workload, Option<DataType>) {
         let data_type = match self {
             Self::Put => return (Workload::Put, None),
@@ -183,6 +241,8 @@ Exit codes: 0 every command was answered; 1 some were rejected or have an unknow
 /// If `matches` does not come from [`command`].
 pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
+    let cause = format!("the workload {} does not use it here", arguments.workload().name());
+    warn_of_unused(program, matches, &arguments.unused(), &cause);
     match measure(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
@@ -193,14 +253,19 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     }
 }
 
+/// Warns of each option among `ids` that was typed, and has no effect for this `cause`.
+pub fn warn_of_unused(program: &str, matches: &ArgMatches, ids: &[&str], cause: &str) {
+    for id in ids.iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
+        eprintln!("{program}: warning: --{} has no effect: {cause}", id.replace('_', "-"));
+    }
+}
+
 /// Returns whether every command was answered.
 fn measure(arguments: &Arguments) -> Result<bool, String> {
+    arguments.check()?;
     let options = options(arguments, arguments.access.read()?);
-    let (_, data_type) = arguments.workload.parts();
+    let (_, data_type) = arguments.workload().parts();
     let typed = data_type.map(|data_type| TypedLoad { data_type, elements: arguments.elements });
-    if typed.is_some() && arguments.history.is_some() {
-        return Err("--history records only the workloads put, append, get and mixed".into());
-    }
     if let Some(rates) = &arguments.sweep {
         return measure_sweep(arguments, (&options, typed), rates);
     }
@@ -221,14 +286,11 @@ fn measure_sweep(
     (options, typed): (&LoadOptions, Option<TypedLoad>),
     rates: &[u64],
 ) -> Result<bool, String> {
-    if let Some(path) = &arguments.svg {
-        check_writable(path).map_err(|error| unwritable(path, &error))?;
-    }
     if rates.is_empty() {
         eprintln!("A closed loop finds the highest rate first.");
     }
-    let workload = arguments.workload.to_possible_value().expect("none is skipped");
-    let title = format!("Workload {}, protocol {}", workload.get_name(), options.protocol.name());
+    let title =
+        format!("Workload {}, protocol {}", arguments.workload().name(), options.protocol.name());
     let mut tell = |points: &[Point]| {
         if points.len() == 1 && arguments.output == Output::Text {
             println!("{HEAD}");
@@ -260,7 +322,11 @@ impl Output {
 
 /// A wrong path is to show before minutes of load. It leaves the file as it was.
 fn check_writable(path: &Path) -> std::io::Result<()> {
-    let is_new = !path.exists();
+    // The reader of a named pipe would take this look for the end of the file.
+    if path.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
+        return Ok(());
+    }
+    let is_new = path.symlink_metadata().is_err();
     File::options().append(true).create(true).open(path)?;
     if is_new { std::fs::remove_file(path) } else { Ok(()) }
 }
@@ -274,7 +340,7 @@ fn unwritable(path: &Path, error: &std::io::Error) -> String {
 }
 
 fn options(arguments: &Arguments, access: Access) -> LoadOptions {
-    let (workload, data_type) = arguments.workload.parts();
+    let (workload, data_type) = arguments.workload().parts();
     LoadOptions {
         targets: arguments.target.clone(),
         protocol: match arguments.protocol {
@@ -304,8 +370,22 @@ fn options(arguments: &Arguments, access: Access) -> LoadOptions {
     }
 }
 
+/// Reads the size of a load's values.
+///
+/// # Errors
+/// If it is no size, or more than a load writes.
+pub fn value_size(text: &str) -> Result<usize, String> {
+    let size = usize::try_from(byte_size::parse(text)?).ok().filter(|&size| size <= VALUE_MAX);
+    size.ok_or_else(|| {
+        format!("the values of a load have at most {}", byte_size::format(VALUE_MAX as u64))
+    })
+}
+
 /// Reads `10s`, `500ms`, `2m`, or a bare number of seconds.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+///
+/// # Errors
+/// A text that says what was expected.
+pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let scale = match unit {
@@ -333,6 +413,55 @@ mod tests {
         for bad in ["", "s", "10x", "-1s", "1..5s"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
+    }
+
+    fn read(line: &str) -> Arguments {
+        let line = format!("bench --target 7,a:8 {line}");
+        let matches =
+            command("bench").try_get_matches_from(line.split_whitespace()).expect("valid");
+        Arguments::from_arg_matches(&matches).expect("parsed")
+    }
+
+    #[test]
+    fn short_forms_are_read() {
+        let options = options(&read("--value-size 1KiB --read-percent 90"), Access::default());
+        assert_eq!(options.targets, ["127.0.0.1:7", "a:8"]);
+        assert_eq!(
+            (options.value_size, options.workload, options.read_percent),
+            (1_024, Workload::Mixed, 90)
+        );
+        assert!(value_size("2MiB").is_err() && ports::target("host").is_err());
+    }
+
+    #[test]
+    fn no_option_is_ignored_in_silence() {
+        for (workload, percent, fits) in [
+            ("put", 0, true),
+            ("put", 90, false),
+            ("append", 1, false),
+            ("get", 100, true),
+            ("get", 90, false),
+            ("hash", 90, true),
+        ] {
+            let checked = read(&format!("--workload {workload} --read-percent {percent}")).check();
+            assert_eq!(checked.is_ok(), fits, "{workload} {percent}: {checked:?}");
+        }
+        assert_eq!(read("--workload get").unused(), ["elements"]);
+        assert_eq!(read("--workload get --no-preload").unused(), ["elements", "value_size"]);
+        assert_eq!(read("--workload set").unused(), ["value_size"]);
+        assert!(read("--workload list").unused().is_empty());
+    }
+
+    #[test]
+    fn every_file_is_tried_before_the_load() {
+        let folder = tempfile::tempdir().expect("made");
+        let folder = folder.path().display();
+        for flag in ["--hgrm", "--history", "--sweep 1 --svg"] {
+            let checked = read(&format!("{flag} {folder}/absent/file")).check();
+            assert!(checked.is_err_and(|error| error.contains("cannot write")), "{flag}");
+            assert_eq!(read(&format!("{flag} {folder}/file")).check(), Ok(()));
+        }
+        assert!(!Path::new(&format!("{folder}/file")).exists());
     }
 
     #[test]

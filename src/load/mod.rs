@@ -14,6 +14,7 @@
 //! What started within the measured time is counted to its end: nothing is cut off.
 
 pub mod access;
+pub mod byte_size;
 mod chart;
 mod client;
 pub mod command_line;

@@ -5,12 +5,16 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::num::NonZeroU16;
 use std::time::Duration;
 
-use sunstar_base::Micros;
+use sunstar_base::limits::HANDSHAKE_BODY_MAX;
+use sunstar_base::{AlignedBuf, Micros};
 use sunstar_client::blocking::Client;
 use sunstar_client::{Access, Options};
 use sunstar_tls::Stream;
+use sunstar_wire::frame::{PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 use super::options::Protocol;
 
@@ -19,6 +23,29 @@ pub const DOUBT_AFTER: Micros = Micros::from_secs(1);
 
 /// How long a port may take to show its protocol.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// Puts a port without a host on loopback, like the defaults: a short form must not open a node to the network.
+/// Port 0 stays as it is, since users of Redis mean "off" by it.
+pub fn with_host(address: &str) -> String {
+    let port = address.parse::<NonZeroU16>();
+    port.map_or_else(|_| address.to_owned(), |port| format!("127.0.0.1:{port}"))
+}
+
+/// Reads the address of a server: `host:port`, or a port alone.
+///
+/// # Errors
+/// If it has no port, which no waiting would mend.
+pub fn target(text: &str) -> Result<String, String> {
+    let address = with_host(text.trim());
+    match address.rsplit_once(':') {
+        Some((host, port))
+            if !host.is_empty() && port.parse::<NonZeroU16>().is_ok() && !host.contains('/') =>
+        {
+            Ok(address)
+        }
+        _ => Err("write HOST:PORT, or a port alone for 127.0.0.1".to_owned()),
+    }
+}
 
 /// Says what each address is, if all of them certainly speak something other than `wanted`.
 pub fn describe_wrong(addresses: &[String], wanted: Protocol, access: &Access) -> Option<String> {
@@ -34,6 +61,14 @@ fn other_port(address: &str, wanted: Protocol, access: &Access) -> Option<&'stat
         Ok([b'-', code @ ..]) if code.iter().all(u8::is_ascii_uppercase) => {
             (!wants_redis).then_some("a Redis port")
         }
+        // A node that starts or stands still is silent. Only one that has answered is worth more questions.
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+                && !wants_redis =>
+        {
+            None
+        }
+        _ if is_peer(address, access).unwrap_or(false) => Some("a peer port, for other nodes"),
         _ => (wants_redis && is_native(address, access)).then_some("a port for native clients"),
     }
 }
@@ -45,6 +80,24 @@ fn first_bytes(address: &str, access: &Access) -> io::Result<[u8; 4]> {
     let mut start = [0; 4];
     stream.read_exact(&mut start)?;
     Ok(start)
+}
+
+/// A peer port answers a greeting that names neither a cluster nor a node, with a refusal.
+fn is_peer(address: &str, access: &Access) -> io::Result<bool> {
+    let (mut stream, mut hello) = (connect(address, access, ANSWER_TIME)?, Vec::new());
+    PeerHello { protocol: PROTOCOL_VERSION, ..PeerHello::default() }.encode(&mut hello);
+    stream.write_all(&hello)?;
+    stream.flush()?;
+    let (mut received, mut bytes) = (AlignedBuf::new(), [0; 1_024]);
+    loop {
+        if let Scan::Frame(frame) = scan(&received, HANDSHAKE_BODY_MAX).map_err(io::Error::other)? {
+            return Ok(PeerHelloReply::parse(&frame).is_ok());
+        }
+        match stream.read(&mut bytes)? {
+            0 => return Ok(false),
+            count => received.extend_from_slice(&bytes[..count]),
+        }
+    }
 }
 
 fn is_native(address: &str, access: &Access) -> bool {
@@ -66,6 +119,14 @@ pub fn connect(address: &str, access: &Access, timeout: Duration) -> io::Result<
         Some(tls) => tls.connect(address)?.over(stream),
         None => Box::new(stream),
     })
+}
+
+/// Says why each address cannot be connected to, if none of them can.
+pub fn describe_closed(addresses: &[String]) -> Option<String> {
+    let describe = |address: &String| {
+        Some(format!("{address}: {}", connect_plain(address, ANSWER_TIME).err()?))
+    };
+    Some(addresses.iter().map(describe).collect::<Option<Vec<_>>>()?.join(", "))
 }
 
 fn connect_plain(address: &str, timeout: Duration) -> io::Result<TcpStream> {

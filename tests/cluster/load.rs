@@ -68,6 +68,9 @@ fn a_sweep_reports_each_rate_and_draws_them() {
     assert_eq!(rates[0], 1);
     let svg = std::fs::read_to_string(&chart).unwrap();
     assert_eq!(svg.matches("<circle").count(), 3 * rates.len(), "{svg}");
+    let number = |text: &str| text.split('"').next().unwrap().parse::<u32>().unwrap();
+    let legend = number(svg.split_once("p50").unwrap().0.rsplit_once("<text x=\"").unwrap().1);
+    assert!(svg.split("<circle cx=\"").skip(1).all(|point| number(point) + 30 < legend), "{svg}");
 
     let output = bench(&format!("{line}.new --keys 0"));
     assert!(!output.status.success() && !chart.with_extension("svg.new").exists());

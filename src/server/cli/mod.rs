@@ -1,21 +1,17 @@
 //! What the subcommands share in reading a command line and in printing.
 
-pub(crate) mod byte_size;
 pub(crate) mod nearest;
 pub(crate) mod seconds;
 pub(crate) mod table;
 
-use std::num::NonZeroU16;
+use std::time::Duration;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches};
 
-/// Puts a port without a host on loopback, like the defaults: a short form must not open a node to the network.
-/// Port 0 stays as it is, since users of Redis mean "off" by it.
-pub(crate) fn with_host(address: &str) -> String {
-    let port = address.parse::<NonZeroU16>();
-    port.map_or_else(|_| address.to_owned(), |port| format!("127.0.0.1:{port}"))
-}
+pub(crate) use crate::load::byte_size;
+use crate::load::command_line::duration;
+pub(crate) use crate::load::ports::with_host;
 
 /// Reads the address of a node to call.
 pub(crate) fn address() -> impl TypedValueParser<Value = String> {
@@ -25,6 +21,18 @@ pub(crate) fn address() -> impl TypedValueParser<Value = String> {
 /// A flag that takes a whole number.
 pub(crate) fn number(name: &'static str, placeholder: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(placeholder).value_parser(clap::value_parser!(u64))
+}
+
+/// A flag that takes a span of time, for [`whole_seconds`].
+pub(crate) fn span(name: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name("SECONDS").value_parser(whole_seconds)
+}
+
+/// Reads a number of seconds, or a span such as `90s` or `5m`, which it rounds up.
+pub(crate) fn whole_seconds(text: &str) -> Result<u64, String> {
+    let rounded =
+        |span: Duration| span.as_secs().saturating_add(u64::from(span.subsec_nanos() > 0));
+    text.parse().or_else(|_| duration(text).map(rounded))
 }
 
 /// `--output`, which [`is_json`] reads.

@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, ArgGroup, Command};
 use super::watching::watch;
 use super::{backups, plan, usage};
 use crate::server::backup;
-use crate::server::cli::{number, output};
+use crate::server::cli::{number, output, span};
 use crate::server::remote::master::{addresses, governing};
 
 /// All that can be asked.
@@ -80,7 +80,7 @@ pub(crate) fn command() -> Command {
                 .arg(timeout()),
         )
         .subcommand(
-            group_change("move-leader", "Make one of a group's voters its leader")
+            group_change("move-leader", "Make one of its voters the leader of a group or lane")
                 .arg(group_node()),
         )
         .subcommand(group())
@@ -155,7 +155,7 @@ fn change(name: &'static str, about: &'static str) -> Command {
 }
 
 fn timeout() -> Arg {
-    number("timeout", "SECONDS").default_value("600").help("Maximum time to wait")
+    span("timeout").default_value("600").help("Maximum time to wait")
 }
 
 fn node() -> Arg {
@@ -297,6 +297,6 @@ fn waiting() -> [Arg; 2] {
             .long("no-wait")
             .action(ArgAction::SetTrue)
             .help("Return as soon as the change has started"),
-        number("timeout", "SECONDS").default_value("60").help("Maximum time to wait"),
+        span("timeout").default_value("60").help("Maximum time to wait"),
     ]
 }

@@ -64,6 +64,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     let mut groups = vec![row([
         "GROUP",
         "NODE",
+        "CORE",
         "ROLE",
         "LEADER",
         "TERM",
@@ -86,7 +87,10 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
             Ok(status) => {
                 nodes.push(node_row(status));
                 refused.extend(unreadiness(status));
-                groups.extend(status.groups().map(|group| group_row(status, group)));
+                for core in status.cores() {
+                    let hosted = core["groups"].as_array().into_iter().flatten();
+                    groups.extend(hosted.map(|group| group_row(status, core, group)));
+                }
                 let merged = status.groups().filter_map(|group| group["lanes"].as_array());
                 lanes.extend(merged.flatten().map(|lane| lane_row(status, lane)));
                 refused.extend(status.refused().map(|it| refusal(status, it)));
@@ -162,12 +166,13 @@ fn clock_apart(status: &NodeStatus, peer: &Value) -> Option<String> {
     Some(format!("the clock of n{node} is {ahead} ms ahead of that of n{by}: set both by NTP\n"))
 }
 
-fn group_row(status: &NodeStatus, group: &Value) -> Row {
+fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
     let number = |key: &str| group[key].as_u64().map_or("-".to_owned(), |n| n.to_string());
     let text = |key: &str| group[key].as_str().unwrap_or("-").to_owned();
     [
         name_of(&group["group"]),
         format!("n{}", status.json["node"]),
+        core["core"].to_string(),
         role(group),
         group["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
         number("term"),
@@ -255,9 +260,9 @@ mod tests {
             NODE  READY  CORES  GROUPS  LEADS  COMMANDS  READS  STATE BYTES  STALLS
             n1    yes    1      2       1      7         0      0            0
 
-            GROUP  NODE  ROLE      LEADER  TERM  COMMIT  APPLIED  KEYS  STATE HASH
-            g1     n1    leader    n1      1     9       9        5     -
-            g2     n1    follower  n2      2     4       3        1     -
+            GROUP  NODE  CORE  ROLE      LEADER  TERM  COMMIT  APPLIED  KEYS  STATE HASH
+            g1     n1    0     leader    n1      1     9       9        5     -
+            g2     n1    0     follower  n2      2     4       3        1     -
             b:1: refused
         "#]]
         .assert_eq(&table(&answers));

@@ -10,6 +10,7 @@ use crate::base::{GroupId, NodeId, slot_runs};
 use crate::io::{
     EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementOperation, PlacementView,
 };
+use crate::placement::FIRST_EPOCH;
 use crate::placement::Policy;
 use crate::server::cli::is_json;
 use crate::server::cli::table::aligned;
@@ -31,6 +32,8 @@ pub(crate) struct ViewCommand {
     kind: Kind,
     master: Master,
     question: PlacementOperation,
+    /// How many epochs to list.
+    last: usize,
     as_json: bool,
     every: Option<Duration>,
 }
@@ -46,16 +49,14 @@ impl ViewCommand {
             _ => unreachable!("every command is matched above"),
         };
         let number = |name| matches.try_get_one::<u64>(name).ok().flatten().copied();
+        let last = number("last").and_then(|last| usize::try_from(last).ok()).unwrap_or(usize::MAX);
         let question = match kind {
-            Kind::Epochs => {
-                let last = number("last").and_then(|last| usize::try_from(last).ok());
-                PlacementOperation::History { last: last.unwrap_or(usize::MAX) }
-            }
+            Kind::Epochs => PlacementOperation::History { last },
             _ => PlacementOperation::Query { epoch: number("epoch") },
         };
         let as_json = is_json(matches);
         let master = Master::read(matches);
-        Self { kind, master, question, as_json, every: interval(matches) }
+        Self { kind, master, question, last, as_json, every: interval(matches) }
     }
 
     /// Asks and shows the answer. Exit code 0: there is one.
@@ -72,7 +73,7 @@ impl ViewCommand {
             (Kind::Nodes, false) => nodes(&view, &liveness()),
             (Kind::Groups, false) => groups(&view),
             (Kind::Shards, false) => shards(&view),
-            (Kind::Epochs, false) => epochs(&view),
+            (Kind::Epochs, false) => epochs(&view, self.last),
         };
         Ok(Shown { text, ..Shown::default() })
     }
@@ -197,11 +198,14 @@ fn shards(view: &PlacementView) -> String {
     format!("epoch {}: {}\n\n{}", view.epoch, moving.text(), aligned(&rows))
 }
 
-fn epochs(PlacementView { epoch, history, .. }: &PlacementView) -> String {
-    if history.is_empty() {
-        return format!("epoch {epoch}: nothing has been changed yet\n");
-    }
+/// The `last` epochs, as far as they are remembered.
+fn epochs(PlacementView { epoch, history, .. }: &PlacementView, last: usize) -> String {
     let mut rows = vec![head(&["EPOCH", "BEGAN", "WHAT", "BY"])];
+    // The history has changes. No change began the first epoch, and its time is not recorded.
+    let before = history.first().map_or(*epoch, |oldest| oldest.epoch.saturating_sub(1));
+    if before == FIRST_EPOCH && history.len() < last {
+        rows.push(head(&[&FIRST_EPOCH.to_string(), "-", "the first start", "-"]));
+    }
     for EpochView { epoch, at_ms, what, by } in history {
         rows.push(vec![
             epoch.to_string(),
@@ -394,9 +398,14 @@ pub(super) mod tests {
             EPOCH  BEGAN                 WHAT  BY
             7      2023-11-14T22:13:20Z  a     ann@10.0.0.9:1
         "#]]
-        .assert_eq(&epochs(&view));
+        .assert_eq(&epochs(&view, 20));
         let new = PlacementView { epoch: 1, ..PlacementView::default() };
-        assert_eq!(epochs(&new), "epoch 1: nothing has been changed yet\n");
+        let listed = |view: &PlacementView, last| -> String {
+            epochs(view, last).lines().skip(1).map(|row| &row[..1]).collect()
+        };
+        let history = vec![EpochView { epoch: 2, ..EpochView::default() }];
+        let changed = PlacementView { epoch: 2, history, ..PlacementView::default() };
+        assert_eq!([listed(&new, 20), listed(&changed, 2), listed(&changed, 1)], ["1", "12", "2"]);
         let json: serde_json::Value =
             serde_json::from_str(&nodes_json(&view, &[(1, true)])).expect("one object");
         assert_eq!((&json["nodes"][0]["up"], &json["nodes"][1]["up"]), (&true.into(), &().into()));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
 
-use crate::server::cli::number;
+use crate::server::cli::span;
 use crate::server::remote::asking::Unanswered;
 
 /// What is to be shown.
@@ -30,7 +30,7 @@ impl Shown {
 
 /// The flag that [`interval`] reads.
 pub(super) fn watch() -> Arg {
-    number("watch", "SECONDS")
+    span("watch")
         .num_args(0..=1)
         .require_equals(true)
         .default_missing_value("2")

@@ -6,7 +6,7 @@
 ///
 /// # Errors
 /// A text that says what was expected.
-pub(crate) fn parse(text: &str) -> Result<u64, String> {
+pub fn parse(text: &str) -> Result<u64, String> {
     let wrong =
         || "not a size: write a number of bytes, or one such as 512MiB or 1.5GiB".to_owned();
     let digits =
@@ -37,7 +37,7 @@ fn times(number: &str, unit: u64) -> Option<u64> {
 }
 
 /// Writes `bytes` with the largest unit that loses nothing.
-pub(crate) fn format(bytes: u64) -> String {
+pub fn format(bytes: u64) -> String {
     for (shift, unit) in [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")] {
         if bytes != 0 && bytes.trailing_zeros() >= shift {
             return format!("{}{unit}", bytes >> shift);
