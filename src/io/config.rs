@@ -9,6 +9,7 @@ use sunstar_placement::{Choices, NodeInfo, ShardMap};
 
 use super::archiver::Archiver;
 use super::exporting::Exporter;
+use super::first_lanes::FirstLanes;
 use super::reloading::Reloader;
 use super::security::Security;
 
@@ -22,6 +23,8 @@ pub struct NodeConfig {
     /// Set for one of the cluster's first nodes. If its data directory is empty, it finds out `cluster`, `groups` and
     /// `shard_map` as it starts.
     pub founding: Option<Founding>,
+    /// With `founding`: the lanes with which its cluster may have begun.
+    pub first_lanes: FirstLanes,
     /// Where everything durable lies; formatted at the first start.
     pub data_dir: PathBuf,
     /// Where clients connect.
@@ -32,7 +35,7 @@ pub struct NodeConfig {
     pub admin_addr: Option<SocketAddr>,
     /// Cores: one thread with one reactor each.
     pub smp: usize,
-    /// The CPUs to pin cores to, in order of cores; unused when `overprovisioned`.
+    /// The CPUs to pin cores to, in order of cores; when `overprovisioned`, those that all threads share.
     pub cpuset: Vec<usize>,
     /// How many CPUs the process may keep busy, if its control groups limit that.
     pub cpu_quota: Option<usize>,
@@ -174,6 +177,7 @@ impl Default for NodeConfig {
             node: node.id,
             cluster: ClusterId(7),
             founding: None,
+            first_lanes: FirstLanes::default(),
             data_dir: PathBuf::new(),
             client_addr: any_port,
             peer_addr: any_port,

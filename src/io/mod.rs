@@ -20,6 +20,7 @@ mod config;
 mod data_dir;
 mod disk;
 mod exporting;
+mod first_lanes;
 mod node;
 mod reloading;
 mod ring;
@@ -37,6 +38,7 @@ pub use data_dir::{
 };
 pub use disk::{segment_of, snapshot_of};
 pub use exporting::Exporter;
+pub use first_lanes::FirstLanes;
 pub use node::{DiskProfile, Finding, Grade, check_machine};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_base::{AlignedBuf, Incarnation, NodeId};
+use sunstar_base::{AlignedBuf, ClusterId, Incarnation, NodeId};
 use sunstar_peering::{Bootstrap, Founding, InitialState, Origin};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::decode_map;
@@ -40,6 +40,17 @@ enum Event {
     Answered(NodeId, Result<PeerHelloReply, String>),
 }
 
+impl Event {
+    /// The node that has spoken, and its cluster.
+    const fn speaker(&self) -> Option<(NodeId, ClusterId)> {
+        match self {
+            Self::Called(hello) => Some((hello.node, hello.cluster)),
+            Self::Answered(_, Ok(reply)) => Some((reply.node, reply.cluster)),
+            Self::Answered(_, Err(_)) => None,
+        }
+    }
+}
+
 /// How the node is to find its cluster, unless its data directory says all that it needs.
 ///
 /// # Errors
@@ -63,13 +74,17 @@ pub(super) fn wanted(
 /// If the cluster does not fit the settings, or the system refuses a thread.
 pub(super) fn run(
     mut config: NodeConfig,
-    founding: Founding,
+    mut founding: Founding,
     peer_port: &TcpListener,
     (starting, clock): (&Starting, Clock),
 ) -> Result<NodeConfig, RunError> {
-    let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
-    let mut bootstrap =
-        Bootstrap::new(clock.now(), config.node, listed, founding, config.election_timeout);
+    let begin = |config: &NodeConfig, founding| {
+        let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
+        Bootstrap::new(clock.now(), config.node, listed, founding, config.election_timeout)
+    };
+    let mut bootstrap = begin(&config, founding);
+    // Known once a node of the cluster was heard.
+    let mut lanes = None;
     let ((report, events), mut calls) = (channel(), Vec::new());
     tracing::info!(node = %config.node, "the data directory names no cluster: looking for one");
     loop {
@@ -86,37 +101,70 @@ pub(super) fn run(
             })?;
         }
         for event in events.recv_timeout(TICK).into_iter().chain(events.try_iter()) {
+            if lanes.is_none()
+                && let Some(heard) = lanes_heard(&config, &event)?
+            {
+                lanes = Some(heard);
+                let founders =
+                    config.first_lanes.founders(heard).expect("an identity has named them");
+                // No caller has fitted so far, so the answers that are still to come are from listed nodes.
+                if std::mem::replace(&mut founding.founders, founders) != founders {
+                    bootstrap = begin(&config, founding);
+                }
+            }
             match event {
                 Event::Called(hello) => bootstrap.called(clock.now(), hello),
                 Event::Answered(node, reply) => bootstrap.answered(clock.now(), node, reply),
             }
         }
         if let Some(origin) = bootstrap.origin()? {
-            return with_origin(config, founding, origin);
+            return with_origin(config, (founding, lanes), origin);
         }
         starting.seeks_cluster(bootstrap.obstacle());
     }
 }
 
+/// The lanes of this node's cluster, if `event` comes from one of its nodes.
+///
+/// # Errors
+/// If this node is to have another number.
+fn lanes_heard(config: &NodeConfig, event: &Event) -> Result<Option<u16>, RunError> {
+    let Some((node, cluster)) = event.speaker() else { return Ok(None) };
+    match (config.first_lanes.of(cluster), config.first_lanes.asked) {
+        (Some(theirs), Some(ours)) if theirs != ours => {
+            Err(RunError::OtherLanes { node, theirs, ours })
+        }
+        (heard, _) => Ok(heard),
+    }
+}
+
+/// `lanes`: those that a node of the cluster has told of.
 fn with_origin(
     config: NodeConfig,
-    founding: Founding,
+    (founding, lanes): (Founding, Option<u16>),
     origin: Origin,
 ) -> Result<NodeConfig, RunError> {
+    let first_map = |groups| {
+        let map =
+            ShardMap::initial(config.shard_map.nodes.clone(), groups).map_err(io::Error::other)?;
+        map.with_lanes(lanes.or(config.first_lanes.asked).unwrap_or(1)).map_err(io::Error::other)
+    };
     let (cluster, groups, shard_map) = match origin {
         Origin::Founder if config.version_max.draws_identity() => {
             let random = u32::try_from(random()? >> 32).expect("half of the bits");
-            (founding.founders.drawn(config.groups, random), config.groups, config.shard_map)
+            (
+                founding.founders.drawn(config.groups, random),
+                config.groups,
+                first_map(config.groups)?,
+            )
         }
         // An older release must be able to take this node's place.
         Origin::Founder => {
-            (founding.founders.derived(config.groups), config.groups, config.shard_map)
+            (founding.founders.derived(config.groups), config.groups, first_map(config.groups)?)
         }
         Origin::FirstStart(cluster, groups) => {
-            let map =
-                ShardMap::initial(config.shard_map.nodes, groups).map_err(io::Error::other)?;
             // A directory that is marked as a later one stays so.
-            (cluster, if config.groups == 0 { 0 } else { groups }, map)
+            (cluster, if config.groups == 0 { 0 } else { groups }, first_map(groups)?)
         }
         Origin::Member(cluster, map) => {
             let node = config.node;
@@ -127,7 +175,8 @@ fn with_origin(
             (cluster, 0, decode_map(&map).map_err(io::Error::other)?)
         }
     };
-    Ok(NodeConfig { cluster, shard_map, groups, ..config })
+    let founding = config.founding.map(|given| Founding { founders: founding.founders, ..given });
+    Ok(NodeConfig { cluster, founding, shard_map, groups, ..config })
 }
 
 /// Calls the cluster's founder while this node reads its disk, until the founder answers or the cores call it themselves.

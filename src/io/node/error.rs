@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use sunstar_base::CoreId;
+use sunstar_base::{CoreId, NodeId};
 use sunstar_peering::OtherGroups;
 use sunstar_reactor::RecoverError;
 
@@ -45,6 +45,19 @@ pub enum RunError {
     /// The cluster that runs has another number of groups.
     #[error(transparent)]
     OtherGroups(#[from] OtherGroups),
+    /// The cluster that runs began with another number of lanes.
+    #[error(
+        "{node} runs with --lanes {theirs}, which is fixed at a cluster's first start, and this node is to have \
+         {ours}: leave --lanes out, or set it to {theirs}"
+    )]
+    OtherLanes {
+        /// A node of that cluster.
+        node: NodeId,
+        /// Its lanes.
+        theirs: u16,
+        /// Those that this node was given.
+        ours: u16,
+    },
     /// The node had begun to found a cluster that exists already. Its data directory is empty again.
     #[error("the cluster exists already: start this node again")]
     StartOver,

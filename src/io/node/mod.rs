@@ -172,6 +172,15 @@ fn announce(node: &Node, listeners: &Listeners) {
         formatted = node.is_first_start,
         "starting"
     );
+    if let Some(own) =
+        node.config.shard_map.node(node.config.node).filter(|_| listeners.resp.is_empty())
+    {
+        let client = &own.client_address;
+        tracing::info!(
+            "to write a key: `sunstar put greeting hello --target {client}`. No Redis port is open: \
+             `--resp-plain-addr 6379` opens one"
+        );
+    }
 }
 
 #[cfg(test)]

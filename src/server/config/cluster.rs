@@ -5,6 +5,7 @@ use sunstar_base::collections::ColdSort;
 use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
 use crate::placement::NodeInfo;
+use crate::server::cli::with_host;
 
 /// Reads `n1=PEER/CLIENT,n2=…`; the answer is sorted by node id.
 ///
@@ -53,9 +54,7 @@ pub(crate) fn parse_addresses(text: &str) -> Result<(String, String), String> {
 
 fn pair(text: &str) -> Result<(String, String), String> {
     let (peer, client) = text.split_once('/').ok_or("no client address after a `/`")?;
-    check_address(peer)?;
-    check_address(client)?;
-    Ok((peer.to_owned(), client.to_owned()))
+    Ok((parse_address(peer)?, parse_address(client)?))
 }
 
 /// Whether `address` says only where a node listens.
@@ -63,8 +62,9 @@ pub(crate) fn is_wildcard(address: &str) -> bool {
     matches!(address.rsplit_once(':'), Some(("0.0.0.0" | "[::]", _)))
 }
 
-/// Whether `address` is `host:port` as another node could use it.
-pub(crate) fn check_address(address: &str) -> Result<(), String> {
+/// Reads `host:port` as another node could use it, or a port alone.
+pub(crate) fn parse_address(text: &str) -> Result<String, String> {
+    let address = with_host(text);
     let (host, port) =
         address.rsplit_once(':').ok_or_else(|| format!("`{address}` has no port"))?;
     match port.parse::<u16>() {
@@ -77,7 +77,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), String> {
     if matches!(host, "0.0.0.0" | "[::]") {
         return Err(format!("`{host}` is where a node listens, not where others reach it"));
     }
-    Ok(())
+    Ok(address)
 }
 
 #[cfg(test)]

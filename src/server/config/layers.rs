@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
 use super::settings::{SETTINGS, Setting, position};
+use super::synonyms::meant_by;
 use super::types::Kind;
 use crate::server::cli::nearest::nearest;
 use crate::server::failure::Failure;
@@ -234,7 +235,7 @@ fn text_of(value: &Value) -> Option<String> {
 fn unknown_key(path: &Path, key: &str) -> ConfigError {
     // A key without its section, or in another one, is found by its last part.
     let last = key.rsplit('.').next().unwrap_or(key);
-    let moved = SETTINGS.iter().find(|setting| setting.key() == last).map(|it| it.name);
+    let moved = meant_by(last).map(|it| it.name);
     let near = || nearest(key, SETTINGS.iter().map(|setting| setting.name));
     let hint = match moved.or_else(near) {
         Some(known) => format!("; did you mean `{known}`?"),
@@ -249,12 +250,11 @@ fn warning_about(name: &str, text: &str) -> Option<String> {
     if OTHERS.contains(&rest) || is_link(rest, text) {
         return None;
     }
-    let flag = rest.to_ascii_lowercase().replace('_', "-");
-    let named = SETTINGS.iter().find(|setting| setting.flag == flag);
-    let keyed = || SETTINGS.iter().find(|setting| setting.key().eq_ignore_ascii_case(rest));
+    let is_section = |word: &str| SETTINGS.iter().any(|it| it.section().eq_ignore_ascii_case(word));
+    let keyed = || meant_by(rest.split_once('_').filter(|(section, _)| is_section(section))?.1);
     let variables: Vec<String> = SETTINGS.iter().map(Setting::variable).collect();
     let near = || nearest(name, variables.iter().map(String::as_str)).map(str::to_owned);
-    let hint = named.or_else(keyed).map(Setting::variable).or_else(near);
+    let hint = meant_by(rest).or_else(keyed).map(Setting::variable).or_else(near);
     let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
     Some(format!("environment variable {name} is no setting and is ignored{hint}"))
 }
@@ -373,6 +373,7 @@ mod tests {
                 "unknown key `reactor.memroy`; did you mean `reactor.memory`?",
             ),
             ("[node]\nsmp = 2", "did you mean `reactor.smp`?"),
+            ("[reactor]\ncores = 2", "did you mean `reactor.smp`?"),
             ("smp = 2", "unknown key `smp`; did you mean `reactor.smp`?"),
             ("[somewhere]\nelse = 2", "`sunstar config print` shows every key"),
         ] {
@@ -397,6 +398,7 @@ mod tests {
         };
         for (name, hint) in [
             ("SUNSTAR_REACTOR_SPM", "; did you mean SUNSTAR_REACTOR_SMP?"),
+            ("SUNSTAR_REACTOR_CORES", "; did you mean SUNSTAR_REACTOR_SMP?"),
             ("SUNSTAR_DATA_DIR", "; did you mean SUNSTAR_NODE_DATA_DIR?"),
             ("SUNSTAR_LOG_LEVEL", "; did you mean SUNSTAR_LOGGING_LEVEL?"),
             ("SUNSTAR_MEMORY", "; did you mean SUNSTAR_REACTOR_MEMORY?"),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rustix::thread::{CpuSet, sched_getaffinity};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::control_group::Allowance;
 
@@ -24,6 +24,23 @@ impl Machine {
         let physical = system.totalram.saturating_mul(u64::from(system.mem_unit.max(1)));
         let allowance = Allowance::look(|path| fs::read_to_string(path).ok());
         Self::with(allowed_cpus(), physical, allowance)
+    }
+
+    /// Keeps this thread, and all that it starts from now on, on `cpus`.
+    ///
+    /// # Errors
+    /// If the system refuses. It is not asked if that would change nothing, since some containers forbid the call.
+    pub(crate) fn confine_to(&self, cpus: &[usize]) -> Result<(), String> {
+        if self.cpus.iter().all(|cpu| cpus.contains(cpu)) {
+            return Ok(());
+        }
+        let mut set = CpuSet::new();
+        for &cpu in cpus {
+            set.set(cpu);
+        }
+        sched_setaffinity(None, &set).map_err(|error| {
+            format!("--cpuset needs sched_setaffinity, which fails ({error}): allow that call, or drop --cpuset")
+        })
     }
 
     fn with(cpus: Vec<usize>, physical: u64, allowance: Allowance) -> Self {

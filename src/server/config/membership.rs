@@ -4,8 +4,8 @@ use super::cluster;
 use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
 use crate::base::NodeId;
-use crate::io::{Founders, InitialState};
-use crate::placement::{NodeInfo, ShardMap};
+use crate::io::{FirstLanes, Founders, InitialState, NodeConfig, identity_of};
+use crate::placement::{GROUPS_MAX, NodeInfo, REPLICAS, ShardMap};
 
 /// How a node belongs to its cluster.
 #[derive(Clone, Debug)]
@@ -21,8 +21,10 @@ pub(crate) enum Membership {
 pub(crate) struct FirstNodes {
     /// All of them, sorted by id.
     pub(crate) nodes: Vec<NodeInfo>,
-    /// The hash of the cluster's name and these nodes.
+    /// The hash of the cluster's name, these nodes and the lanes of `shard_map`.
     pub(crate) founders: Founders,
+    /// The lanes with which the cluster may have begun.
+    pub(crate) lanes: FirstLanes,
     /// Raft groups.
     pub(crate) groups: u32,
     /// Nobody asked for that number: it follows from the CPUs of this machine.
@@ -40,28 +42,6 @@ pub(crate) struct Joining {
     pub(crate) node: NodeInfo,
     /// Its zone.
     pub(crate) zone: Option<String>,
-}
-
-impl FirstNodes {
-    /// A cluster of `nodes`, sorted by id. `is_alone`: the only one was given no list, and may change its ports.
-    ///
-    /// # Errors
-    /// If so many groups cannot be.
-    pub(crate) fn new(
-        nodes: Vec<NodeInfo>,
-        is_alone: bool,
-        name: &str,
-        groups: u32,
-    ) -> Result<Self, String> {
-        let named: Vec<(NodeId, &str)> = nodes
-            .iter()
-            .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
-            .collect();
-        let founders = Founders::new(name, &named);
-        let shard_map =
-            ShardMap::initial(nodes.clone(), groups).map_err(|error| error.to_string())?;
-        Ok(Self { nodes, founders, groups, groups_follow_cpus: false, shard_map })
-    }
 }
 
 impl Membership {
@@ -132,17 +112,72 @@ fn first_nodes(
     }
     let cores =
         u32::try_from(nodes.len() * settings.node.smp).expect("bounded by NODES_MAX × CORES_MAX");
-    let first =
-        FirstNodes::new(nodes, is_alone, &settings.cluster_name, settings.groups.unwrap_or(cores))
-            .map_err(|error| layers.error("cluster.groups", &error))?;
-    Ok(FirstNodes { groups_follow_cpus: settings.groups.is_none(), ..first })
+    // The only node of a cluster that was given no list may change its ports.
+    let named: Vec<(NodeId, &str)> = nodes
+        .iter()
+        .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
+        .collect();
+    let lanes = FirstLanes::new(&settings.cluster_name, &named, settings.lanes);
+    let (count, founders) = fit_lanes(&lanes, nodes.len(), settings)
+        .map_err(|cause| layers.error("cluster.lanes", &cause))?;
+    let groups = settings.groups.unwrap_or(cores);
+    let shard_map = ShardMap::initial(nodes.clone(), groups)
+        .map_err(|error| layers.error("cluster.groups", &error.to_string()))?;
+    let shard_map = shard_map.with_lanes(count).map_err(|_| {
+        let most = GROUPS_MAX / usize::from(count);
+        let cause = format!(
+            "{groups} groups cannot have {count} lanes each: lower --groups to {most} or less"
+        );
+        layers.error("cluster.lanes", &cause)
+    })?;
+    let groups_follow_cpus = settings.groups.is_none();
+    Ok(FirstNodes { nodes, founders, lanes, groups, groups_follow_cpus, shard_map })
+}
+
+/// The lanes of each group of the first map, and the founders that go with them: as the data directory says, or else as
+/// was asked for.
+fn fit_lanes(
+    lanes: &FirstLanes,
+    nodes: usize,
+    settings: &Settings,
+) -> Result<(u16, Founders), String> {
+    let NodeConfig { data_dir, policy, version_max, .. } = &settings.node;
+    let found = identity_of(data_dir).and_then(|found| lanes.of(found.cluster));
+    let count = lanes.asked.or(found).unwrap_or(1);
+    if let Some(found) = found.filter(|&found| found != count) {
+        return Err(format!(
+            "the cluster in `{}` began with --lanes {found}, which is fixed at the first start: drop this; \
+             `sunstar ctl join --lanes {count}` adds such a group",
+            data_dir.display()
+        ));
+    }
+    let Some(founders) = lanes.founders(count) else {
+        return Err(if nodes < usize::from(count) {
+            format!(
+                "each lane is led by another node, and the cluster begins with {nodes}: lower it, or list more in \
+                 --initial-nodes"
+            )
+        } else {
+            format!(
+                "a new cluster's groups have {REPLICAS} replicas, and so at most {REPLICAS} lanes: lower it. With more \
+                 --replicas, `sunstar ctl join --lanes {count}` adds such a group later"
+            )
+        });
+    };
+    if found.is_none() && policy.replicas.is_some_and(|replicas| u16::from(replicas) < count) {
+        return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
+    }
+    if found.is_none() && count > 1 && !version_max.draws_identity() {
+        return Err("earlier releases refuse the identity of such a cluster: drop this or --cluster-version-max".to_owned());
+    }
+    Ok((count, founders))
 }
 
 /// A cluster that has started may have more nodes than it began with.
 fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<(), ConfigError> {
     let is_new = || {
         settings.initial_state != InitialState::Existing
-            && crate::io::identity_of(&settings.node.data_dir).is_none()
+            && identity_of(&settings.node.data_dir).is_none()
     };
     match settings.node.policy.replicas {
         Some(replicas) if usize::from(replicas) > nodes && is_new() => {
@@ -171,6 +206,11 @@ fn joining_node(
         let cause = "the cluster that is joined (--join) has its groups already: drop this; \
                      `sunstar ctl join` adds more";
         return Err(layers.error("cluster.groups", cause));
+    }
+    if settings.lanes.is_some() {
+        let cause = "the cluster that is joined (--join) has its groups already: drop this; \
+                     `sunstar ctl join --lanes` adds groups with several leaders";
+        return Err(layers.error("cluster.lanes", cause));
     }
     if let Some((peer_address, client_address)) = settings.join_as.clone() {
         return Ok(NodeInfo { client_address, peer_address, ..here });

@@ -21,6 +21,7 @@ mod resources;
 mod security;
 pub(crate) mod settings;
 pub(crate) mod sources;
+pub(crate) mod synonyms;
 mod types;
 
 use std::fmt::Write as _;
@@ -173,15 +174,26 @@ impl Config {
             plain_doors: plain_doors.collect(),
             ..*resp
         });
-        let founding = match &self.membership {
-            Membership::First(first) => Some(Founding {
-                founders: first.founders,
-                groups: (!first.groups_follow_cpus).then_some(first.groups),
-                state: self.settings.initial_state,
-            }),
+        let first = match &self.membership {
+            Membership::First(first) => Some(first),
             Membership::Joining(_) => None,
         };
-        Ok(NodeConfig { cluster, founding, data_dir, shard_map, groups, resp, ..node.clone() })
+        let founding = first.map(|first| Founding {
+            founders: first.founders,
+            groups: (!first.groups_follow_cpus).then_some(first.groups),
+            state: self.settings.initial_state,
+        });
+        let first_lanes = first.map(|first| first.lanes.clone()).unwrap_or_default();
+        Ok(NodeConfig {
+            cluster,
+            founding,
+            first_lanes,
+            data_dir,
+            shard_map,
+            groups,
+            resp,
+            ..node.clone()
+        })
     }
 }
 

@@ -10,8 +10,8 @@ use super::types::{
     Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS, SEGMENT_SIZE, SWITCH, TEXT,
     Type, VERSION, ZONE, ZONE_OR_ANY,
 };
-use crate::base::SLOT_COUNT;
 use crate::base::limits::CORES_MAX;
+use crate::base::{GroupId, SLOT_COUNT};
 use crate::io::TlsMode::{self, Allow, Prefer, Require};
 use crate::io::{CommandId, CrossGroup, InitialState, NodeConfig, RespConfig, Security};
 use crate::placement::NodeInfo;
@@ -36,6 +36,7 @@ pub(crate) struct Settings {
     pub(super) join_as: Option<(String, String)>,
     pub(crate) cluster_name: String,
     pub(super) groups: Option<u32>,
+    pub(super) lanes: Option<u16>,
     pub(crate) skip_commands: Vec<CommandId>,
     pub(super) password_file: Option<PathBuf>,
     pub(super) tls_cert_file: Option<PathBuf>,
@@ -341,6 +342,16 @@ pub static SETTINGS: &[Setting] = &[
                initial nodes × smp",
     },
     Setting {
+        name: "cluster.lanes",
+        flag: "lanes",
+        placeholder: "COUNT",
+        value: &Field(Optional(Number(1, GroupId::LANES_MAX as u64)), |it| &mut it.lanes),
+        default: "",
+        reloads: false,
+        help: "Leaders of each group of a new cluster, from 1 to 3, each on another node; clients can \
+               write to any of them. Fixed on first start. Default: that of the running nodes, or 1",
+    },
+    Setting {
         name: "cluster.auto_placement",
         flag: "auto-placement",
         placeholder: "BOOL",
@@ -419,7 +430,8 @@ pub static SETTINGS: &[Setting] = &[
         value: &Field(OrZero(CPUS), |it| &mut it.node.cpuset),
         default: "",
         reloads: false,
-        help: "CPUs to use, such as 0-3,8. Default: all that this process may run on",
+        help: "CPUs to use, such as 0-3,8: one for each core, or with --overprovisioned all of them \
+               for all threads. Default: all that this process may run on",
     },
     Setting {
         name: "reactor.memory",

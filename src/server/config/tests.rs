@@ -70,6 +70,38 @@ fn a_lone_node_may_change_its_ports_and_a_cluster_has_one_identity() {
 }
 
 #[test]
+fn lanes_change_the_identity_and_the_first_map_only_if_there_are_several() {
+    let with =
+        |flags: &[(&str, &str)]| read(&[&[("cluster.initial_nodes", THREE)], flags].concat());
+    let [unset, one, three] =
+        ["", "1", "3"].map(|lanes| with(&[("cluster.lanes", lanes)]).expect("valid"));
+    let [unset, one, three] = [&unset, &one, &three].map(first);
+    assert_eq!(unset.shard_map, ShardMap::initial(unset.nodes.clone(), 9).expect("valid"));
+    assert_eq!((one.founders, &one.shard_map), (unset.founders, &unset.shard_map));
+    assert!(three.founders != unset.founders && three.shard_map.lanes.len() == 2 * 9);
+    for (other, cause) in [
+        (("cluster.replicas", "1"), "raise --replicas"),
+        (("cluster.groups", "1366"), "lower --groups to 1365"),
+        (("cluster.version_max", "5"), "--cluster-version-max"),
+    ] {
+        let error = with(&[("cluster.lanes", "3"), other]).expect_err(cause).to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn every_address_may_be_a_port_alone() {
+    let config = read(&[
+        ("cluster.initial_nodes", "n1=7401/7400,n2=7404/7403"),
+        ("resp.addr", "6379"),
+        ("resp.advertised_addr", "16379"),
+    ]);
+    let config = config.expect("valid");
+    assert_eq!(first(&config).nodes[1].peer_address, "127.0.0.1:7404");
+    assert_eq!(config.settings.resp_advertised, ["127.0.0.1:16379"]);
+}
+
+#[test]
 fn what_does_not_fit_is_refused_with_a_remedy() {
     for (flags, cause) in [
         (&[("reactor.smp", "0")][..], "a whole number from 1 to 256"),
@@ -91,6 +123,8 @@ fn what_does_not_fit_is_refused_with_a_remedy() {
         (&[("network.peer_addr", "0.0.0.0:1"), ("cluster.join", "a:7402")], "--join-as"),
         (&[("cluster.join_as", "a:1"), ("cluster.join", "a:7402")], "no client address"),
         (&[("cluster.join_as", "a:1/a:2")], "add --join"),
+        (&[("cluster.lanes", "2")], "the cluster begins with 1"),
+        (&[("cluster.lanes", "2"), ("cluster.join", "a:7402")], "ctl join --lanes"),
         (&[("raft.heartbeat_interval_ms", "400")], "a third of the election timeout (1000 ms)"),
         (&[("reactor.overprovisioned", "perhaps")], "true or false"),
         (&[("reactor.idle_poll_time_us", "5"), ("reactor.overprovisioned", "true")], "drop one"),

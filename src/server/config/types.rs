@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::cluster::{self, check_address};
+use super::cluster::{self, parse_address};
 use super::{cpu_list, log_filter};
 use crate::base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::{ClusterVersion, Micros, NodeId};
@@ -237,17 +237,15 @@ pub(super) const LISTENERS: Custom<Vec<SocketAddr>> = Custom {
 /// Each `host:port`, as others could use it.
 pub(super) const ADDRESSES: Custom<Vec<String>> = Custom {
     kind: Kind::Text,
-    parse: |text| {
-        let parts = text.split(',').map(str::trim);
-        parts.map(|part| check_address(part).map(|()| part.to_owned())).collect()
-    },
+    parse: |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     print: |addresses| addresses.join(","),
 };
 
 pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
-    parse: |text| match check_address(&with_host(text)) {
-        Ok(()) => Ok(with_host(text)),
-        Err(cause) => Err(format!("{cause}; write the administration address of a node that runs")),
+    parse: |text| {
+        parse_address(text).map_err(|cause| {
+            format!("{cause}; write the administration address of a node that runs")
+        })
     },
     ..TEXT
 };
