@@ -48,6 +48,9 @@ fn the_commands_that_dev_suggests_work() {
         line.unwrap_or_else(|| panic!("no `{start}` in {printed:#?}"))
     };
 
+    assert!(typed(home.path(), suggested("sunstar put")).output().unwrap().status.success());
+    assert_eq!(typed(home.path(), suggested("sunstar get")).output().unwrap().stdout, b"hello");
+
     let status = typed(home.path(), suggested("sunstar ctl status")).output().unwrap();
     assert!(status.status.success(), "{status:?}");
 

@@ -1,12 +1,14 @@
 //! The command line: its subcommands, each of which is defined beside the code that reads it.
 
+use std::ffi::OsString;
 use std::sync::LazyLock;
 
-use clap::{Args, Command};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, Args, Command};
 
-use super::config::{self, sources};
+use super::config::{self, sources, synonyms};
 use super::node::{check, recover_password, recover_quorum, start};
-use super::{backup, ctl, dev, generate, inspect, migration};
+use super::{backup, ctl, dev, generate, inspect, keys, migration};
 use crate::base::ClusterVersion;
 use crate::load::{self, access::AccessFlags};
 use crate::wire::frame::PROTOCOL_VERSION;
@@ -26,6 +28,35 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{version}\nwire protocol: {PROTOCOL_VERSION}\ncluster versions: {first} to {newest}")
 });
 
+/// Reads this process's arguments. Exits if they cannot be used, or ask for help.
+pub(crate) fn read() -> ArgMatches {
+    command()
+        .try_get_matches()
+        .unwrap_or_else(|error| with_meant_flag(error, std::env::args_os()).exit())
+}
+
+/// Has the error about an unknown flag suggest the setting that people mean by it, if the subcommand takes that one.
+fn with_meant_flag(
+    mut error: clap::Error,
+    mut words: impl Iterator<Item = OsString>,
+) -> clap::Error {
+    let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else {
+        return error;
+    };
+    let meant = unknown.strip_prefix("--").and_then(synonyms::meant_by);
+    let all = command();
+    let subcommand = words.find_map(|word| all.find_subcommand(word));
+    if let Some((meant, subcommand)) = meant.zip(subcommand)
+        && error.kind() == ErrorKind::UnknownArgument
+        && subcommand.get_arguments().any(|it| it.get_long() == Some(meant.flag))
+    {
+        error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{}", meant.flag)));
+        // It shows the flag with the nearest spelling.
+        error.remove(ContextKind::Usage);
+    }
+    error
+}
+
 /// The whole command line.
 pub(crate) fn command() -> Command {
     Command::new("sunstar")
@@ -38,6 +69,7 @@ pub(crate) fn command() -> Command {
         .arg(sources::file().help("Read settings from this TOML file; may also follow the command"))
         .subcommand(start::command())
         .subcommand(dev::command())
+        .subcommands(keys::commands())
         .subcommand(load::command_line::command("bench"))
         .subcommand(migration::import_command())
         .subcommand(backup::export_command())
@@ -55,12 +87,14 @@ pub(crate) fn command() -> Command {
 }
 
 /// The commands that call a cluster through `remote`, and so take a user and certificates.
-pub(crate) const CALLERS: &[&str] = &["ctl", "export", "import"];
+pub(crate) const CALLERS: &[&str] = &["ctl", "export", "import", "put", "append", "get", "delete"];
 
 const EXAMPLES: &str = "\
 Try it:
   sunstar dev                          three local nodes and a short benchmark
   sunstar start                        one node in ./sunstar-data, clients on 127.0.0.1:7400
+  sunstar put greeting hello           write a key to either of them
+  sunstar get greeting                 read it
   sunstar bench --target HOST:PORT     measure a running cluster
 
 Start a cluster (on each host, with its own --node-id):
@@ -90,6 +124,19 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn a_misnamed_flag_points_to_the_one_that_was_meant() {
+        for (line, is_meant) in [
+            ("sunstar start --cores 2", true),
+            ("sunstar dev --threads=2", true),
+            ("sunstar get --cores 2", false),
+        ] {
+            let error = command().try_get_matches_from(line.split(' ')).expect_err(line);
+            let text = with_meant_flag(error, line.split(' ').map(OsString::from)).to_string();
+            assert_eq!(text.contains("--smp"), is_meant, "{text}");
+        }
     }
 
     #[test]

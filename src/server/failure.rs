@@ -8,7 +8,7 @@ use std::process::ExitCode;
 pub(crate) struct Failure {
     /// Cause and remedy.
     pub(crate) text: String,
-    /// 2 for what was typed or configured, 3 if nobody answers, 1 for the rest.
+    /// 2 for what was typed or configured, 3 if nobody answers, 4 for a key that does not exist, 1 for the rest.
     pub(crate) code: u8,
 }
 
@@ -26,6 +26,11 @@ impl Failure {
     /// What was asked for cannot be.
     pub(crate) fn usage(cause: impl Display) -> Self {
         Self { text: cause.to_string(), code: 2 }
+    }
+
+    /// The key does not exist.
+    pub(crate) fn not_found(cause: impl Display) -> Self {
+        Self { text: cause.to_string(), code: 4 }
     }
 
     /// Prints the cause and gives the exit code.

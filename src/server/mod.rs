@@ -5,6 +5,7 @@
 //! | `cli` | flags and text that subcommands share |
 //! | `config` | the table of settings, their sources, and the checks between them |
 //! | `remote` | calling running nodes |
+//! | `keys` | `put`, `append`, `get` and `delete` |
 //! | `node` | `start`, `check` and the repairs of a stopped node |
 //! | `backup`, `migration` | data out and in: `ctl backup`, `ctl restore`, `export`, `import` |
 //! | `inspect`, `ctl`, `dev` | the subcommands of these names |
@@ -13,7 +14,7 @@
 //!
 //! Exit codes: 0 done; 1 it failed or is refused, a load met errors, an inspection found damage, or the
 //! cluster is not healthy; 2 the command line or the configuration cannot be used; 3 nobody answers, or it is
-//! not done in time.
+//! not done in time; 4 the key of `get` or `delete` does not exist.
 
 mod backup;
 mod cli;
@@ -24,6 +25,7 @@ mod dev;
 mod failure;
 mod generate;
 mod inspect;
+mod keys;
 mod migration;
 mod node;
 pub mod parsers;
@@ -39,7 +41,7 @@ use crate::load::{self, access::AccessFlags};
 
 /// Runs what the command line asks for.
 pub fn main() -> ExitCode {
-    let all = command_line::command().get_matches();
+    let all = command_line::read();
     let file = config::sources::file_of(&all);
     let (name, matches) = all.subcommand().expect("a command is required");
     if all.contains_id("config")
@@ -59,6 +61,7 @@ pub fn main() -> ExitCode {
             node::start::run(file, matches, (backup::export_for_sync, backup::ARCHIVER))
         }
         ("dev", _) => dev::run(matches),
+        ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("import", _) => migration::import(matches),
         ("export", _) => backup::export(matches),
         ("bench", _) => Ok(load::command_line::run("sunstar", matches)),

@@ -68,7 +68,18 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
     ("src/txn", &["coordinator"]),
     (
         "src/server",
-        &["cli", "config", "remote", "node", "backup", "migration", "inspect", "ctl", "dev"],
+        &[
+            "cli",
+            "config",
+            "remote",
+            "keys",
+            "node",
+            "backup",
+            "migration",
+            "inspect",
+            "ctl",
+            "dev",
+        ],
     ),
     (
         "src/store",

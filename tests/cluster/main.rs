@@ -8,6 +8,7 @@
 mod across;
 mod backup;
 mod cores;
+mod cpuset;
 mod exactly_once;
 mod exporting;
 mod first_start;
@@ -17,7 +18,9 @@ mod gathering;
 mod history;
 mod importing;
 mod inspect;
+mod keys;
 mod kill;
+mod lanes;
 mod leaving;
 mod lifecycle;
 mod load;

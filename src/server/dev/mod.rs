@@ -137,6 +137,9 @@ fn suggest(nodes: &[Node]) {
     let join = |of: fn(&Node) -> &str| nodes.iter().map(of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
     eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
+    let target = &nodes[0].plan.client_address;
+    eprintln!("  {program} put greeting hello --target {target}");
+    eprintln!("  {program} get greeting --target {target}");
     eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.plan.admin_address));
     if let Some(port) = nodes[0].plan.plain_address.map(|it| it.port()) {
         eprintln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");

@@ -2,7 +2,8 @@
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};
 
-use crate::server::cli::{is_json, output};
+use crate::load::command_line::{value_size, warn_of_unused};
+use crate::server::cli::{is_json, output, whole_seconds};
 
 #[derive(Args, Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]
@@ -13,7 +14,8 @@ pub(crate) struct Options {
     /// Do not remove the temporary directory
     #[arg(long)]
     pub(crate) keep: bool,
-    /// First of nine consecutive ports for the nodes; three more may be used for Redis clients. Default: free ports
+    /// First of nine consecutive ports for the nodes; three more may be used for Redis clients. Default: 7400, or
+    /// free ports if one of those is taken or --resp-port is given
     #[arg(long, value_name = "PORT")]
     pub(crate) base_port: Option<u16>,
     /// First of three consecutive ports for Redis clients in cluster mode; 0 picks free ports. Default: 6379, or free
@@ -27,6 +29,9 @@ pub(crate) struct Options {
     /// one until spreading pays]
     #[arg(long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..=16_384))]
     pub(crate) groups: Option<u64>,
+    /// Leaders of each group, each on another node; clients can write to any of them [default: 1]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=3))]
+    pub(crate) lanes: Option<u16>,
     /// Serve plain clients at --resp-port, like one Redis server, and cluster clients at the other ports
     #[arg(long)]
     pub(crate) resp_forward: bool,
@@ -34,7 +39,7 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) once: bool,
     /// Duration of the benchmark; 0 skips it
-    #[arg(long = "duration", value_name = "SECONDS", default_value = "5")]
+    #[arg(long = "duration", value_name = "SECONDS", default_value = "5", value_parser = whole_seconds)]
     pub(crate) duration_s: u64,
     /// Number of outstanding commands in the benchmark
     #[arg(long, value_name = "COUNT", default_value = "256")]
@@ -46,8 +51,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "workload", default_value = "mixed")]
     #[arg(value_parser = ["put", "append", "get", "mixed"])]
     pub(crate) workload: String,
-    /// Size of each value
-    #[arg(long, value_name = "BYTES", default_value = "16")]
+    /// Size of each value, such as 100 or 1KiB
+    #[arg(long, value_name = "BYTES", default_value = "16", value_parser = value_size)]
     pub(crate) value_size: usize,
     #[arg(skip)]
     pub(crate) json: bool,
@@ -61,9 +66,11 @@ pub(crate) fn command() -> Command {
 
 impl Options {
     pub(crate) fn read(matches: &ArgMatches) -> Self {
-        Self {
-            json: is_json(matches),
-            ..Self::from_arg_matches(matches).expect("it has these flags")
+        let options = Self::from_arg_matches(matches).expect("it has these flags");
+        if options.duration_s == 0 {
+            let unused = ["in_flight", "connections", "workload", "value_size"];
+            warn_of_unused("sunstar", matches, &unused, "--duration 0 skips the benchmark");
         }
+        Self { json: is_json(matches), ..options }
     }
 }

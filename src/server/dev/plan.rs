@@ -19,6 +19,9 @@ use crate::server::failure::Failure;
 /// Nodes of a development cluster: the fewest that outlive one of them.
 pub(crate) const NODES: u16 = 3;
 
+/// The first port of a plain `sunstar start`, where `put` and the like look. `ctl` looks two further on.
+const USUAL_PORT: u16 = 7_400;
+
 /// Where clients of Redis look first.
 const REDIS_PORT: u16 = 6_379;
 
@@ -64,6 +67,13 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
             "{path} was made for --groups {groups}: give that, or another --dir"
         )));
     }
+    let lanes = layers.get("cluster.lanes").text.parse().unwrap_or(1);
+    if options.lanes.is_some_and(|wanted| wanted != lanes) {
+        let path = path.display();
+        return Err(Failure::usage(format!(
+            "{path} was made for --lanes {lanes}: give that, or another --dir"
+        )));
+    }
     let (resp, plain) =
         (settings.resp_addr.first().copied(), settings.resp_plain_addr.first().copied());
     let (plain_address, cluster_address) =
@@ -97,7 +107,7 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
             )));
         }
         Some(port) => port,
-        None => ports::free(NODES * (PORTS + 1), &[]).map_err(Failure::failed)?,
+        None => base_port(options)?,
     };
     let addresses = |position: u16| first + position * PORTS;
     let nodes: Vec<NodeInfo> = (0..)
@@ -124,6 +134,24 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
             .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
     }
     Ok(())
+}
+
+/// The first of the nodes' ports, if nobody has named it. Whoever names other Redis ports may run several clusters, which
+/// must not race for the usual ports.
+fn base_port(options: &Options) -> Result<u16, Failure> {
+    let count = NODES * (PORTS + 1);
+    let wants_usual = options.resp_port.is_none();
+    if wants_usual && (USUAL_PORT..USUAL_PORT + count).all(ports::is_free) {
+        return Ok(USUAL_PORT);
+    }
+    let first = ports::free(count, &[]).map_err(Failure::failed)?;
+    if wants_usual {
+        eprintln!(
+            "Port {USUAL_PORT} or one of the next is in use, so the nodes' ports begin at {first}: give `put` and `get` \
+             --target {first}."
+        );
+    }
+    Ok(first)
 }
 
 /// The first of the ports for clients of Redis; `others`, if those that they look at first are taken.
@@ -165,19 +193,20 @@ fn file_text(
     node: &NodeInfo,
     OwnPorts { admin, plain, cluster }: OwnPorts,
     nodes: &[NodeInfo],
-    &Options { smp, groups, .. }: &Options,
+    &Options { smp, groups, lanes, .. }: &Options,
     memory: u64,
 ) -> String {
     let auto_placement = groups.is_none();
     // Said, they need not ask each other for it.
     let groups = groups.unwrap_or(smp * nodes.len() as u64);
+    let lanes = lanes.map(|lanes| format!("lanes = {lanes}\n")).unwrap_or_default();
     let data_dir = toml::Value::String(folder.join(node.id.to_string()).display().to_string());
     format!(
         "# Written by `sunstar dev`.\n\
          [node]\nid = \"{}\"\ndata_dir = {data_dir}\n\n\
          [network]\nclient_addr = \"{}\"\npeer_addr = \"{}\"\nadmin_addr = \"127.0.0.1:{admin}\"\n\n\
          [resp]\nplain_addr = \"127.0.0.1:{plain}\"\naddr = \"127.0.0.1:{cluster}\"\n\n\
-         [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n\
+         [cluster]\nname = \"dev\"\ninitial_nodes = \"{}\"\ngroups = {groups}\n{lanes}\
          auto_placement = {auto_placement}\n\n\
          [security]\nprotected_mode = true\n\n\
          [reactor]\nsmp = {smp}\noverprovisioned = true\nmemory = \"{}\"\n",
@@ -239,6 +268,23 @@ mod tests {
         let with = |groups| plan(folder.path(), &Options { groups, ..options(1) });
         assert!(with(Some(1)).is_ok() && with(None).is_ok());
         assert!(with(Some(3)).is_err_and(|error| error.text.contains("was made for --groups 1")));
+    }
+
+    #[test]
+    fn the_number_of_lanes_is_that_of_the_first_run() {
+        let folder = tempfile::tempdir().expect("made");
+        let with = |lanes| plan(folder.path(), &Options { lanes, ..options(1) });
+        assert!(with(Some(3)).is_ok() && with(None).is_ok());
+        assert!(with(Some(1)).is_err_and(|error| error.text.contains("was made for --lanes 3")));
+    }
+
+    #[test]
+    fn the_usual_ports_are_those_of_a_plain_start() {
+        for (setting, port) in
+            [("network.client_addr", USUAL_PORT), ("network.admin_addr", USUAL_PORT + 2)]
+        {
+            assert_eq!(Layers::new().get(setting).text, format!("127.0.0.1:{port}"));
+        }
     }
 
     #[test]

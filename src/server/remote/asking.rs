@@ -132,6 +132,6 @@ impl Pauses {
 }
 
 #[expect(clippy::disallowed_methods, reason = "people wait, and say how long")]
-fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }

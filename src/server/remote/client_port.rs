@@ -18,9 +18,17 @@ pub(crate) fn check(addresses: &[String]) -> Result<(), Failure> {
         Err(ConnectError::Unreachable { .. }) => {}
         outcome => return outcome.map(drop).map_err(Failure::unreachable),
     }
-    if let Some(wrong) = ports::describe_wrong(addresses, Protocol::Native, access()) {
-        return Err(Failure::unreachable(format!("wrong port: {wrong}; {REMEDY}")));
-    }
+    check_kind(addresses)?;
     eprintln!("waiting for {} to answer; {REMEDY}", addresses.join(", "));
     Ok(())
+}
+
+/// Checks addresses at which no node has answered.
+///
+/// # Errors
+/// If every one speaks another protocol.
+pub(crate) fn check_kind(addresses: &[String]) -> Result<(), Failure> {
+    let wrong = ports::describe_wrong(addresses, Protocol::Native, access());
+    wrong
+        .map_or(Ok(()), |wrong| Err(Failure::unreachable(format!("wrong port: {wrong}; {REMEDY}"))))
 }

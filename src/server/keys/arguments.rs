@@ -1,0 +1,189 @@
+//! The command lines of `put`, `append`, `get` and `delete`, and the key and value that they name.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Seek};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+
+use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
+use crate::client::CommandError;
+use crate::load::command_line::duration;
+use crate::load::ports;
+use crate::server::cli::{byte_size, output};
+
+/// Where a plain `sunstar start` and the first node of `sunstar dev` listen.
+const USUAL_TARGET: &str = "127.0.0.1:7400";
+
+/// The ID of the key. `key` is that of a certificate.
+const KEY: &str = "name";
+
+const AFTER_HELP: &str = "\
+Put -- before a key or value that begins with a dash, and all options before that.
+
+Exit codes: 0 done; 1 rejected, so nothing has changed; 2 invalid arguments; 3 no node answered, or
+the outcome of a write is unknown; 4 get or delete found no such key.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Put,
+    Append,
+    Get,
+    Delete,
+}
+
+const VERBS: [(Verb, &str, &str); 4] = [
+    (Verb::Put, "put", "Set a key to a value"),
+    (Verb::Append, "append", "Add to the end of a key's value, and print its new length"),
+    (Verb::Get, "get", "Print a key's value; into a pipe or file its exact bytes"),
+    (Verb::Delete, "delete", "Remove a key"),
+];
+
+impl Verb {
+    const fn takes_value(self) -> bool {
+        matches!(self, Self::Put | Self::Append)
+    }
+}
+
+/// What is to be done, within the limits of keys and values.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) verb: Verb,
+    pub(super) key: Vec<u8>,
+    /// Empty if the verb takes none.
+    pub(super) value: Vec<u8>,
+    pub(super) targets: Vec<String>,
+    pub(super) timeout: Duration,
+}
+
+/// The four commands.
+pub(crate) fn commands() -> impl Iterator<Item = Command> {
+    // Other words with a dash are refused, or a mistyped option would be written as data.
+    let bytes =
+        |id| Arg::new(id).value_parser(value_parser!(OsString)).allow_negative_numbers(true);
+    VERBS.into_iter().map(move |(verb, name, about)| {
+        let value = bytes("value")
+            .value_name("VALUE")
+            .help("The value. If it is absent or -, all of standard input; after --, a - is the value itself");
+        Command::new(name)
+            .about(about)
+            .after_help(AFTER_HELP)
+            .arg(bytes(KEY).value_name("KEY").required(true).help("The key"))
+            .args(verb.takes_value().then_some(value))
+            .args(options())
+    })
+}
+
+fn options() -> [Arg; 4] {
+    let long = |name| Arg::new(name).long(name);
+    [
+        long("target")
+            .value_name("HOST:PORT,…")
+            .value_delimiter(',')
+            .action(ArgAction::Append)
+            .value_parser(ports::target)
+            .default_value(USUAL_TARGET)
+            .help("Client addresses of nodes; one that answers is enough. A port alone is on 127.0.0.1"),
+        long("timeout")
+            .value_name("DURATION")
+            .value_parser(timeout)
+            .default_value("10s")
+            .help("How long to wait for a node, and then for the outcome, retries included"),
+        long("hex-key")
+            .action(ArgAction::SetTrue)
+            .help("KEY is in hexadecimal, as one with a zero byte must be"),
+        output(),
+    ]
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    let possible = Duration::from_millis(1)..=Duration::from_hours(24);
+    Some(duration(text)?)
+        .filter(|it| possible.contains(it))
+        .ok_or_else(|| "write from 1ms to 24h".to_owned())
+}
+
+impl Request {
+    /// Reads what was typed after the command called `name`, and standard input if that has the value.
+    ///
+    /// # Errors
+    /// If the key or the value is too long or cannot be read.
+    pub(super) fn read(name: &str, matches: &ArgMatches) -> Result<Self, String> {
+        let (verb, ..) = VERBS.into_iter().find(|it| it.1 == name).expect("one of `commands`");
+        let typed = |id| matches.get_one::<OsString>(id).map(|text| text.as_bytes());
+        let key = typed(KEY).expect("it is required");
+        let key = if matches.get_flag("hex-key") { from_hex(key)? } else { key.to_vec() };
+        if key.len() > LONG_KEY_MAX {
+            return Err(CommandError::KeyTooLong(key.len()).to_string());
+        }
+        let value = match verb.takes_value().then(|| typed("value")) {
+            None => Vec::new(),
+            // Scripts pass arbitrary values after `--`.
+            Some(Some(value)) if value != b"-" || std::env::args_os().any(|word| word == "--") => {
+                value.to_vec()
+            }
+            Some(_) => read_input().map_err(|error| format!("standard input: {error}"))?,
+        };
+        let targets = matches.get_many("target").expect("it has a default").cloned().collect();
+        let timeout = *matches.get_one("timeout").expect("it has a default");
+        Ok(Self { verb, key, value, targets, timeout })
+    }
+}
+
+fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
+    let digit = |byte: u8| u8::try_from(char::from(byte).to_digit(16)?).ok();
+    let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?);
+    let bytes: Option<_> = text.chunks(2).map(byte).collect();
+    bytes.ok_or_else(|| {
+        "--hex-key takes two hexadecimal digits for each byte, such as 6b00ff".to_owned()
+    })
+}
+
+fn read_input() -> io::Result<Vec<u8>> {
+    let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    if input.is_terminal() {
+        eprintln!("Type the value, and end it with Ctrl-D.");
+    }
+    // A file tells its length, a pipe does not.
+    let left = input.metadata()?.len().saturating_sub(input.stream_position().unwrap_or(0));
+    read_at_most(input, left, LONG_VALUE_MAX as u64)
+}
+
+/// All of `input`, which is known to have at least `known` bytes.
+fn read_at_most(input: impl Read, known: u64, max: u64) -> io::Result<Vec<u8>> {
+    let mut value = Vec::new();
+    if known > max || input.take(max + 1).read_to_end(&mut value)? as u64 > max {
+        let max = byte_size::format(max);
+        return Err(io::Error::other(format!(
+            "a value has at most {max}, and this is longer: split it over several keys"
+        )));
+    }
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::config::layers::Layers;
+
+    #[test]
+    fn the_target_is_where_a_plain_start_listens() {
+        assert_eq!(Layers::new().get("network.client_addr").text, USUAL_TARGET);
+    }
+
+    #[test]
+    fn input_is_read_up_to_the_limit_and_no_further() {
+        assert_eq!(read_at_most(&b"abcd"[..], 0, 4).unwrap(), b"abcd");
+        assert!(read_at_most(io::repeat(0), 0, 4).is_err());
+        assert!(read_at_most(io::empty(), 5, 4).is_err());
+    }
+
+    #[test]
+    fn hexadecimal_keys_are_whole_bytes() {
+        assert_eq!(from_hex(b"6B00ff"), Ok(b"k\0\xff".to_vec()));
+        assert!([&b"6"[..], b"+1", b"0x6b"].iter().all(|text| from_hex(text).is_err()));
+    }
+}

@@ -1,0 +1,86 @@
+//! `sunstar put`, `append`, `get` and `delete`: one command on one key, by the native client.
+//!
+//! The client retries through failovers without executing anything twice. What it cannot find out within `--timeout` is
+//! reported as unknown.
+
+mod arguments;
+mod outcome;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::ArgMatches;
+
+pub(super) use self::arguments::commands;
+use self::arguments::{Request, Verb};
+use self::outcome::Outcome;
+use super::cli::is_json;
+use super::remote::asking::now;
+use super::remote::client_port;
+use super::remote::connection::access;
+use crate::client::blocking::{Client, ConnectError};
+use crate::client::{ClientError, Options};
+use crate::load::ports;
+
+/// Runs the command called `name`, and prints what became of it.
+pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
+    let request = Request::read(name, matches).map_err(Outcome::Invalid);
+    let outcome = request.and_then(|request| {
+        let mut client = connect(&request.targets, request.timeout)?;
+        execute(&mut client, &request).map_err(Outcome::from)
+    });
+    outcome.unwrap_or_else(|failure| failure).report(is_json(matches))
+}
+
+/// Waits for a node that listens and does not answer yet, as one does that starts. Does not wait at other ports.
+fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
+    let attempt = |timeout| {
+        Client::connect_with(targets, Options::default().with_operation_timeout(timeout), access())
+    };
+    let failed = |error: ConnectError| match error {
+        ConnectError::Refused(_) => {
+            Outcome::Rejected(format!("{error}; check --user, --password-file and --cacert"))
+        }
+        _ => Outcome::Unreachable(error.to_string()),
+    };
+    // A client has one timeout for connecting and for its commands, so the short attempts need clients of their own.
+    let (until, mut span) = (now() + timeout, Duration::from_micros(ports::DOUBT_AFTER.0));
+    loop {
+        match attempt(span.min(until.saturating_duration_since(now()))) {
+            Ok(_) => return attempt(timeout).map_err(failed),
+            Err(ConnectError::Unreachable { .. }) => {
+                check_ports(targets).map_err(Outcome::Unreachable)?
+            }
+            Err(error) => return Err(failed(error)),
+        }
+        if now() >= until {
+            let (addresses, seconds) = (targets.join(", "), timeout.as_secs());
+            return Err(failed(ConnectError::Unreachable { addresses, seconds }));
+        }
+        span *= 2;
+    }
+}
+
+/// Fails if nobody listens at `targets`, or all speak another protocol.
+fn check_ports(targets: &[String]) -> Result<(), String> {
+    if let Some(closed) = ports::describe_closed(targets) {
+        return Err(format!(
+            "no node listens at {closed}; run `sunstar start` or `sunstar dev`, or name a node's --client-addr \
+             with --target"
+        ));
+    }
+    client_port::check_kind(targets).map_err(|failure| failure.text)
+}
+
+fn execute(
+    client: &mut Client,
+    Request { verb, key, value, .. }: &Request,
+) -> Result<Outcome, ClientError> {
+    Ok(match verb {
+        Verb::Put => client.put(key, value).map(|_| Outcome::Done)?,
+        Verb::Append => Outcome::Length(client.append(key, value)?.value),
+        Verb::Get => client.get(key)?.value.map_or(Outcome::NotFound, Outcome::Value),
+        Verb::Delete if client.delete(key)?.value => Outcome::Done,
+        Verb::Delete => Outcome::NotFound,
+    })
+}
