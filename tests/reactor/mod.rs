@@ -20,6 +20,7 @@ mod freeing;
 mod front_door;
 mod governance;
 mod holdings;
+mod lane_leaders;
 mod leadership;
 mod long_calls;
 mod lost_quorum;
