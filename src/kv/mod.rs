@@ -68,7 +68,7 @@ pub use sunstar_store::transfer::{
     WholeRound, round_begun_by,
 };
 
-pub use self::api::allowance::{Allowance, DataLimit};
+pub use self::api::allowance::{Allowance, DataLimit, Need};
 pub use self::api::command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
 pub use self::api::limits::Limits;
 pub use self::api::lookups::Lookups;

@@ -65,11 +65,12 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
-    let ask = RoomAsk { number: 1, size: 2, least: 3, needed: 4, wanted: 5, fence: None };
+    let ask = RoomAsk { number: 1, size: 2, least: 3, needed: 4, wanted: 5, ..RoomAsk::default() };
     let offer = |verdict| RoomMessage::Offer(RoomOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
         PeerBody::Room(RoomMessage::Ask(ask)),
         PeerBody::Room(RoomMessage::Ask(RoomAsk { fence: Some(last_index), ..ask })),
+        PeerBody::Room(RoomMessage::Ask(RoomAsk { spares_keys: true, ..ask })),
         PeerBody::Room(offer(Verdict::Enough)),
         PeerBody::Room(offer(Verdict::Pending)),
         PeerBody::Room(offer(Verdict::Exhausted)),

@@ -16,6 +16,9 @@ use crate::planted::{Mistake, makes};
 /// A reply of so many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
 const SMALL_REPLY_MAX: usize = 1 << 10;
 
+/// A call that came in pieces may hold this multiple of their bytes: a transaction across groups copies its data so often.
+const COPIES_MAX: u64 = 5;
+
 /// The size that the commands of one entry may give the state. A command that does not grow it always runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
@@ -49,27 +52,37 @@ impl DataLimit {
     }
 }
 
+/// What a command that was stopped for its allowance has shown of its need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Need {
+    /// The least allowance with which the command gets further.
+    pub bytes: u64,
+    /// Whether the command had finished its work or announced its size, or held no more than its arguments explain.
+    /// Otherwise it may need any amount more.
+    pub is_bounded: bool,
+}
+
 /// The current entry's allowance, and what came of those before.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grant {
     pub(crate) allowance: Allowance,
     /// It includes the keys of moving slots, which no command changes.
     pub(crate) data_limit: Option<DataLimit>,
-    /// The largest size that a command had reached when it was stopped. No part of the state.
-    pub(crate) wanted: Option<u64>,
+    /// The largest need of a command that was stopped. No part of the state.
+    pub(crate) need: Option<Need>,
 }
 
 impl Default for Grant {
     fn default() -> Self {
-        Self { allowance: Allowance::UNLIMITED, data_limit: None, wanted: None }
+        Self { allowance: Allowance::UNLIMITED, data_limit: None, need: None }
     }
 }
 
 impl Grant {
     /// A command was undone for want of room. Returns whether that is final.
     pub(crate) fn note(&mut self, shortage: Shortage) -> bool {
-        let Shortage::Memory { wanted } = shortage else { return true };
-        self.wanted = self.wanted.max(Some(wanted));
+        let Shortage::Memory(need) = shortage else { return true };
+        self.need = self.need.max(Some(need));
         self.allowance.is_final
     }
 }
@@ -77,8 +90,8 @@ impl Grant {
 /// Why a command has no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
-    /// It needs a larger allowance: one of at least `wanted`.
-    Memory { wanted: u64 },
+    /// It needs a larger allowance.
+    Memory(Need),
     /// It exceeds the [`DataLimit`].
     Data,
 }
@@ -88,6 +101,8 @@ pub(crate) enum Shortage {
 pub(crate) struct Room {
     /// What they counted for when the command began.
     before: u64,
+    /// Bytes of the pieces in which the command came, if it did.
+    pieces: u64,
     /// What sessions and metadata count for.
     others: u64,
     /// Of the whole state.
@@ -106,6 +121,7 @@ impl Room {
     /// That of work which nothing may refuse.
     pub(crate) const UNLIMITED: Self = Self {
         before: 0,
+        pieces: 0,
         others: 0,
         bytes_max: u64::MAX,
         reserve: 0,
@@ -161,6 +177,7 @@ impl Room {
     /// So many of the bytes that were there when the command began were its own pieces.
     pub(crate) const fn leave_out(&mut self, bytes: u64) {
         self.before = self.before.saturating_sub(bytes);
+        self.pieces = bytes;
     }
 
     /// What the tables have grown by so far needs no room. That is for the records without which a transaction across
@@ -172,12 +189,13 @@ impl Room {
 
     /// At the end of a command.
     pub(crate) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
-        self.check_within(tables, if brings_data { 0 } else { self.reserve })
+        self.check_within(tables, if brings_data { 0 } else { self.reserve }, true)
     }
 
     /// In the middle of a call, which may yet remove what it has added. `held`: with its journal.
     pub(crate) fn check_running(&self, held: u64) -> Result<(), Shortage> {
-        self.check_within(held.saturating_sub(self.journal_max), self.reserve)
+        let is_bounded = held.saturating_sub(self.before) <= COPIES_MAX * self.pieces;
+        self.check_within(held.saturating_sub(self.journal_max), self.reserve, is_bounded)
     }
 
     /// What a call may hold beyond `held` before [`Self::check_running`] fails.
@@ -187,7 +205,8 @@ impl Room {
 
     /// That of a call which has used up its room, and cannot tell how much it needs.
     pub(crate) fn exhausted(&self) -> Shortage {
-        Shortage::Memory { wanted: self.tables_max().saturating_add(self.others + 1) }
+        let bytes = self.tables_max().saturating_add(self.others + 1);
+        Shortage::Memory(Need { bytes, is_bounded: false })
     }
 
     fn tables_max(&self) -> u64 {
@@ -200,12 +219,12 @@ impl Room {
         if reply <= SMALL_REPLY_MAX || self.others <= self.journal_max {
             return Ok(());
         }
-        self.check_within(tables + reply as u64, self.reserve)
+        self.check_within(tables + reply as u64, self.reserve, true)
     }
 
-    fn check_within(&self, tables: u64, extra: u64) -> Result<(), Shortage> {
-        let wanted = tables + self.others;
-        let fits = tables <= self.before || wanted <= self.bytes_max.saturating_add(extra);
-        if fits { Ok(()) } else { Err(Shortage::Memory { wanted }) }
+    fn check_within(&self, tables: u64, extra: u64, is_bounded: bool) -> Result<(), Shortage> {
+        let bytes = tables + self.others;
+        let fits = tables <= self.before || bytes <= self.bytes_max.saturating_add(extra);
+        if fits { Ok(()) } else { Err(Shortage::Memory(Need { bytes, is_bounded })) }
     }
 }

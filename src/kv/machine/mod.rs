@@ -23,7 +23,7 @@ use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::Unfinished;
 
 use self::outline::{Counts, Outline, Untold};
-use crate::api::allowance::{Allowance, Grant, Room};
+use crate::api::allowance::{Allowance, Grant, Need, Room};
 use crate::api::command::{Place, SessionError, Status, WrongSlot};
 use crate::api::limits::Limits;
 use crate::calls::keyspace::Origin;
@@ -273,10 +273,15 @@ impl Machine {
         (self.state_mut().read_room, self.state_mut().read_reply_max) = (room, bytes);
     }
 
-    /// If commands were put off or refused for their allowance since this was last asked: the largest size that one of
-    /// them had given the state when it was stopped. To run to its end it may need more.
-    pub const fn take_wanted_bytes(&mut self) -> Option<u64> {
-        self.grant.wanted.take()
+    /// If commands were put off or refused for their allowance since this was last asked: the largest of their needs.
+    pub const fn take_need(&mut self) -> Option<Need> {
+        self.grant.need.take()
+    }
+
+    /// The bytes of [`Self::take_need`].
+    #[cfg(test)]
+    pub(crate) fn take_wanted_bytes(&mut self) -> Option<u64> {
+        self.take_need().map(|need| need.bytes)
     }
 
     /// Keeps other bytes of the host's than those before. Costs a look at all of them.

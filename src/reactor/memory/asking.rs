@@ -6,6 +6,7 @@
 //! Commands wait for the members' answers if they would probably be put off otherwise, or have been.
 
 use sunstar_base::{AlignedBuf, Index, Micros, NodeId, Time};
+use sunstar_kv::Need;
 use sunstar_wire::peer::{RoomAsk, RoomMessage, RoomOffer};
 
 use crate::core::Core;
@@ -138,8 +139,8 @@ impl Replica {
         let members_of = self.writes_allowances(core).then(|| self.raft.configuration_index());
         let asking = self.room.asking.get_or_insert_default();
         if asking.term != term || asking.members_of.is_some() != members_of.is_some() {
-            let Asking { promised, need, .. } = **asking;
-            **asking = Asking { term, need, promised, ..Asking::default() };
+            let Asking { promised, need, is_need_bounded, .. } = **asking;
+            **asking = Asking { term, need, is_need_bounded, promised, ..Asking::default() };
         } else if asking.members_of == members_of && asking.ask.number > 0 {
             return false;
         }
@@ -173,7 +174,11 @@ impl Replica {
             .or(for_slots)
             .map_or((0, 0), |(least, needed)| (base + least, base.saturating_add(needed)));
         let wanted = base.saturating_add(wish.headroom).saturating_add(wish.for_slots);
-        asking.ask = RoomAsk { number: core.next_number(), size, least, needed, wanted, fence };
+        let spares_keys = for_command.is_some()
+            && !asking.is_worth_evicting(size)
+            && core.peers.versions.in_force.separates_working_memory();
+        let number = core.next_number();
+        asking.ask = RoomAsk { number, size, least, needed, wanted, fence, spares_keys };
         asking.ceiling = size + wish.headroom.max(for_command.map_or(0, |(_, needed)| needed));
         asking.lower_below = size.saturating_sub(usual);
         (asking.opened_at, asking.asked_at, asking.is_open) = (now, now, true);
@@ -242,24 +247,28 @@ impl Replica {
     /// Looks at what applying entries came to.
     #[inline]
     pub(super) fn note_growth(&mut self, core: &mut Core, now: Time) {
-        let stopped = self.machine.take_wanted_bytes();
+        let stopped = self.machine.take_need();
         let Some(asking) = self.room.asking.as_deref() else { return };
         if stopped.is_some() || self.counted.state < asking.lower_below {
             self.follow_growth(core, now, stopped);
         }
     }
 
-    fn follow_growth(&mut self, core: &mut Core, now: Time, stopped: Option<u64>) {
+    fn follow_growth(&mut self, core: &mut Core, now: Time, stopped: Option<Need>) {
         let size = self.machine.bytes();
         if !self.is_leader() && !self.is_merged() {
             self.room.asking = None;
             return;
         }
         let asking = self.asking();
-        // The session's note that the command was put off may be larger than what the command adds.
-        if let Some(least) = stopped.map(|least| least.max(size + NEED_MIN)) {
+        if let Some(Need { bytes, is_bounded }) = stopped {
+            // The session's note that the command was put off may be larger than what the command adds.
+            let least = bytes.max(size + NEED_MIN);
             // One that was put off must not be forgotten over a smaller one.
             let earlier = asking.need.filter(|_| asking.refusal.is_none()).map_or(0, |it| it.0);
+            if least >= earlier {
+                asking.is_need_bounded = is_bounded;
+            }
             asking.need = Some((least.max(earlier), now + NEED_STANDS));
             asking.boost = (2 * asking.boost).max(4 * (least - size)).min(core.config.memory_max);
             asking.calm_below = 0;

@@ -224,8 +224,10 @@ impl Replica {
 
 /// The answer to a request that needs more than the size that it `can_have`.
 fn verdict_when_short(core: &mut Core, now: Time, ask: &RoomAsk, can_have: u64) -> Verdict {
-    let sizes = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
-    core.evict_for(now, sizes).unwrap_or_else(|| {
+    let [needs, lacks] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
+    // A command that lacks nothing yet is not refused: it may reach its end, and then be worth evicting for.
+    let may_evict = !ask.spares_keys || lacks == 0;
+    may_evict.then(|| core.evict_for(now, [needs, lacks])).flatten().unwrap_or_else(|| {
         core.note_refusal(ask.needed.saturating_sub(ask.size));
         Verdict::Exhausted
     })

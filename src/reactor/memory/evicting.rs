@@ -163,8 +163,7 @@ impl Core {
         freeable > 0 && lacks <= freeable && needs <= self.data_limit()
     }
 
-    /// The data that no command displaces: `maxmemory`, if that leaves room for working memory. A call that was stopped may
-    /// need far more than it has shown so far, and would evict step by step only to be refused.
+    /// The data that no command displaces: `maxmemory`, if that leaves room for working memory.
     fn data_floor(&self) -> u64 {
         let leaves_room = |&limit: &u64| limit < self.config.memory_max - self.margin();
         self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)

@@ -69,6 +69,8 @@ pub struct RoomAsk {
     pub wanted: u64,
     /// The last entry that may bear an earlier allowance; `None` in a group with several lanes.
     pub fence: Option<Index>,
+    /// No key is to be evicted for the command, because it might be refused even so. From cluster version 6 on.
+    pub spares_keys: bool,
 }
 
 /// A member's answer to a [`RoomAsk`].
@@ -107,14 +109,15 @@ impl<'a> RoomMessage<'a> {
         use schema::RoomTopic as Topic;
         let none = schema::RoomArgs::default();
         match self {
-            Self::Ask(RoomAsk { number, size, least, needed, wanted, fence }) => schema::RoomArgs {
-                topic: if fence.is_some() { Topic::Ask } else { Topic::AskForLane },
-                number,
-                size,
-                least,
-                needed,
-                bytes: wanted,
-                fence: fence.unwrap_or_default().0,
+            Self::Ask(ask) => schema::RoomArgs {
+                topic: if ask.fence.is_some() { Topic::Ask } else { Topic::AskForLane },
+                number: ask.number,
+                size: ask.size,
+                least: ask.least,
+                needed: ask.needed,
+                bytes: ask.wanted,
+                fence: ask.fence.unwrap_or_default().0,
+                spared: ask.spares_keys.into(),
                 ..none
             },
             Self::Offer(RoomOffer { number, bytes, verdict, memory }) => {
@@ -150,7 +153,10 @@ impl<'a> RoomMessage<'a> {
         use schema::RoomTopic as Topic;
         let (number, bytes) = (said.number(), said.bytes());
         let (size, least, needed) = (said.size(), said.least(), said.needed());
-        let ask = |fence| Self::Ask(RoomAsk { number, size, least, needed, wanted: bytes, fence });
+        let spares_keys = said.spared() != 0;
+        let ask = |fence| {
+            Self::Ask(RoomAsk { number, size, least, needed, wanted: bytes, fence, spares_keys })
+        };
         let offer =
             |verdict| Self::Offer(RoomOffer { number, bytes, verdict, memory: said.memory() });
         Some(match said.topic() {

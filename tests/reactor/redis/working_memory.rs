@@ -282,6 +282,59 @@ fn a_call_that_can_never_fit_evicts_nothing_below_maxmemory() {
 }
 
 #[test]
+fn without_maxmemory_a_call_that_can_never_fit_evicts_nothing() {
+    let grow = |count| {
+        format!("EVAL \"for i=1,{count} do redis.call('SETRANGE','{{h}}'..i,499999,'x') end\" 1 h")
+    };
+    let (mut door, client) = cache_with_large_field(0);
+    for call in [format!("HGETEX h EX 100 FIELDS 600{}", " f".repeat(600)), grow(300)] {
+        let reply = door.call(client, &call);
+        door.pass(2_500);
+        assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (79, 0), "{call:.20}");
+        assert!(reply.starts_with("-OOM"), "{call:.20}: {reply:.200}");
+    }
+    // This one reaches its end, so its need is known.
+    let reply = door.call(client, &grow(22));
+    assert!(!reply.starts_with('-') && evicted(&door) > 0, "{reply}");
+}
+
+#[test]
+fn a_value_that_cannot_fit_twice_evicts_nothing_on_its_way_to_another_group() {
+    let mut door = small_node(8 * MIB);
+    let client = configure(&mut door, 0, "allkeys-lru");
+    // Zeros would travel as one part.
+    door.ask_with(client, &["SET", "a", &"v".repeat(5_000_000)]);
+    assert_eq!(door.await_replies(client, 1), "+OK");
+    assert_eq!(each(&mut door, client, 0..20, |it| format!("SETRANGE key{it} 99999 x")), 0);
+    for command in ["RENAME a b", "COPY a c"] {
+        door.pass(2_500);
+        let reply = door.call(client, command);
+        door.pass(100);
+        assert!(reply.starts_with("-OOM"), "{command}: {reply}");
+        assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (21, 0), "{command}");
+    }
+}
+
+#[test]
+fn a_command_that_one_member_cannot_hold_evicts_nothing_on_the_others() {
+    let mut cluster = cluster(3, 1);
+    cluster.memory_max = 16 * MIB;
+    cluster.restart_all();
+    cluster.crash(NodeId(3));
+    cluster.memory_max = 8 * MIB;
+    cluster.start(NodeId(3));
+    let mut door = warmed(Door::on_every_node(cluster, 0));
+    let client = configure(&mut door, 0, "allkeys-lru");
+    assert_eq!(each(&mut door, client, 0..60, |it| format!("SETRANGE key{it} 99999 x")), 0);
+    door.pass(2_500);
+    assert_eq!(evicted(&door), 0);
+    let reply = door.call(client, "SETRANGE large 11999999 x");
+    door.pass(100);
+    assert!(reply.starts_with("-OOM"), "{reply}");
+    assert_eq!((number(&mut door, client, "DBSIZE"), evicted(&door)), (60, 0));
+}
+
+#[test]
 fn a_script_that_changes_one_large_field_again_and_again_needs_room_for_one_copy() {
     let (mut door, client) = cache_with_large_field(0);
     let script = "for i=1,600 do redis.call('HEXPIRE',KEYS[1],100+i,'FIELDS',1,'f') end return 7";

@@ -26,6 +26,9 @@ use crate::commands::cross::{holding, home, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{Mistake, makes};
 
+/// More than any node holds, and too little to make a sum of sizes overflow.
+const ANNOUNCED_MAX: u64 = 1 << 56;
+
 /// What a rehearsal has done in one slot, or in one run.
 #[derive(Default)]
 struct Plan<'a> {
@@ -51,12 +54,12 @@ pub(crate) fn prepare(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Repl
     let body = arguments_of(body).unwrap_or_default();
     let plan = Plan::read(space, &body).ok_or(MALFORMED)?;
     let Some(hold) = admit(space, &proposal, last, reply)? else { return Ok(()) };
-    let [PUT, number, &[flags], part] = body[..] else {
+    let [PUT, head, &[flags], part] = body[..] else {
         return settle(space, (&proposal, hold), &plan, None, reply);
     };
     hold.remove(space);
     holding::keep(space, &hold, 0..0)?;
-    let is_staged = stage(space, proposal.transaction.nonce, number, (flags, part))?;
+    let is_staged = stage(space, proposal.transaction.nonce, head, (flags, part))?;
     tell(reply, &Answer::Receipt(if is_staged { &[] } else { CHANGED }))
 }
 
@@ -146,14 +149,18 @@ fn settle(
 fn stage(
     space: &mut Keyspace<'_>,
     nonce: u64,
-    mut number: &[u8],
+    mut head: &[u8],
     (flags, part): (u8, &[u8]),
 ) -> Result<bool, Failure> {
-    let number = take(&mut number).map(u32::from_le_bytes);
+    let number = take(&mut head).map(u32::from_le_bytes);
     let (number, form) = number.zip(Form::checked(flags, part)).ok_or(MALFORMED)?;
     let earlier = if form.is_further() { Some(number) } else { number.checked_sub(1) };
     if earlier.is_some_and(|it| space.record(&staged_value_name(nonce, it)).is_none()) {
         return Ok(false);
+    }
+    // A value that cannot fit is refused at its first part, before keys are evicted for each of the others.
+    if let Some(cost) = take_word(&mut head).filter(|_| space.rules().separates_working_memory()) {
+        space.room.check(space.tables().bytes() + cost.min(ANNOUNCED_MAX), false)?;
     }
     let meta = Meta { version: space.tables().moment().version, expiry: 0 };
     space.record_cursor(&staged_value_name(nonce, number)).load(form, part, meta);

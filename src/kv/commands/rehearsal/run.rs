@@ -15,6 +15,7 @@ use sunstar_meter as meter;
 use sunstar_store::collection::Form;
 use sunstar_store::slots::{Moment, SlotTables};
 use sunstar_store::table::{Entry, Meta, Name};
+use sunstar_txn::encoding::take_word;
 
 use super::format::{CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Told};
 use super::groups::{Groups, Queries, Target, push_query, query};
@@ -314,22 +315,25 @@ impl Run {
         Ok(self.groups.ask_copy(self.groups.slot_of(keys[0]), queries)?.0)
     }
 
-    /// The next part of what a key holds in the scratch copy of `source`'s slot. `None` if it holds nothing.
+    /// The next part of what a key holds in the scratch copy of `source`'s slot, and the cost of the whole value or 0 if the
+    /// slot does not tell it. `None` if the key holds nothing.
     pub(super) fn next_part(
         &mut self,
         source: &[u8],
         (database, key): (u8, &[u8]),
         is_first: bool,
-    ) -> Result<Option<Part>, Failure> {
+    ) -> Result<Option<(Part, u64)>, Failure> {
         let slot = self.groups.slot_of(source);
         if is_first {
             self.load(&[source]);
         }
         let (mut replies, scratch) =
             self.groups.ask_copy(slot, query(&[PART, key, &[database]]))?;
-        let part = Part::take(&mut &replies.pop().ok_or(MALFORMED)??[..]);
+        let told = replies.pop().ok_or(MALFORMED)??;
+        let mut rest = &told[..];
+        let part = Part::take(&mut rest);
         self.groups.go_on_with(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
-        Ok(part)
+        Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
     }
 
     /// Has a key here from now on, whatever its size.
@@ -344,7 +348,7 @@ impl Run {
             (0..DATABASES).filter(|it| !found.is_whole() && found.databases >> it & 1 == 1)
         {
             let mut is_first = true;
-            while let Some(part) = self.next_part(key, (database, key), is_first)? {
+            while let Some((part, _)) = self.next_part(key, (database, key), is_first)? {
                 self.put(key, database, &part)?;
                 is_first = false;
                 if part.is_last {

@@ -12,7 +12,7 @@ use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{Moment, SlotTables};
-use sunstar_store::table::{Located, Name};
+use sunstar_store::table::{Located, Name, cost_of};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
 
@@ -254,15 +254,19 @@ impl Asking<'_> {
         result
     }
 
-    /// Empty if the key is not there.
+    /// Empty if the key is not there. From cluster version 6 on, the cost of the whole value follows the part.
     fn next_part(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
         space.tables().spare_key(Slot::of_key(key), key);
         let (at, mut bytes) = (self.scratch.export.take().unwrap_or_default(), Vec::new());
         let mut entries = self.tables(space).in_databases(Slot::of_key(key), key);
-        let found = entries.find(|it| it.0 == database).map(|(_, entry)| Part::of(entry, at));
+        let entry = entries.find(|it| it.0 == database).map(|it| it.1);
+        let found = entry.map(|entry| (Part::of(entry, at), cost_of(entry)));
         drop(entries);
-        if let Some((part, next)) = found {
+        if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);
+            if space.rules().separates_working_memory() {
+                bytes.extend(cost.to_le_bytes());
+            }
             self.scratch.export = next;
         }
         bytes

@@ -3,8 +3,8 @@
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_store::collection::Progress;
-use sunstar_store::table::Entry;
 use sunstar_store::table::records::staged_value_name;
+use sunstar_store::table::{Entry, cost_of};
 use sunstar_txn::rehearsal::Cue;
 
 use super::format::{PUT, Part, STAGED};
@@ -45,19 +45,23 @@ pub(super) fn ship(run: &mut Run, source: &Source<'_>, target: &[u8]) -> Result<
             Source::Here(entry, now_ms) => {
                 let found = entry.as_ref().zip(at).map(|(it, at)| carrying(|| Part::of(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
-                (found.map(|it| it.0), *now_ms)
+                (found.map(|it| it.0).zip(entry.as_ref().map(cost_of)), *now_ms)
             }
             Source::There(key, name) => {
                 (run.next_part(key, *name, is_first)?, run.context(key).now_ms())
             }
         };
-        let Some(Part { expiry, flags, is_last, bytes }) = part else { return Ok(parcel) };
+        let Some((Part { expiry, flags, is_last, bytes }, cost)) = part else { return Ok(parcel) };
         sunstar_meter::charge_bytes(0, bytes.len());
         (parcel.times, parcel.bytes) = ([now_ms, expiry], parcel.bytes + bytes.len() as u64);
         if is_first && is_last {
             return Ok(Parcel { form: vec![flags], value: bytes, ..parcel });
         }
-        let body = call_of([PUT, &number.to_le_bytes(), &[flags], &bytes]);
+        let mut head = number.to_le_bytes().to_vec();
+        if is_first && run.groups.setting.version.separates_working_memory() {
+            head.extend(cost.to_le_bytes());
+        }
+        let body = call_of([PUT, &head, &[flags], &bytes]);
         if !run.groups.wait(Cue::Stage(slot, body))?.is_empty() {
             run.groups.is_stale = true;
             return Err(STALE);

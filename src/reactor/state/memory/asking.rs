@@ -43,6 +43,8 @@ pub(crate) struct Asking {
 
     /// The size that a command had reached when it was stopped, and until when that counts.
     pub need: Option<(u64, Time)>,
+    /// That command is known to need little or nothing more.
+    pub is_need_bounded: bool,
     /// Headroom for commands that grow the state by far more than their own bytes. Doubles whenever one is stopped.
     pub boost: u64,
     /// Bytes that arriving slots were promised.
@@ -65,6 +67,13 @@ impl Asking {
     /// By how much a command that was stopped exceeds the allowance.
     pub(crate) fn lacking(&self) -> u64 {
         self.need.map_or(0, |(least, _)| least.saturating_sub(self.allowance))
+    }
+
+    /// Whether keys may be evicted for the command that was stopped, at a state of `size`. They would go for nothing if it
+    /// turned out to need far more, or if one member could not hold it at all.
+    pub(crate) fn is_worth_evicting(&self, size: u64) -> bool {
+        let growth = self.need.map_or(0, |(least, _)| least.saturating_sub(size));
+        self.is_need_bounded && self.offers.sponsors().all(|(_, memory)| growth < memory)
     }
 
     /// The size at which half of the headroom is used.
