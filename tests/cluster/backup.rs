@@ -144,7 +144,8 @@ fn following_ends_when_the_cluster_was_rebuilt() {
     }
     let location = directory.to_str().expect("UTF-8");
     let mut follower = Follower::start(testbed().command(), &cluster, location);
-    follower.await_more("KiB");
+    // A report of progress has sizes too, and comes before the first cut if that is slow.
+    follower.await_more("cut ");
     cluster.kill_all();
     fs::remove_dir_all(&cluster.all()[0].config().data_dir).expect("removed");
     cluster.start_all();

@@ -17,9 +17,20 @@ fn grown(founders: usize, nodes: u64, flags: &[&str]) -> Cluster {
     for id in founders as u64 + 1..=nodes {
         cluster.join(id, 1);
     }
-    cluster.ctl().await_health();
+    await_replicas(&cluster);
     client_of(&cluster.all()[0]).put(b"balance", b"100").expect("a write");
     cluster
+}
+
+/// Waits until the cluster is healthy, and each of three nodes has all groups, so that it can lose one.
+fn await_replicas(cluster: &Cluster) {
+    let replicas = |node: &Node| node.status().map(|it| it.cores[0].groups.len());
+    wait_until("every node has every group", || {
+        let first = replicas(&cluster.all()[0]);
+        cluster.all().len() < 3
+            || first.is_some() && cluster.all().iter().all(|it| replicas(it) == first)
+    });
+    cluster.ctl().await_health();
 }
 
 fn client_of(node: &Node) -> Client {
@@ -209,14 +220,18 @@ fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
     cluster.set("resp-forward", true);
     cluster.start_all();
     (2..=3).for_each(|id| cluster.join(id, 1));
-    cluster.ctl().await_health();
+    await_replicas(&cluster);
     assert_eq!(Connection::connect(door).ask("ACL SETUSER default -@read"), "+OK");
     wipe(cluster.node(0));
-    cluster.node(0).config_mut().listen_at_first_start();
+    cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
     cluster.node(0).start();
     identity(&cluster.all()[0]);
     let reply = Connection::connect(door).ask("GET balance");
     assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains("users"), "{reply}");
+    wait_until("the others have elected leaders", || {
+        let Some(status) = cluster.all()[1].status() else { return false };
+        status.cores[0].groups.iter().all(|group| group.leader.is_some_and(|it| it != 1))
+    });
     // The gateway of n2 still takes n1 for the only member.
     let other = cluster.all()[1].config().resp.expect("like the first");
     assert_eq!(Connection::connect(other).ask("SET balance 1"), "+OK");

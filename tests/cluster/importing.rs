@@ -124,7 +124,8 @@ fn only_sound_files_are_imported_and_an_export_comes_back() {
 fn an_import_fails_if_the_target_evicts_its_keys() {
     let (cluster, mut redis) = start_for_redis();
     // Far more than is ever in flight, so that eviction cannot lag behind all of it.
-    let lines: Vec<_> = (0..300).map(|key| format!("SETRANGE|{key}|99999|x")).collect();
+    let value = "v".repeat(100_000);
+    let lines: Vec<_> = (0..300).map(|key| format!("SET|{key}|{value}")).collect();
     let log = commands(&lines.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(redis.ask("CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru"), "+OK");
     let report = import(&cluster, &log, &[]);

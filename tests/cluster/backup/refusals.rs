@@ -4,7 +4,8 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 
-use sunstar::client::Reply;
+use sunstar::client::blocking::Client;
+use sunstar::client::{ClientError, Rejection, Reply};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Ctl, Process, Proxy, Shape, proxy, wait_until};
 
@@ -44,6 +45,23 @@ fn an_older_cluster_takes_a_backup_whole_or_keeps_its_keys() {
     assert_eq!(call(&mut old, "LLEN b"), Reply::Integer(1));
 }
 
+/// Writes parts of `value` to the keys `{a}0`, `{a}1`, … until the only node is full. A refusal alone does not show that:
+/// one stands for a moment, and another group may be late in giving its reservation back.
+fn fill_memory(cluster: &Cluster, client: &mut Client, value: &[u8]) {
+    /// With less free than this, only single bytes are written.
+    const CRUMBS: u64 = 4 << 10;
+    let mut number = 0;
+    wait_until("the node is full", || {
+        let Some(status) = cluster.all()[0].status() else { return false };
+        let free = status.cores[0].memory_max.saturating_sub(status.cores[0].state_bytes);
+        let size = if free < CRUMBS { 1 } else { usize::try_from(free / 2).expect("it is small") };
+        let written =
+            client.put(format!("{{a}}{number}").as_bytes(), &value[..size.min(value.len())]);
+        number += u32::from(written.is_ok());
+        free < CRUMBS && matches!(written, Err(ClientError::Rejected(Rejection::MemoryFull)))
+    });
+}
+
 #[test]
 fn a_full_cluster_is_replaced_only_by_a_backup_that_fits() {
     let (source, target) = (testbed().start(ONE), testbed().start_with(ONE, &["--memory=32MiB"]));
@@ -55,11 +73,7 @@ fn a_full_cluster_is_replaced_only_by_a_backup_that_fits() {
         back_up(&source, name)
     });
     // The old keys are in a later slot than the new ones, and leave no room for the marker.
-    // There are names enough for the smallest values to fill what a refused large one has left.
-    let mut names = (0..50_000).map(|number| format!("{{a}}{number}"));
-    for size in [1_000_000, 50_000, 2_000, 1] {
-        assert!(names.any(|name| old.put(name.as_bytes(), &value[..size]).is_err()));
-    }
+    fill_memory(&target, &mut old, &value);
     assert_refused(&target, &["restore", &too_large, "--replace"], "raise --memory");
     assert_eq!(call(&mut old, "EXISTS {a}0"), Reply::Integer(1));
     assert_eq!(call(&mut old, "EXISTS {b}0"), Reply::Integer(0));
@@ -181,8 +195,10 @@ fn hide_maxmemory(mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
 fn a_restore_fails_for_keys_that_were_evicted_but_not_for_those_that_have_expired() {
     let (cluster, doors) = resp::start(ONE, true);
     let mut redis = Connection::connect(doors[0]);
+    // Far more than is ever in flight, so that eviction cannot lag behind all of it. Zeros would not be sent.
+    let value = "v".repeat(100_000);
     for key in 0..300 {
-        assert_eq!(redis.ask(&format!("SETRANGE {key} 99999 x")), ":100000");
+        assert_eq!(redis.call(&["SET", &key.to_string(), &value]).unwrap().to_string(), "+OK");
     }
     assert_eq!(redis.ask("SET brief x EX 3"), "+OK");
     let restore = ["restore", &back_up(&cluster, "backup"), "--replace"];

@@ -36,11 +36,11 @@ fn inspect(words: &[&str]) -> Value {
 #[test]
 fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
     for version in ["--cluster-version-max=5", "--cluster-version-max=6"] {
-        let cluster = testbed().start_with(ONE, &[version]);
+        let mut cluster = testbed().start_with(ONE, &[version]);
         let [point, share] = ["a b?#%20", "share"].map(|name| cluster.directory().join(name));
         let to = point.to_str().unwrap();
-        let schedule =
-            |flags: &[&str]| cluster.ctl().done(&[&["backups", "schedule", to], flags].concat());
+        let ctl = cluster.ctl();
+        let schedule = |flags: &[&str]| ctl.done(&[&["backups", "schedule", to], flags].concat());
         wait_until("the cluster has a list", || cluster.ctl().json(&["backups"]).0 == 0);
         schedule(&["--every=1000d", "--keep=2"]);
         let first = await_complete(&cluster, 1).remove(0);
@@ -54,7 +54,11 @@ fn a_schedule_waits_for_its_share_and_the_next_one_leaves_its_backups() {
         wait_until("the second is deleted", || !Path::new(&second).exists());
         assert_eq!(inspect(&[&first])["sound"], true);
 
+        // A running node could be between its look at the share and the first file of a backup.
+        cluster.kill_all();
         fs::rename(&point, &share).unwrap();
+        cluster.start_all();
+        wait_until("the cluster has a list", || ctl.json(&["backups"]).0 == 0);
         await_trouble(&cluster, "is gone: mount");
         let listed = complete(&cluster);
         assert!(listed.iter().all(|it| share.join(Path::new(it).file_name().unwrap()).exists()));
