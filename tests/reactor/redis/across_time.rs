@@ -2,7 +2,7 @@
 
 use sunstar::base::NodeId;
 
-use super::rivals::{cluster, doors, multi, warmed};
+use super::rivals::{begin_move, cluster, doors, multi, owner, serves, warmed};
 use crate::front_door::Door;
 
 /// Five groups, and some nodes whose clocks are so many milliseconds ahead. Nodes 4 and 5 together set the date for `c`, but
@@ -122,5 +122,34 @@ fn the_times_and_draws_in_a_reply_are_those_that_were_committed() {
                 format!("SCARD {other}\r\nSISMEMBER {other} {member}\r\nXDEL {{{other}}}log {id}");
             assert_eq!(door.call(client, &checks), ":8 :0 :1", "{reply}");
         }
+    }
+}
+
+/// The receiver cannot tell a slow piece from a clock that is behind its own, and must not expire a key early.
+#[test]
+fn a_slot_that_moves_keeps_its_dates_unless_it_is_slow_and_then_they_are_later_by_the_transit() {
+    const DATE: i64 = 4_102_444_800_000;
+    for delay_max in [0, 50] {
+        let mut door = warmed(Door::on_every_node(cluster(3, 3), 0));
+        let (client, [from, to]) = (door.connect_to(1), ["a", "b"].map(|key| owner(&door, key)));
+        let keys = (0..).map(|it| format!("key{it}")).filter(|key| owner(&door, key) == from);
+        let keys: Vec<_> = keys.take(12).collect();
+        let mut shifts = Vec::new();
+        for key in &keys {
+            assert_eq!(door.call(client, &format!("SET {key} v PXAT {DATE}")), "+OK");
+            door.cluster.faults.delay_max = delay_max;
+            begin_move(&mut door, key, to);
+            assert!((0..1_000).any(|_| {
+                door.pass(10);
+                serves(&door, to, key)
+            }));
+            door.cluster.faults.delay_max = 0;
+            door.pass(100);
+            shifts.push(integers(&door.call(client, &format!("PEXPIRETIME {key}")))[0] - DATE);
+        }
+        let transit_max = delay_max.cast_signed() + 10;
+        let is_explained = |shift: &i64| *shift == 0 || (21..=transit_max).contains(shift);
+        assert!(shifts.iter().all(is_explained), "{delay_max}: {shifts:?}");
+        assert_eq!(shifts.iter().any(|&shift| shift > 0), delay_max > 0, "{shifts:?}");
     }
 }
