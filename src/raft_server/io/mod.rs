@@ -1,3 +1,17 @@
 //! The bundled parts, on glommio: a log with direct I/O, TCP, and the system's clocks.
 
+mod clock;
 mod disk;
+mod tcp;
+#[cfg(test)]
+mod tests;
+
+pub use clock::SystemClock;
+pub use tcp::TcpTransport;
+
+use crate::api::error::{Error, Reason};
+
+/// The operating system, or a setting for it, keeps a host from starting.
+fn refusal(message: String) -> Error {
+    Error::Rejected(Reason::System(message))
+}

@@ -1,0 +1,163 @@
+//! The system's clocks, and the timers of a glommio executor.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::ready;
+use std::time::Duration;
+
+use glommio::Task;
+use glommio::timer::Timer;
+use rustix::rand::{GetRandomFlags, getrandom};
+use rustix::time::{ClockId, clock_gettime};
+use sunstar_base::{Micros, Time, WallTime};
+
+use crate::parts::Clock;
+
+/// How long a host may work before its executor must poll I/O.
+const TIME_SLICE: Micros = Micros::from_millis(1);
+/// The longest timer. glommio panics on one that overflows its clock.
+const SLEEP_MAX: Duration = Duration::from_hours(1);
+
+/// The kernel's clocks and random numbers. It sleeps only inside a glommio executor.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SystemClock;
+
+impl Clock for SystemClock {
+    fn now(&self) -> Time {
+        // Unlike `Instant`, this clock counts while the machine is suspended.
+        Time(read(ClockId::Boottime))
+    }
+
+    fn wall(&self) -> WallTime {
+        WallTime(read(ClockId::Realtime))
+    }
+
+    async fn sleep_until(&self, deadline: Time) {
+        loop {
+            sleep(deadline.since(self.now()).into()).await;
+            if self.now() >= deadline {
+                return;
+            }
+        }
+    }
+
+    fn seed(&self) -> u64 {
+        let mut seed = [0; 8];
+        rustix::io::retry_on_intr(|| getrandom(&mut seed, GetRandomFlags::empty()))
+            .expect("a kernel with io_uring has getrandom");
+        u64::from_le_bytes(seed)
+    }
+}
+
+/// Completes after `span`, and never before the executor has polled its I/O.
+///
+/// The timer has a task of its own, because glommio registers a timer anew each time that it is polled.
+pub(super) fn sleep(span: Duration) -> Task<()> {
+    glommio::spawn_local(async move {
+        let (mut span, mut has_waited) = (span.clamp(Duration::from_micros(1), SLEEP_MAX), false);
+        // A timer that is over at its first poll has not passed through the reactor.
+        while !has_waited {
+            let mut timer = Timer::new(span);
+            poll_fn(|context| {
+                let poll = Pin::new(&mut timer).poll(context);
+                has_waited |= poll.is_pending();
+                poll
+            })
+            .await;
+            span *= 2;
+        }
+    })
+}
+
+/// Runs `work`, but holds it back after each [`TIME_SLICE`] until the executor has polled its I/O.
+///
+/// glommio polls I/O when no task is ready, or else every 100 ms. A host and a caller that wake each other are always
+/// ready, so they would starve the sockets and the disk.
+pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    let (mut pause, mut resumed_at) = (None::<Task<()>>, SystemClock.now());
+    poll_fn(|context| {
+        if let Some(task) = &mut pause {
+            ready!(Pin::new(task).poll(context));
+            (pause, resumed_at) = (None, SystemClock.now());
+        }
+        let poll = work.as_mut().poll(context);
+        if poll.is_pending() && SystemClock.now().since(resumed_at) >= TIME_SLICE {
+            pause = Some(sleep(Duration::ZERO));
+        }
+        poll
+    })
+    .await
+}
+
+/// A clock's microseconds, or 0 for a date before 1970.
+fn read(clock: ClockId) -> u64 {
+    Duration::try_from(clock_gettime(clock)).map_or(0, |span| Micros::from(span).0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_lite::future::{poll_once, yield_now};
+    use futures_lite::{AsyncReadExt, AsyncWriteExt};
+    use glommio::LocalExecutorBuilder;
+    use glommio::net::UnixStream;
+
+    use super::*;
+    use crate::io::tests::run;
+
+    /// Returns a task that needs the executor to poll its I/O.
+    async fn task_with_io() -> impl Future<Output = ()> {
+        let (mut near, mut far) = UnixStream::pair().unwrap();
+        let task = glommio::spawn_local(async move { near.read_exact(&mut [0]).await.unwrap() });
+        yield_now().await;
+        far.write_all(&[1]).await.unwrap();
+        task
+    }
+
+    #[test]
+    fn a_sleep_ends_at_its_deadline_however_often_it_is_polled() {
+        run(async {
+            let deadline = SystemClock.now() + Micros::from_millis(5);
+            let mut sleep = pin!(SystemClock.sleep_until(deadline));
+            while poll_once(&mut sleep).await.is_none() {
+                yield_now().await;
+            }
+            assert!(SystemClock.now() >= deadline);
+            assert!(poll_once(SystemClock.sleep_until(Time(u64::MAX))).await.is_none());
+        });
+    }
+
+    #[test]
+    fn a_deadline_that_is_over_lets_the_executor_poll_its_io() {
+        run(async {
+            let task = task_with_io().await;
+            SystemClock.sleep_until(Time(0)).await;
+            yield_now().await;
+            assert!(poll_once(task).await.is_some());
+        });
+    }
+
+    #[test]
+    fn paced_work_that_is_always_ready_does_not_starve_io() {
+        let builder = LocalExecutorBuilder::default().io_memory(0).preempt_timer(SLEEP_MAX);
+        builder.make().unwrap().run(async {
+            let (mut task, polls) = (pin!(task_with_io().await), Cell::new(0_u32));
+            paced(async {
+                while poll_once(&mut task).await.is_none() {
+                    polls.update(|polls| polls + 1);
+                    assert!(polls.get() < 1_000_000, "the executor polls no I/O");
+                    yield_now().await;
+                }
+            })
+            .await;
+        });
+    }
+
+    #[test]
+    fn seeds_differ_and_the_date_is_after_2020() {
+        assert_ne!(SystemClock.seed(), SystemClock.seed());
+        assert!(SystemClock.wall() > WallTime(1_577_836_800_000_000));
+    }
+}

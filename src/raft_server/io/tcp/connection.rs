@@ -1,0 +1,109 @@
+//! One connection's state, and its sending side.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::io;
+use std::task::{Context, Poll, Waker, ready};
+
+use glommio::Task;
+
+use super::queues::Backlog;
+use super::socket::Socket;
+use super::wire::{Greeting, Packet};
+use crate::api::members::Address;
+
+/// A connection, from the dial or the accept until it is closed.
+#[derive(Default)]
+pub(super) struct Connection {
+    /// The address that this host dialled, or `None` if the other end did.
+    pub dialled: Option<Address>,
+    /// Empty while the dial is in flight.
+    pub socket: OnceCell<Socket>,
+    /// Empty until the other end has greeted.
+    pub peer: OnceCell<Greeting>,
+    /// The sweeps since the socket was connected.
+    pub age: Cell<u32>,
+    /// The sweeps since something was sent or received.
+    pub idle: Cell<u32>,
+    /// Whether the goodbye is queued or sent. No route leads here from then on.
+    pub has_said_goodbye: Cell<bool>,
+    pub has_heard_goodbye: Cell<bool>,
+    pub backlog: RefCell<Backlog>,
+    /// The writing task, while the backlog is empty.
+    writer: Cell<Option<Waker>>,
+    /// The reading and the writing task. Dropping them cancels them.
+    tasks: RefCell<Vec<Task<()>>>,
+    is_closed: Cell<bool>,
+}
+
+impl Connection {
+    pub(super) fn new(dialled: Option<Address>) -> Self {
+        Self { dialled, ..Self::default() }
+    }
+
+    pub(super) fn peer_address(&self) -> Option<&Address> {
+        self.peer.get().map(|peer| &peer.address)
+    }
+
+    /// Runs `work` until the connection is closed.
+    pub(super) fn spawn(&self, work: impl Future<Output = ()> + 'static) {
+        // glommio polls a new task at once, so the task may have closed the connection already.
+        let task = glommio::spawn_local(work);
+        if !self.is_closed.get() {
+            self.tasks.borrow_mut().push(task);
+        }
+    }
+
+    /// Takes the connected socket, and puts this host's greeting before the frames that have waited for it.
+    pub(super) fn attach(&self, socket: Socket, own: &Greeting) -> &Socket {
+        let mut backlog = self.backlog.borrow_mut();
+        let frames = backlog.take();
+        own.encode().into_iter().chain(frames).for_each(|packet| backlog.push(packet));
+        self.socket.get_or_init(|| socket)
+    }
+
+    /// Writes a packet at once if nothing waits before it. Leaves the rest, and any error, to the writing task.
+    pub(super) fn send(&self, packet: Packet) {
+        self.idle.set(0);
+        let mut backlog = self.backlog.borrow_mut();
+        let is_first = backlog.is_empty();
+        backlog.push(packet);
+        if let (true, Some(socket)) = (is_first, self.socket.get()) {
+            let count = backlog.offer(|slices| socket.write(slices)).unwrap_or(0);
+            backlog.advance(count);
+            if !backlog.is_empty() {
+                self.wake_writer();
+            }
+        }
+    }
+
+    /// Writes the backlog whenever there is one. Completes once both ends have said goodbye.
+    pub(super) fn poll_write(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let socket = self.socket.get().expect("the writing task begins after the dial");
+        let mut backlog = self.backlog.borrow_mut();
+        while !backlog.is_empty() {
+            let count = ready!(backlog.offer(|slices| socket.poll_write(context, slices)))?;
+            backlog.advance(count);
+        }
+        if self.has_said_goodbye.get() && self.has_heard_goodbye.get() {
+            return Poll::Ready(Ok(()));
+        }
+        self.writer.set(Some(context.waker().clone()));
+        Poll::Pending
+    }
+
+    pub(super) fn wake_writer(&self) {
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
+    }
+
+    /// Ends the socket and the tasks. Returns whether the connection was open.
+    pub(super) fn close(&self) -> bool {
+        if let Some(socket) = self.socket.get() {
+            socket.shut_down();
+        }
+        self.writer.take();
+        self.tasks.take();
+        !self.is_closed.replace(true)
+    }
+}

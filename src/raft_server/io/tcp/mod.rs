@@ -1,0 +1,137 @@
+//! Frames over TCP, on one connection for each pair of hosts.
+//!
+//! The host writes a frame to its socket itself. Each connection has a task that reads, and one that writes what the
+//! socket did not take at once.
+//!
+//! # Deliberately absent
+//! Encryption and authentication, and retries: the protocol repeats what matters.
+
+mod connection;
+mod faults;
+mod links;
+mod queues;
+mod socket;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use glommio::Task;
+
+use self::links::{Links, SWEEP_INTERVAL};
+use self::socket::Port;
+use self::wire::Greeting;
+use super::clock::{SystemClock, sleep};
+use super::refusal;
+use crate::api::error::Error;
+use crate::api::members::Address;
+use crate::parts::{Arrival, Clock, Transport};
+
+/// How often a closing transport waits a millisecond for its sockets to take the last frames.
+const CLOSING_PAUSES_MAX: u32 = 200;
+
+/// Carries frames over TCP, inside a glommio executor. An address is `host:port`, with a name, an IPv4 address or an
+/// IPv6 address in brackets.
+///
+/// It neither encrypts nor authenticates, so keep its port in a network that you trust.
+pub struct TcpTransport {
+    links: Rc<Links>,
+    ports: Vec<Port>,
+    /// They accept and sweep until they are dropped.
+    tasks: Vec<Task<()>>,
+}
+
+impl TcpTransport {
+    /// Listens on `listen`, and tells other hosts that this one is at `advertised`.
+    ///
+    /// # Errors
+    /// If an address has no port, or `listen` is not this machine's or stays in use for a second.
+    ///
+    /// # Panics
+    /// Outside a glommio executor.
+    pub async fn bind(listen: &str, advertised: &Address) -> Result<Self, Error> {
+        advertised.check()?;
+        check_port(advertised.as_str(), "the host's address")?;
+        check_port(listen, "IoConfig::listen")?;
+        let refused = |error| cannot_listen(listen, &error);
+        let ports = Port::bind_all(listen).await.map_err(refused)?;
+        let own = Greeting { life: SystemClock.seed(), address: advertised.clone() };
+        let links = Rc::new(Links::new(own));
+        let mut transport = Self { links: links.clone(), ports, tasks: Vec::new() };
+        for port in &transport.ports {
+            let listener = port.listener().map_err(refused)?;
+            transport.tasks.push(glommio::spawn_local(links.clone().listen(listener)));
+        }
+        transport.tasks.push(glommio::spawn_local(async move {
+            loop {
+                sleep(SWEEP_INTERVAL).await;
+                links.sweep();
+            }
+        }));
+        Ok(transport)
+    }
+}
+
+impl Transport for TcpTransport {
+    fn send(&mut self, to: &Address, frame: Vec<u8>) {
+        self.links.send(to, frame);
+    }
+
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
+        self.links.inbox.borrow_mut().poll_pop(context)
+    }
+
+    async fn close(mut self) {
+        self.links.is_closing.set(true);
+        self.ports.clear();
+        for _ in 0..CLOSING_PAUSES_MAX {
+            // The first pause also lets an accept that has completed hand over its socket, which would leak.
+            sleep(Duration::from_millis(1)).await;
+            if self.links.connections.borrow().iter().all(|it| it.backlog.borrow().is_empty()) {
+                break;
+            }
+        }
+        drop(self);
+        // The executor drops the cancelled tasks, and their sockets with them.
+        sleep(Duration::ZERO).await;
+    }
+}
+
+impl Drop for TcpTransport {
+    fn drop(&mut self) {
+        self.links.close_all();
+    }
+}
+
+impl fmt::Debug for TcpTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TcpTransport").finish_non_exhaustive()
+    }
+}
+
+fn check_port(address: &str, what: &str) -> Result<(), Error> {
+    let is_host = |host: &str| !host.is_empty() && (!host.contains(':') || host.starts_with('['));
+    match address.rsplit_once(':') {
+        Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(()),
+        _ => Err(refusal(format!(
+            "{what} is {address:?}, but must be a host and a port, such as 10.0.0.1:7000 or [::1]:7000"
+        ))),
+    }
+}
+
+fn cannot_listen(listen: &str, error: &io::Error) -> Error {
+    let remedy = match error.kind() {
+        ErrorKind::AddrInUse => "stop the program that listens there, or take another port",
+        ErrorKind::PermissionDenied => "take a port above 1023",
+        _ => {
+            "if other hosts reach this one at an address that is not this machine's, set IoConfig::listen to \
+             one that is, such as 0.0.0.0 with the port"
+        }
+    };
+    refusal(format!("cannot listen on {listen}: {error}; {remedy}"))
+}

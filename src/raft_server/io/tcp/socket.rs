@@ -1,0 +1,189 @@
+//! Names, listening sockets and connected sockets: what the transport asks of the operating system.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::{self, SocketAddr, ToSocketAddrs};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, RawFd};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::thread;
+use std::time::Duration;
+
+use futures_channel::oneshot;
+use futures_lite::{AsyncBufRead, AsyncWrite, future};
+use glommio::net::{Preallocated, TcpListener, TcpStream};
+use rustix::io::{Errno, FdFlags, fcntl_setfd};
+use rustix::net::{SendAncillaryBuffer, SendFlags, Shutdown, sockopt};
+
+use crate::io::clock::sleep;
+
+/// For each of a name's addresses. It lets the kernel repeat a lost SYN once.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long sent bytes may stay unacknowledged. TCP's own retries grow minutes apart, and would outlast a partition.
+const UNACKNOWLEDGED_MILLIS_MAX: u32 = 5_000;
+/// The kernel tears down a killed process's `io_uring` in the background, and only then frees its port.
+const BIND_ATTEMPTS: u32 = 100;
+const BIND_PAUSE: Duration = Duration::from_millis(10);
+const READ_BYTES: usize = 64 << 10;
+
+/// A listening socket, which frees its port when it is dropped.
+pub(super) struct Port(net::TcpListener);
+
+/// A connected socket, which one task reads while others write.
+pub(super) struct Socket {
+    /// With a buffer, glommio receives inside the ring, which costs no system call of its own.
+    stream: RefCell<TcpStream<Preallocated>>,
+    descriptor: RawFd,
+}
+
+impl Port {
+    /// Listens on each address of `name` that is this machine's.
+    pub(super) async fn bind_all(name: &str) -> io::Result<Vec<Self>> {
+        let (mut ports, mut failure) = (Vec::new(), no_address());
+        for address in resolve(name).await? {
+            match Self::bind(address).await {
+                Ok(port) => ports.push(port),
+                // Two hosts must not share a name by taking one of its addresses each.
+                Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(error),
+                Err(error) => failure = error,
+            }
+        }
+        if ports.is_empty() { Err(failure) } else { Ok(ports) }
+    }
+
+    /// Binds by std, which sets `SO_REUSEADDR`. glommio sets `SO_REUSEPORT`, which lets two hosts share a port.
+    async fn bind(address: SocketAddr) -> io::Result<Self> {
+        for _ in 1..BIND_ATTEMPTS {
+            match net::TcpListener::bind(address) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => sleep(BIND_PAUSE).await,
+                result => return result.map(Self),
+            }
+        }
+        net::TcpListener::bind(address).map(Self)
+    }
+
+    #[expect(unsafe_code, reason = "glommio takes a socket that others bound only by number")]
+    pub(super) fn listener(&self) -> io::Result<TcpListener> {
+        let descriptor = self.0.try_clone()?.into_raw_fd();
+        // SAFETY: the descriptor was just given up by its owner, and it is a listening socket.
+        Ok(unsafe { TcpListener::from_raw_fd(descriptor) })
+    }
+}
+
+/// Closing is not enough: an accept in the ring keeps the socket listening until the executor has cancelled it.
+impl Drop for Port {
+    fn drop(&mut self) {
+        _ = rustix::net::shutdown(&self.0, Shutdown::Read);
+    }
+}
+
+impl Socket {
+    /// Looks `name` up anew, and connects to the first of its addresses that answers.
+    pub(super) async fn connect(name: &str) -> io::Result<Self> {
+        Self::connect_any(resolve(name).await?).await
+    }
+
+    pub(super) async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<Self> {
+        let mut failure = no_address();
+        for address in addresses {
+            let connect = async { Self::new(TcpStream::connect(address).await?) };
+            let timeout = async {
+                sleep(CONNECT_TIMEOUT).await;
+                Err(ErrorKind::TimedOut.into())
+            };
+            match future::or(connect, timeout).await {
+                Ok(socket) => return Ok(socket),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
+        // A dial to a free port of this machine may get that very port as its own, and would then keep a host from it.
+        let is_looped = stream.local_addr()? == stream.peer_addr()?;
+        let descriptor = stream.as_raw_fd();
+        let stream = RefCell::new(stream.buffered_with(Preallocated::new(READ_BYTES)));
+        let socket = Self { stream, descriptor };
+        // glommio accepts without this flag, and a child process would keep the connection open.
+        fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        sockopt::set_tcp_nodelay(&socket, true)?;
+        sockopt::set_tcp_user_timeout(&socket, UNACKNOWLEDGED_MILLIS_MAX)?;
+        if is_looped { Err(Errno::CONNREFUSED.into()) } else { Ok(socket) }
+    }
+
+    /// The other end's IP address and port, for the log.
+    pub(super) fn remote(&self) -> String {
+        let address = self.stream.borrow().peer_addr();
+        address.map_or_else(|_| "unknown".to_owned(), |address| address.to_string())
+    }
+
+    /// Passes what has arrived to `consume`: no bytes if the other end has closed.
+    pub(super) fn poll_read<T>(
+        &self,
+        context: &mut Context<'_>,
+        consume: impl FnOnce(&[u8]) -> T,
+    ) -> Poll<io::Result<T>> {
+        let mut stream = self.stream.borrow_mut();
+        let bytes = ready!(Pin::new(&mut *stream).poll_fill_buf(context))?;
+        let (count, result) = (bytes.len(), consume(bytes));
+        Pin::new(&mut *stream).consume(count);
+        Poll::Ready(Ok(result))
+    }
+
+    /// One system call that neither blocks nor raises `SIGPIPE`.
+    pub(super) fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        Ok(rustix::net::sendmsg(self, slices, &mut SendAncillaryBuffer::default(), flags)?)
+    }
+
+    pub(super) fn poll_write(
+        &self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.write(slices) {
+            // glommio's write may raise `SIGPIPE` on a broken socket, but it is the only way to wait for room.
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Pin::new(&mut *self.stream.borrow_mut()).poll_write_vectored(context, slices)
+            }
+            result => Poll::Ready(result),
+        }
+    }
+
+    /// Ends the connection now, although a read in the ring still holds the socket. What has arrived can still be read.
+    pub(super) fn shut_down(&self) {
+        _ = rustix::net::shutdown(self, Shutdown::Both);
+    }
+}
+
+impl AsFd for Socket {
+    #[expect(unsafe_code, reason = "glommio lends its socket only by number")]
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        // SAFETY: `stream` owns the descriptor, and is neither replaced nor dropped before `self`.
+        unsafe { BorrowedFd::borrow_raw(self.descriptor) }
+    }
+}
+
+/// Looks a name up on a thread of its own. On glommio's one blocking thread, a slow name server would hold up the disk.
+async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(address) = name.parse() {
+        return Ok(vec![address]);
+    }
+    let (name, (sender, receiver)) = (name.to_owned(), oneshot::channel());
+    thread::Builder::new()
+        .name("raft-resolve".to_owned())
+        .spawn(move || _ = sender.send(name.to_socket_addrs()))?;
+    let mut addresses = Vec::new();
+    for address in receiver.await.map_err(io::Error::other)?? {
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    Ok(addresses)
+}
+
+fn no_address() -> io::Error {
+    io::Error::new(ErrorKind::NotFound, "the name has no address")
+}

@@ -1,0 +1,340 @@
+//! Transports on loopback. Those of one test share an executor, so the test decides what happens at once.
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+
+use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
+use glommio::net::TcpStream;
+
+use super::faults::{Fault, FaultLog};
+use super::links::{GREETING_SWEEPS, IDLE_SWEEPS};
+use super::queues::QUEUE_BYTES_MAX;
+use super::socket::Socket;
+use super::wire::{Packet, WireError};
+use super::*;
+use crate::io::tests::{Reserved, run, until};
+use crate::parts::FRAME_BYTES_MAX;
+
+/// A transport, and the port that stays its own while it is down.
+struct End {
+    transport: TcpTransport,
+    address: Address,
+    port: Reserved,
+}
+
+impl End {
+    async fn new() -> Self {
+        Self::at(Reserved::new()).await
+    }
+
+    async fn at(port: Reserved) -> Self {
+        let address = Address::from(port.address);
+        let transport = TcpTransport::bind(address.as_str(), &address).await.unwrap();
+        Self { transport, address, port }
+    }
+
+    async fn close(self) -> Reserved {
+        self.transport.close().await;
+        self.port
+    }
+
+    fn send(&mut self, to: &Address, frame: &[u8]) {
+        self.transport.send(to, frame.to_vec());
+    }
+
+    async fn receive(&mut self) -> Arrival {
+        poll_fn(|context| self.transport.poll_receive(context)).await
+    }
+
+    async fn expect(&mut self, frame: &[u8]) {
+        assert_eq!(self.receive().await, Arrival::Frame(frame.to_vec()));
+    }
+
+    async fn expect_loss(&mut self, of: &Address) {
+        assert_eq!(self.receive().await, Arrival::Disconnected(of.clone()));
+    }
+
+    fn connections(&self) -> usize {
+        self.transport.links.connections.borrow().len()
+    }
+
+    fn sweep(&self, times: u32) {
+        (0..times).for_each(|_| self.transport.links.sweep());
+    }
+
+    /// Connects as no transport would, and writes `bytes`.
+    async fn visit(&self, bytes: &[u8]) -> TcpStream {
+        let mut stream = TcpStream::connect(self.port.address).await.unwrap();
+        stream.write_all(bytes).await.unwrap();
+        stream
+    }
+}
+
+/// Each end's next arrival is the other's frame. So neither has been told of a broken connection.
+async fn exchange(a: &mut End, b: &mut End) {
+    a.send(&b.address, b"ping");
+    b.expect(b"ping").await;
+    b.send(&a.address, b"pong");
+    a.expect(b"pong").await;
+}
+
+/// The bytes of a connection from `address` that carries `frame`.
+fn connection_bytes(address: &Address, frame: &[u8]) -> Vec<u8> {
+    let greeting = Greeting { life: 7, address: address.clone() }.encode();
+    let packets = greeting.into_iter().chain([Packet::frame(frame.to_vec())]);
+    packets.flat_map(|packet| [packet.head.to_vec(), packet.body].concat()).collect()
+}
+
+/// Completes when the other end has closed or reset the connection.
+async fn closed(mut stream: TcpStream) {
+    _ = stream.read_to_end(&mut Vec::new()).await;
+}
+
+#[test]
+fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        let mut random = fastrand::Rng::with_seed(1);
+        let frames = [0, 1, 70_000, FRAME_BYTES_MAX, 0, 300].map(|size| {
+            let mut frame = vec![0; size];
+            random.fill(&mut frame);
+            frame
+        });
+        for frame in &frames {
+            a.send(&b.address, frame);
+        }
+        for frame in frames {
+            assert!(b.receive().await == Arrival::Frame(frame), "a frame differs");
+        }
+        exchange(&mut b, &mut a).await;
+        assert_eq!((a.connections(), b.connections()), (1, 1));
+    });
+}
+
+#[test]
+fn a_frame_is_in_the_socket_when_send_returns() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        exchange(&mut a, &mut b).await;
+        a.send(&b.address, b"at once");
+        drop(a.transport);
+        b.expect(b"at once").await;
+        b.expect_loss(&a.address).await;
+    });
+}
+
+#[test]
+fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
+    run(async {
+        for head_start in 0..8 {
+            let (mut a, mut b) = (End::new().await, End::new().await);
+            a.send(&b.address, b"from a");
+            for _ in 0..head_start / 2 {
+                sleep(Duration::ZERO).await;
+            }
+            b.send(&a.address, b"from b");
+            a.expect(b"from b").await;
+            b.expect(b"from a").await;
+            until(|| (a.connections(), b.connections()) == (1, 1)).await;
+            exchange(&mut a, &mut b).await;
+            assert_eq!((a.connections(), b.connections()), (1, 1));
+        }
+    });
+}
+
+#[test]
+fn a_host_is_reached_by_an_alias_and_by_itself() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        // Another spelling that only the resolver reads. `localhost` may also mean a port that this test does not hold.
+        let alias = Address::from(format!("127.1:{}", b.port.address.port()));
+        a.send(&alias, b"by alias");
+        b.expect(b"by alias").await;
+        exchange(&mut b, &mut a).await;
+        assert_eq!((a.connections(), b.connections()), (1, 1));
+        a.send(&a.address.clone(), b"to itself");
+        a.expect(b"to itself").await;
+        let address = b.address.clone();
+        let _port = b.close().await;
+        let lost = [a.receive().await, a.receive().await];
+        assert!([alias, address].into_iter().all(|it| lost.contains(&Arrival::Disconnected(it))));
+    });
+}
+
+#[test]
+fn each_address_of_a_name_is_tried() {
+    run(async {
+        let (down, up) = (Reserved::new(), End::new().await);
+        let socket = Socket::connect_any(vec![down.address, up.port.address]).await.unwrap();
+        assert_eq!(socket.remote(), up.address.as_str());
+        assert!(rustix::net::sockopt::tcp_nodelay(&socket).unwrap());
+        assert!(rustix::net::sockopt::tcp_user_timeout(&socket).unwrap() > 0);
+    });
+}
+
+#[test]
+fn ipv6_works_where_the_machine_has_it_and_is_refused_clearly_elsewhere() {
+    run(async {
+        if let Ok(port) = Reserved::at("[::1]:0".parse::<SocketAddr>().unwrap()) {
+            exchange(&mut End::new().await, &mut End::at(port).await).await;
+        } else {
+            let error = TcpTransport::bind("[::1]:0", &"[::1]:0".into()).await.unwrap_err();
+            assert!(error.to_string().contains("set IoConfig::listen"), "{error}");
+        }
+    });
+}
+
+#[test]
+fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        exchange(&mut a, &mut b).await;
+        let (address, port) = (b.address.clone(), b.close().await);
+        a.expect_loss(&address).await;
+        a.send(&address, b"lost");
+        a.expect_loss(&address).await;
+        assert_eq!(a.connections(), 0, "only a frame causes a dial");
+        exchange(&mut a, &mut End::at(port).await).await;
+    });
+}
+
+#[test]
+fn a_greeting_of_a_new_start_ends_the_connection_that_the_old_one_left_open() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        let old = a.visit(&connection_bytes(&b.address, b"old")).await;
+        a.expect(b"old").await;
+        b.send(&a.address, b"new");
+        a.expect_loss(&b.address).await;
+        a.expect(b"new").await;
+        closed(old).await;
+        exchange(&mut a, &mut b).await;
+    });
+}
+
+#[test]
+fn closing_sends_what_is_queued() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        exchange(&mut a, &mut b).await;
+        // Queued without a write, as if the socket had been full.
+        let connection = a.transport.links.connections.borrow()[0].clone();
+        connection.backlog.borrow_mut().push(Packet::frame(b"last".to_vec()));
+        connection.wake_writer();
+        a.close().await;
+        b.expect(b"last").await;
+    });
+}
+
+#[test]
+fn strangers_and_damaged_frames_end_only_their_own_connection() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        exchange(&mut a, &mut b).await;
+        for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"PING\r\n", b"SUNSRAFT\x02\0\0\0"] {
+            closed(a.visit(bytes).await).await;
+        }
+        let third = Reserved::new();
+        let mut bytes = connection_bytes(&third.address.into(), b"frame");
+        *bytes.last_mut().unwrap() ^= 1;
+        closed(a.visit(&bytes).await).await;
+        a.expect_loss(&third.address.into()).await;
+        exchange(&mut a, &mut b).await;
+        assert_eq!(a.connections(), 1);
+    });
+}
+
+#[test]
+fn a_dialled_stranger_is_reported_whether_it_talks_or_not() {
+    run(async {
+        let mut a = End::new().await;
+        let stranger = glommio::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = Address::from(stranger.local_addr().unwrap());
+        for answer in [&b"-ERR unknown command\r\n"[..], b""] {
+            a.send(&address, b"frame");
+            let mut stream = stranger.accept().await.unwrap();
+            stream.read_exact(&mut [0]).await.unwrap();
+            stream.write_all(answer).await.unwrap();
+            a.sweep(if answer.is_empty() { GREETING_SWEEPS + 1 } else { 0 });
+            a.expect_loss(&address).await;
+            closed(stream).await;
+        }
+    });
+}
+
+#[test]
+fn an_idle_connection_ends_silently_and_loses_no_frame_that_crosses_the_goodbye() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        exchange(&mut a, &mut b).await;
+        a.sweep(IDLE_SWEEPS + 1);
+        b.send(&a.address, b"crossing");
+        a.expect(b"crossing").await;
+        until(|| (a.connections(), b.connections()) == (0, 0)).await;
+        exchange(&mut a, &mut b).await;
+    });
+}
+
+#[test]
+fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        let fitting = QUEUE_BYTES_MAX / FRAME_BYTES_MAX - 1;
+        for size in vec![FRAME_BYTES_MAX; fitting + 2].into_iter().chain([FRAME_BYTES_MAX + 1]) {
+            a.transport.send(&b.address, vec![0; size]);
+        }
+        a.expect_loss(&b.address).await;
+        for _ in 0..fitting {
+            assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == FRAME_BYTES_MAX));
+        }
+        exchange(&mut a, &mut b).await;
+    });
+}
+
+#[test]
+fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
+    run(async {
+        let (mut a, mut b) = (End::new().await, End::new().await);
+        let links = b.transport.links.clone();
+        links.inbox.borrow_mut().push(Arrival::Frame(vec![0; QUEUE_BYTES_MAX]));
+        a.send(&b.address, b"held back");
+        until(|| a.transport.links.connections.borrow()[0].peer.get().is_some()).await;
+        assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == QUEUE_BYTES_MAX));
+        assert_eq!(future::poll_once(b.receive()).await, None);
+        b.expect(b"held back").await;
+    });
+}
+
+#[test]
+fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
+    run(async {
+        let first = End::new().await;
+        let used = first.address.as_str();
+        for (listen, advertised, remedy) in [
+            (used, used, "stop the program that listens there"),
+            (
+                "127.0.0.1",
+                "127.0.0.1",
+                "the host's address is \"127.0.0.1\", but must be a host and",
+            ),
+            ("::1", used, "IoConfig::listen is \"::1\", but must be a host and a port"),
+        ] {
+            let error = TcpTransport::bind(listen, &advertised.into()).await.unwrap_err();
+            assert!(error.to_string().contains(remedy), "{error}");
+        }
+        let foreign = cannot_listen("db1:7000", &ErrorKind::AddrNotAvailable.into());
+        assert!(foreign.to_string().contains("set IoConfig::listen"), "{foreign}");
+    });
+}
+
+#[test]
+fn the_log_names_each_kind_of_fault_once_for_each_peer() {
+    let (mut log, own, peer) = (FaultLog::default(), "a:1".into(), "b:1".into());
+    let mut note = |fault: Fault, peer| log.note(&fault, &own, peer, "c:1");
+    assert!(note(WireError::Stranger.into(), None));
+    assert!(!note(WireError::Stranger.into(), None));
+    assert!(note(WireError::Version(2).into(), None));
+    assert!(note(WireError::Stranger.into(), Some(&peer)));
+    log.forget();
+    assert!(log.note(&WireError::Stranger.into(), &own, None, "c:1"));
+}
