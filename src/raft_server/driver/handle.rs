@@ -3,6 +3,7 @@
 //! This is the only place where threads share anything: a queue that carries closures to the host, a slot for each
 //! answer, and the reason for the host's end. A caller on another thread has no other way in.
 
+use std::convert::identity;
 use std::fmt;
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -89,7 +90,7 @@ impl HostHandle {
         self.visit(|host, done: Done<Handle<M>>| match host {
             Ok(host) => {
                 let done = |server: Result<Server<M>, Error>| done(server.map(|it| it.handle()));
-                host.start_then(config, make_empty, Box::new(done));
+                host.start_then(config, make_empty, identity, Box::new(done));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::fmt;
 use std::rc::Rc;
 
@@ -17,7 +18,7 @@ use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::machine::StateMachine;
 use crate::parts::{Clock, FailureDetector, Parts, Storage, Transport};
 use crate::protocol::calls::{Done, Request, Start};
-use crate::protocol::machine::Hosted;
+use crate::protocol::machine::{Hosted, Machine};
 
 /// The servers of one core, which share a log, connections and a failure detector.
 ///
@@ -82,7 +83,17 @@ impl Host {
         config: GroupConfig,
         make_empty: F,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M, F> {
-        ask(|done| self.start_then(config, make_empty, done))
+        ask(|done| self.start_then(config, make_empty, identity, done))
+    }
+
+    /// As [`Self::start`], but the protocol gets what `wrap` makes of the machine.
+    pub(crate) async fn start_wrapped<M: StateMachine>(
+        &self,
+        config: GroupConfig,
+        make_empty: impl Fn() -> M + 'static,
+        wrap: impl FnOnce(Rc<dyn Machine>) -> Rc<dyn Machine>,
+    ) -> Result<Server<M>, Error> {
+        ask(|done| self.start_then(config, make_empty, wrap, done)).await
     }
 
     /// Removes all that this host has stored of a group whose server is stopped. The group's members do not change.
@@ -109,6 +120,7 @@ impl Host {
         &self,
         config: GroupConfig,
         make_empty: impl Fn() -> M + 'static,
+        wrap: impl FnOnce(Rc<dyn Machine>) -> Rc<dyn Machine>,
         done: Done<Server<M>>,
     ) {
         if let Err(error) = config.check() {
@@ -116,7 +128,7 @@ impl Host {
         }
         let (host, group) = (self.clone(), config.group);
         let (state, ended) = (Rc::new(RefCell::new(make_empty())), Rc::default());
-        let machine = Rc::new(Hosted { state: state.clone(), make_empty });
+        let machine = wrap(Rc::new(Hosted { state: state.clone(), make_empty }));
         let start = Box::new(Start { config, machine, ended: Rc::clone(&ended) });
         let started = move |result: Result<(), Error>| {
             done(result.map(|()| {

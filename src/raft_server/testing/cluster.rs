@@ -1,0 +1,381 @@
+//! One group on simulated hosts, and what a test can do to them.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use sunstar_base::{GroupId, NodeId};
+
+use super::clock::VirtualClock;
+use super::disk::Disk;
+use super::ledger::{Ledger, Observed};
+use super::network::Network;
+use super::simulation::{Simulation, Sleep, Task};
+use crate::api::config::{GroupConfig, HostConfig};
+use crate::api::error::{Error, Reason};
+use crate::api::machine::StateMachine;
+use crate::api::members::{Address, Members};
+use crate::driver::host::Host;
+use crate::driver::server::Server;
+use crate::parts::{Parts, TimeoutDetector};
+
+/// How often a caller that waits for a server looks again.
+pub(super) const GLANCE: Duration = Duration::from_millis(10);
+
+/// What a [`Cluster`] is made of.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterConfig {
+    /// Chooses all delays, orders and faults.
+    pub seed: u64,
+    /// The number of hosts that found the group. Their IDs count from 1.
+    pub voters: u64,
+    /// The group's lanes: one.
+    pub lanes: u16,
+    /// The group's ID: 0.
+    pub group: GroupId,
+    /// The settings of every host, except for its ID and address. They are the defaults, but `log_bytes` is 1 KiB, so
+    /// that snapshots are taken, sent and restored all the time.
+    pub host: HostConfig,
+}
+
+impl ClusterConfig {
+    /// The defaults for a group of this many voters.
+    pub fn new(seed: u64, voters: u64) -> Self {
+        let host =
+            HostConfig { log_bytes: 1 << 10, ..HostConfig::new(NodeId(1), address(NodeId(1))) };
+        Self { seed, voters, lanes: 1, group: GroupId(0), host }
+    }
+}
+
+/// One group of your state machine on simulated hosts. See the [module](super) for an example.
+///
+/// Nothing runs except during [`block_on`](Self::block_on) and [`check`](Self::check). Clones mean the same cluster, so
+/// that tasks can hold it. Dropping the original ends it.
+///
+/// # Panics
+/// Every method that takes a node panics if the cluster has no such host.
+pub struct Cluster<M> {
+    pub(super) simulation: Simulation,
+    pub(super) shared: Rc<Shared<M>>,
+}
+
+pub(super) struct Shared<M> {
+    pub config: ClusterConfig,
+    pub make_empty: Rc<dyn Fn() -> M>,
+    pub network: Network,
+    pub seats: RefCell<BTreeMap<NodeId, Seat<M>>>,
+    pub ledger: Rc<RefCell<Ledger>>,
+    /// The tasks that cause faults, and that end them.
+    pub faults: RefCell<Vec<Task<()>>>,
+}
+
+/// What outlives a host's crashes.
+pub(super) struct Seat<M> {
+    pub disk: Disk,
+    pub group: GroupConfig,
+    pub process: Option<Process<M>>,
+    /// It is gone for good.
+    pub is_retired: bool,
+    /// It is a founder or has lost its disk, and was not seen able to vote since.
+    pub is_blank: bool,
+}
+
+/// One start of a host.
+pub(super) struct Process<M> {
+    host: Host,
+    pub clock: VirtualClock,
+    pub task: Task<Result<(), Error>>,
+    /// Starts the server, and waits for its end.
+    attendant: Task<()>,
+    pub server: Option<Server<M>>,
+    pub ending: Option<Result<(), Error>>,
+}
+
+fn address(node: NodeId) -> Address {
+    format!("host-{}", node.0).into()
+}
+
+impl<M: StateMachine> Cluster<M> {
+    /// Starts a group of `voters` hosts with one lane. `make_empty` is as for [`Host::start`].
+    pub fn new(seed: u64, voters: u64, make_empty: impl Fn() -> M + 'static) -> Self {
+        Self::with_config(ClusterConfig::new(seed, voters), make_empty)
+    }
+
+    /// Starts a group with lanes, or with other settings.
+    ///
+    /// # Panics
+    /// If a setting is out of range.
+    pub fn with_config(config: ClusterConfig, make_empty: impl Fn() -> M + 'static) -> Self {
+        let simulation = Simulation::new(config.seed);
+        let founders = (1..=config.voters).map(NodeId);
+        let members = Members::new(founders.clone().map(|node| (node, address(node))));
+        let group = GroupConfig::with_lanes(config.group, members, config.lanes);
+        group.check().unwrap_or_else(|error| simulation.fail(error));
+        let shared = Rc::new(Shared {
+            config,
+            make_empty: Rc::new(make_empty),
+            network: Network::new(&simulation),
+            seats: RefCell::default(),
+            ledger: Rc::default(),
+            faults: RefCell::default(),
+        });
+        let cluster = Self { simulation, shared };
+        for node in founders {
+            cluster.add_host_with(group.clone());
+            cluster.seat(node).is_blank = true;
+        }
+        cluster
+    }
+
+    /// Runs the cluster until `future` completes.
+    ///
+    /// # Panics
+    /// With the seed, if it has not completed after an hour of virtual time.
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.simulation.block_on(future)
+    }
+
+    /// Adds a task, such as a client. Give it a clone of the cluster.
+    pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Task<T> {
+        self.simulation.spawn(future)
+    }
+
+    /// Completes after this much virtual time.
+    pub fn sleep(&self, duration: Duration) -> Sleep {
+        self.simulation.sleep(duration)
+    }
+
+    /// Draws a number below `end` from the seed.
+    pub fn random(&self, end: u64) -> u64 {
+        self.simulation.random(end)
+    }
+
+    /// The executor, with the seed and the virtual time.
+    pub fn simulation(&self) -> &Simulation {
+        &self.simulation
+    }
+
+    /// The network, to set its conditions.
+    pub fn network(&self) -> &Network {
+        &self.shared.network
+    }
+
+    /// A host's disk, to slow it down, fill it or damage it.
+    pub fn disk(&self, node: NodeId) -> Disk {
+        self.seat(node).disk.clone()
+    }
+
+    /// All hosts that are not retired, whether or not they run or are members.
+    pub fn nodes(&self) -> Vec<NodeId> {
+        let seats = self.shared.seats.borrow();
+        seats.iter().filter(|(_, seat)| !seat.is_retired).map(|(&node, _)| node).collect()
+    }
+
+    /// A host's address.
+    pub fn address(&self, node: NodeId) -> Address {
+        address(node)
+    }
+
+    /// These hosts as the voters of a group, for [`Server::change_members`].
+    pub fn members(&self, voters: impl IntoIterator<Item = NodeId>) -> Members {
+        Members::new(voters.into_iter().map(|node| (node, address(node))))
+    }
+
+    /// Waits until a host's server runs, and returns it. After a crash it only returns errors, so ask again.
+    ///
+    /// # Panics
+    /// If it has to wait, and a server has stopped because [`StateMachine::restore`] failed.
+    pub async fn server(&self, node: NodeId) -> Server<M> {
+        loop {
+            if let Some(server) = self.running_server(node) {
+                return server;
+            }
+            self.fail_on_defect();
+            self.sleep(GLANCE).await;
+        }
+    }
+
+    /// Waits until some server runs, and returns a random one. Like a client, it does not know who is paused or cut off.
+    ///
+    /// # Panics
+    /// As [`server`](Self::server).
+    pub async fn any_server(&self) -> Server<M> {
+        // A client that retries at once must not keep time from passing.
+        self.sleep(Duration::from_micros(100 + self.random(400))).await;
+        loop {
+            let running = self.nodes().into_iter().filter_map(|node| self.running_server(node));
+            if let Some(server) = self.simulation.choose(running.collect()) {
+                return server;
+            }
+            self.fail_on_defect();
+            self.sleep(GLANCE).await;
+        }
+    }
+
+    /// A host, unless it has crashed. Other groups that you start on it end with its next crash.
+    pub fn host(&self, node: NodeId) -> Option<Host> {
+        self.seat(node).process.as_ref().map(|process| process.host.clone())
+    }
+
+    /// Waits until a host's server has stopped, or has failed to start.
+    ///
+    /// # Errors
+    /// The failure that stopped it.
+    pub async fn stopped(&self, node: NodeId) -> Result<(), Error> {
+        loop {
+            let ending = self.seat(node).process.as_ref().and_then(|it| it.ending.clone());
+            if let Some(ending) = ending {
+                return ending;
+            }
+            self.sleep(GLANCE).await;
+        }
+    }
+
+    /// Kills a host. Its disk keeps a part of the write in flight.
+    pub fn crash(&self, node: NodeId) {
+        let process = self.seat(node).process.take();
+        if let Some(Process { task, attendant, .. }) = process {
+            attendant.cancel();
+            task.cancel();
+        }
+    }
+
+    /// Starts a host again from its disk, after a crash if it runs.
+    pub fn restart(&self, node: NodeId) {
+        self.crash(node);
+        let config = HostConfig { node, address: address(node), ..self.shared.config.host.clone() };
+        let (clock, mut seat) = (VirtualClock::new(&self.simulation), self.seat(node));
+        let detector = TimeoutDetector::new(config.election_timeout);
+        let transport = self.network().bind(&config.address);
+        let parts = Parts::new(seat.disk.open(), transport, detector, clock.clone());
+        let (host, work) = Host::new(config, parts).unwrap_or_else(|it| self.simulation.fail(it));
+        let attendant = self.spawn(self.clone().attend(host.clone(), seat.group.clone()));
+        let task = self.spawn(work);
+        seat.process = Some(Process { host, clock, task, attendant, server: None, ending: None });
+        seat.is_retired = false;
+    }
+
+    /// As [`restart`](Self::restart), with another configuration of the group from now on.
+    pub fn restart_with(&self, node: NodeId, group: GroupConfig) {
+        self.seat(node).group = group;
+        self.restart(node);
+    }
+
+    /// Kills a host and empties its disk. Restart it to have the others restore it.
+    pub fn wipe(&self, node: NodeId) {
+        self.crash(node);
+        let mut seat = self.seat(node);
+        seat.disk.wipe();
+        seat.is_blank = true;
+    }
+
+    /// Kills a host for good: neither the faults nor [`check`](Self::check) restart it or wait for it.
+    pub fn retire(&self, node: NodeId) {
+        self.crash(node);
+        self.seat(node).is_retired = true;
+    }
+
+    /// Freezes a host, as a stopped process or a suspended machine. Its clock runs on.
+    pub fn pause(&self, node: NodeId) {
+        self.seat(node).process.iter().for_each(|process| process.task.set_paused(true));
+    }
+
+    /// Lets a paused host go on.
+    pub fn resume(&self, node: NodeId) {
+        self.seat(node).process.iter().for_each(|process| process.task.set_paused(false));
+    }
+
+    /// Drops the frames from one host to another. The way back stays as it is.
+    pub fn cut(&self, from: NodeId, to: NodeId) {
+        self.network().cut(address(from), address(to));
+    }
+
+    /// Cuts these hosts off from all others, both ways.
+    pub fn partition(&self, side: &[NodeId]) {
+        for other in self.nodes().into_iter().filter(|node| !side.contains(node)) {
+            for &node in side {
+                self.cut(node, other);
+                self.cut(other, node);
+            }
+        }
+    }
+
+    /// Ends all cuts and partitions.
+    pub fn heal(&self) {
+        self.network().heal();
+    }
+
+    /// Starts a new host with the next ID. It waits until the group lists it: see [`Server::add_voter`].
+    pub fn add_host(&self) -> NodeId {
+        self.add_host_with(GroupConfig::join::<Address>(self.shared.config.group, []))
+    }
+
+    /// Starts a new host with the next ID and this configuration of the group, such as one with a contact.
+    pub fn add_host_with(&self, group: GroupConfig) -> NodeId {
+        let node = NodeId(self.shared.seats.borrow().len() as u64 + 1);
+        let disk = Disk::new(&self.simulation);
+        let seat = Seat { disk, group, process: None, is_retired: false, is_blank: false };
+        self.shared.seats.borrow_mut().insert(node, seat);
+        self.restart(node);
+        node
+    }
+
+    pub(super) fn seat(&self, node: NodeId) -> RefMut<'_, Seat<M>> {
+        RefMut::map(self.shared.seats.borrow_mut(), |seats| {
+            seats.get_mut(&node).unwrap_or_else(|| panic!("the cluster has no host {node}"))
+        })
+    }
+
+    pub(super) fn running_server(&self, node: NodeId) -> Option<Server<M>> {
+        self.seat(node).process.as_ref()?.server.clone()
+    }
+
+    pub(super) fn fail_on_defect(&self) {
+        if let Some(defect) = &self.shared.ledger.borrow().defect {
+            self.simulation.fail(defect);
+        }
+    }
+
+    /// It is cancelled with its process, so that process is always the seat's.
+    async fn attend(self, host: Host, group: GroupConfig) {
+        let (node, make_empty) = (host.node(), self.shared.make_empty.clone());
+        let ledger = self.shared.ledger.clone();
+        let observe = |machine| Rc::new(Observed { machine, ledger }) as _;
+        let set = |server, ending| {
+            let mut seat = self.seat(node);
+            let process = seat.process.as_mut().expect("it runs");
+            (process.server, process.ending) = (server, ending);
+        };
+        let ending = match host.start_wrapped(group, move || make_empty(), observe).await {
+            Ok(server) => {
+                set(Some(server.clone()), None);
+                server.stopped().await
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(Error::Rejected(reason @ (Reason::Restore(_) | Reason::Unreadable(_)))) = &ending
+        {
+            self.shared
+                .ledger
+                .borrow_mut()
+                .defect
+                .get_or_insert(format!("{node} stopped: {reason}"));
+        }
+        set(None, Some(ending));
+    }
+}
+
+impl<M> Clone for Cluster<M> {
+    fn clone(&self) -> Self {
+        Self { simulation: self.simulation.clone(), shared: self.shared.clone() }
+    }
+}
+
+impl<M> fmt::Debug for Cluster<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Cluster").field(&self.shared.config).finish()
+    }
+}

@@ -1,0 +1,247 @@
+//! A disk in memory, which keeps no more than a [`Storage`] must.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use sunstar_base::GroupId;
+
+use super::simulation::{Simulation, Sleep};
+use crate::parts::{
+    CHUNK_BYTES_MAX, Record, SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog,
+};
+
+/// What one host has stored. It outlives the host's crashes. Clones mean the same disk.
+#[derive(Clone)]
+pub struct Disk(Rc<Shared>);
+
+struct Shared {
+    simulation: Simulation,
+    latency: RefCell<RangeInclusive<Duration>>,
+    logs: RefCell<BTreeMap<GroupId, Option<StoredLog>>>,
+    snapshots: RefCell<BTreeMap<GroupId, Rc<Snapshot>>>,
+    is_open: Cell<bool>,
+    fails_logs: Cell<bool>,
+    fails_snapshots: Cell<bool>,
+}
+
+struct Snapshot {
+    chunks: Vec<Vec<u8>>,
+    /// Whether its last chunk cannot be read.
+    is_damaged: Cell<bool>,
+}
+
+/// An open [`Disk`]. Dropping a write in flight keeps a prefix of its records, as a crash may.
+#[derive(Debug)]
+pub struct MemoryStorage(Disk);
+
+/// Writes a snapshot to a [`Disk`].
+#[derive(Debug)]
+pub struct MemoryWriter {
+    disk: Disk,
+    group: GroupId,
+    chunks: Vec<Vec<u8>>,
+}
+
+/// Reads a snapshot from a [`Disk`].
+pub struct MemoryReader {
+    disk: Disk,
+    snapshot: Rc<Snapshot>,
+    next: usize,
+}
+
+impl Disk {
+    /// An empty disk on which each operation takes 0.1 to 2 ms.
+    pub fn new(simulation: &Simulation) -> Self {
+        Self(Rc::new(Shared {
+            simulation: simulation.clone(),
+            latency: RefCell::new(Self::LATENCY),
+            logs: RefCell::default(),
+            snapshots: RefCell::default(),
+            is_open: Cell::new(false),
+            fails_logs: Cell::new(false),
+            fails_snapshots: Cell::new(false),
+        }))
+    }
+
+    pub(super) const LATENCY: RangeInclusive<Duration> =
+        Duration::from_micros(100)..=Duration::from_millis(2);
+
+    /// Opens the disk for one start of a host.
+    ///
+    /// # Panics
+    /// If it is open.
+    pub fn open(&self) -> MemoryStorage {
+        assert!(!self.0.is_open.replace(true), "the disk is in use");
+        MemoryStorage(self.clone())
+    }
+
+    /// Loses all that is stored.
+    ///
+    /// # Panics
+    /// If it is open.
+    pub fn wipe(&self) {
+        assert!(!self.0.is_open.get(), "the disk is in use");
+        self.0.logs.take();
+        self.0.snapshots.take();
+    }
+
+    /// Sets how long each operation takes.
+    pub fn set_latency(&self, latency: RangeInclusive<Duration>) {
+        self.0.latency.replace(latency);
+    }
+
+    /// Makes writes to the logs fail, or work again. A failed one stops the host.
+    pub fn fail_logs(&self, fails: bool) {
+        self.0.fails_logs.set(fails);
+    }
+
+    /// Makes writes of snapshots fail, or work again. The servers go on without new ones.
+    pub fn fail_snapshots(&self, fails: bool) {
+        self.0.fails_snapshots.set(fails);
+    }
+
+    /// Makes the end of a group's present snapshot unreadable.
+    ///
+    /// # Panics
+    /// If the group has none.
+    pub fn damage_snapshot(&self, group: GroupId) {
+        self.0
+            .snapshots
+            .borrow()
+            .get(&group)
+            .expect("the group has a snapshot")
+            .is_damaged
+            .set(true);
+    }
+
+    /// Whether it holds no log and no snapshot.
+    pub fn is_empty(&self) -> bool {
+        self.0.snapshots.borrow().is_empty() && self.0.logs.borrow().values().all(Option::is_none)
+    }
+
+    /// Whether it holds a member of the group that votes in all lanes when it starts.
+    pub(super) fn is_certain(&self, group: GroupId) -> bool {
+        let logs = self.0.logs.borrow();
+        let own = logs.iter().filter(|(log, _)| log.base() == group);
+        self.0.snapshots.borrow().contains_key(&group)
+            && own.filter_map(|(_, log)| log.as_ref()).all(|log| log.doubt.is_none())
+    }
+
+    fn delay(&self) -> Sleep {
+        self.0.simulation.sleep(self.0.simulation.within(&self.0.latency.borrow()))
+    }
+
+    async fn write_snapshot(&self) -> Result<(), StorageError> {
+        self.delay().await;
+        if self.0.fails_snapshots.get() { Err(full("write a snapshot")) } else { Ok(()) }
+    }
+}
+
+fn full(action: &str) -> StorageError {
+    StorageError::io(action, io::ErrorKind::StorageFull.into())
+}
+
+/// A write in flight. Its records reach the disk when it is dropped.
+struct Write<'a> {
+    disk: &'a Shared,
+    records: Vec<(GroupId, Record)>,
+    is_complete: bool,
+}
+
+impl Drop for Write<'_> {
+    fn drop(&mut self) {
+        let (simulation, count) = (&self.disk.simulation, self.records.len() as u64);
+        let kept = if self.is_complete { count } else { simulation.random(count + 1) };
+        let mut logs = self.disk.logs.borrow_mut();
+        for (_, (log, record)) in (0..kept).zip(self.records.drain(..)) {
+            // A storage trims when it likes.
+            if !matches!(record, Record::Trim(_)) || simulation.chance(70) {
+                StoredLog::apply(logs.entry(log).or_default(), record);
+            }
+        }
+    }
+}
+
+impl Storage for MemoryStorage {
+    type Writer = MemoryWriter;
+    type Reader = MemoryReader;
+
+    async fn read_log(&self, log: GroupId) -> Result<Option<StoredLog>, StorageError> {
+        self.0.delay().await;
+        Ok(self.0.0.logs.borrow().get(&log).cloned().flatten())
+    }
+
+    async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
+        let mut write = Write { disk: &self.0.0, records, is_complete: false };
+        self.0.delay().await;
+        write.is_complete = !write.disk.fails_logs.get();
+        if write.is_complete { Ok(()) } else { Err(full("write the log")) }
+    }
+
+    async fn create_snapshot(&self, group: GroupId) -> Result<MemoryWriter, StorageError> {
+        self.0.write_snapshot().await?;
+        Ok(MemoryWriter { disk: self.0.clone(), group, chunks: Vec::new() })
+    }
+
+    async fn open_snapshot(&self, group: GroupId) -> Result<Option<MemoryReader>, StorageError> {
+        self.0.delay().await;
+        let snapshot = self.0.0.snapshots.borrow().get(&group).cloned();
+        Ok(snapshot.map(|snapshot| MemoryReader { disk: self.0.clone(), snapshot, next: 0 }))
+    }
+
+    async fn remove_snapshot(&self, group: GroupId) -> Result<(), StorageError> {
+        self.0.delay().await;
+        self.0.0.snapshots.borrow_mut().remove(&group);
+        Ok(())
+    }
+}
+
+impl Drop for MemoryStorage {
+    fn drop(&mut self) {
+        self.0.0.is_open.set(false);
+    }
+}
+
+impl SnapshotWriter for MemoryWriter {
+    async fn write(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
+        assert!((1..=CHUNK_BYTES_MAX).contains(&chunk.len()), "a chunk of {} bytes", chunk.len());
+        self.chunks.push(chunk.to_vec());
+        self.disk.write_snapshot().await
+    }
+
+    async fn commit(self) -> Result<(), StorageError> {
+        self.disk.write_snapshot().await?;
+        let snapshot = Snapshot { chunks: self.chunks, is_damaged: Cell::new(false) };
+        self.disk.0.snapshots.borrow_mut().insert(self.group, Rc::new(snapshot));
+        // The new snapshot is in place before its host knows.
+        self.disk.write_snapshot().await
+    }
+}
+
+impl SnapshotReader for MemoryReader {
+    async fn read(&mut self) -> Result<Option<Vec<u8>>, StorageError> {
+        self.disk.delay().await;
+        let Snapshot { chunks, is_damaged } = &*self.snapshot;
+        if is_damaged.get() && self.next + 1 >= chunks.len() {
+            return Err(StorageError::damaged("a snapshot in memory", "the test has damaged it"));
+        }
+        self.next += 1;
+        Ok(chunks.get(self.next - 1).cloned())
+    }
+}
+
+impl fmt::Debug for Disk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Disk").field(&self.0.snapshots.borrow().keys()).finish()
+    }
+}
+
+impl fmt::Debug for MemoryReader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("MemoryReader").field(&self.next).finish()
+    }
+}

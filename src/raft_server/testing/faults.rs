@@ -1,0 +1,262 @@
+//! Faults in the background, which the seed chooses and which a sound group survives.
+
+use std::time::Duration;
+
+use sunstar_base::NodeId;
+
+use super::cluster::Cluster;
+use super::disk::Disk;
+use super::network::Conditions;
+use crate::api::error::{Error, Reason};
+use crate::api::machine::StateMachine;
+use crate::parts::StorageError;
+
+/// The hosts besides the founders that changes of the members bring in.
+const SPARES: u64 = 3;
+/// The fewest voters that survive a lost disk.
+const VOTERS_MIN: u64 = 3;
+
+/// Which faults [`Cluster::start_faults`] causes. The default is none.
+#[expect(clippy::struct_excessive_bools, reason = "each kind is chosen by itself")]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Faults {
+    /// One host crashes, or all do, and they restart.
+    pub crashes: bool,
+    /// A server is stopped in good order, and its host restarts.
+    pub stops: bool,
+    /// A host stands still.
+    pub pauses: bool,
+    /// Hosts are partitioned, or single links are cut one way.
+    pub cuts: bool,
+    /// The network is slow, and drops, duplicates and reorders frames.
+    pub bad_network: bool,
+    /// A disk is slow, or its writes fail.
+    pub bad_disks: bool,
+    /// A host restarts with an empty disk. That needs three voters, and waits until the last such host has recovered.
+    pub lost_disks: bool,
+    /// A host's date jumps by up to a minute, forwards or backwards.
+    pub clock_jumps: bool,
+    /// Leadership is transferred.
+    pub transfers: bool,
+    /// The members are changed at random, among the founders and three further hosts.
+    pub member_changes: bool,
+}
+
+type Strike<M> = fn(&Cluster<M>, NodeId);
+
+impl Faults {
+    /// Every kind.
+    pub fn all() -> Self {
+        Self {
+            crashes: true,
+            stops: true,
+            pauses: true,
+            cuts: true,
+            bad_network: true,
+            bad_disks: true,
+            lost_disks: true,
+            clock_jumps: true,
+            transfers: true,
+            member_changes: true,
+        }
+    }
+
+    fn strikes<M: StateMachine>(&self) -> Vec<Strike<M>> {
+        let table: [(bool, Strike<M>); 10] = [
+            (self.crashes, Cluster::strike_crash),
+            (self.stops, Cluster::strike_stop),
+            (self.pauses, Cluster::strike_pause),
+            (self.cuts, Cluster::strike_cut),
+            (self.bad_network, Cluster::strike_network),
+            (self.bad_disks, Cluster::strike_disk),
+            (self.lost_disks, Cluster::strike_wipe),
+            (self.clock_jumps, Cluster::strike_clock),
+            (self.transfers, Cluster::strike_transfer),
+            (self.member_changes, Cluster::strike_members),
+        ];
+        table.into_iter().filter_map(|(is_on, strike)| is_on.then_some(strike)).collect()
+    }
+}
+
+impl<M: StateMachine> Cluster<M> {
+    /// Causes a random fault about once in an election timeout, until [`end_faults`](Self::end_faults). Each lasts up to
+    /// four election timeouts, so they overlap. A host whose server has stopped is restarted.
+    pub fn start_faults(&self, faults: Faults) {
+        let (cluster, strikes) = (self.clone(), faults.strikes::<M>());
+        self.spawn_fault(async move {
+            loop {
+                cluster.sleep(cluster.up_to_timeouts(2)).await;
+                cluster.restart_stopped();
+                let strike = cluster.simulation.choose(strikes.clone());
+                if let (Some(strike), Some(node)) =
+                    (strike, cluster.simulation.choose(cluster.nodes()))
+                {
+                    strike(&cluster, node);
+                }
+            }
+        });
+    }
+
+    /// Ends all faults, also those that the test caused itself: the network and the disks work, and every host runs that
+    /// is not retired.
+    pub fn end_faults(&self) {
+        self.shared.faults.take().into_iter().for_each(super::Task::cancel);
+        self.heal();
+        self.network().set_conditions(Conditions::default());
+        for node in self.nodes() {
+            self.mend_disk(node);
+            self.resume(node);
+            self.start_if_down(node);
+        }
+        self.restart_stopped();
+    }
+
+    /// Restarts the hosts whose servers have stopped, as a service manager would. One that reports damage has found a bug,
+    /// or the test's own doing.
+    pub(super) fn restart_stopped(&self) {
+        for node in self.nodes() {
+            let ending = self.seat(node).process.as_ref().and_then(|it| it.ending.clone());
+            match ending.as_ref().map(|ending| ending.as_ref().map_err(Error::reason)) {
+                None => {}
+                Some(
+                    Ok(()) | Err(Reason::NotAMember | Reason::Storage(StorageError::Io { .. })),
+                ) => self.restart(node),
+                Some(Err(reason)) => self.simulation.fail(format_args!("{node} stopped: {reason}")),
+            }
+        }
+    }
+
+    fn strike_crash(&self, node: NodeId) {
+        for node in if self.simulation.chance(20) { self.nodes() } else { vec![node] } {
+            self.crash(node);
+            self.later(move |cluster| cluster.start_if_down(node));
+        }
+    }
+
+    fn strike_stop(&self, node: NodeId) {
+        if let Some(server) = self.running_server(node) {
+            if self.simulation.chance(50) {
+                drop(server.stop());
+            } else {
+                drop(server.host().stop());
+            }
+        }
+    }
+
+    fn strike_pause(&self, node: NodeId) {
+        self.pause(node);
+        self.later(move |cluster| cluster.resume(node));
+    }
+
+    fn strike_cut(&self, node: NodeId) {
+        let others = self.nodes().into_iter().filter(|_| self.simulation.chance(40));
+        match self.random(4) {
+            0 => self.partition(&[node]),
+            1 => self.partition(&others.collect::<Vec<_>>()),
+            2 => others.for_each(|other| self.cut(node, other)),
+            _ => others.for_each(|other| self.cut(other, node)),
+        }
+        self.later(Self::heal);
+    }
+
+    fn strike_network(&self, _: NodeId) {
+        let percent = || self.simulation.choose(vec![0, 2, 10, 30]).unwrap_or_default();
+        self.network().set_conditions(Conditions {
+            latency: Duration::ZERO..=self.up_to_timeouts(1) / 10,
+            drop_percent: percent(),
+            duplicate_percent: percent(),
+            late_percent: percent(),
+            lateness: Duration::ZERO..=self.up_to_timeouts(4),
+        });
+        self.later(|cluster| cluster.network().set_conditions(Conditions::default()));
+    }
+
+    fn strike_disk(&self, node: NodeId) {
+        match self.random(4) {
+            0 => self.disk(node).fail_logs(true),
+            1 => self.disk(node).fail_snapshots(true),
+            _ => self.disk(node).set_latency(Duration::ZERO..=self.up_to_timeouts(1) / 2),
+        }
+        self.later(move |cluster| cluster.mend_disk(node));
+    }
+
+    fn strike_wipe(&self, node: NodeId) {
+        let config = &self.shared.config;
+        let mut is_survivable = config.voters >= VOTERS_MIN;
+        for (&other, seat) in self.shared.seats.borrow_mut().iter_mut() {
+            seat.is_blank &= !seat.disk.is_certain(config.group);
+            // A voter that has lost its disk must hear from every other voter.
+            is_survivable &= other == node || !(seat.is_blank || seat.is_retired);
+        }
+        if is_survivable && self.disk(node).is_certain(config.group) {
+            self.wipe(node);
+            self.later(move |cluster| cluster.start_if_down(node));
+        }
+    }
+
+    fn strike_clock(&self, node: NodeId) {
+        let reach = if self.simulation.chance(50) { 60_000 } else { 500 };
+        let millis = self.random(2 * reach).cast_signed() - reach.cast_signed();
+        self.seat(node).process.iter().for_each(|process| process.clock.set_skew_millis(millis));
+    }
+
+    fn strike_transfer(&self, node: NodeId) {
+        let lane = self.simulation.choose((0..self.shared.config.lanes).collect());
+        let to = self.simulation.choose(self.nodes());
+        if let (Some(server), Some(lane), Some(to)) = (self.running_server(node), lane, to) {
+            drop(server.transfer_lane(lane, to));
+        }
+    }
+
+    /// Does not wait for the change, so the next one may supersede it.
+    fn strike_members(&self, node: NodeId) {
+        let founders = self.shared.config.voters;
+        while (self.nodes().len() as u64) < founders + SPARES {
+            self.add_host();
+        }
+        let mut nodes = self.nodes();
+        self.simulation.shuffle(&mut nodes);
+        let count = founders.min(VOTERS_MIN) + self.random(3);
+        let mut members = self.members((0..count).zip(&nodes).map(|(_, &node)| node));
+        if let Some(&last) = nodes.last().filter(|_| self.simulation.chance(30)) {
+            members = members.with_learner(last, self.address(last));
+        }
+        if let Some(server) = self.running_server(node) {
+            drop(server.change_members(members));
+        }
+    }
+
+    fn mend_disk(&self, node: NodeId) {
+        let disk = self.disk(node);
+        disk.fail_logs(false);
+        disk.fail_snapshots(false);
+        disk.set_latency(Disk::LATENCY);
+    }
+
+    fn start_if_down(&self, node: NodeId) {
+        if self.host(node).is_none() && !self.seat(node).is_retired {
+            self.restart(node);
+        }
+    }
+
+    /// Ends a fault after a while, often before any timeout notices.
+    fn later(&self, end: impl FnOnce(&Self) + 'static) {
+        let is_brief = self.simulation.chance(40);
+        let delay = if is_brief { self.up_to_timeouts(1) / 4 } else { self.up_to_timeouts(4) };
+        let cluster = self.clone();
+        self.spawn_fault(async move {
+            cluster.sleep(delay).await;
+            end(&cluster);
+        });
+    }
+
+    fn spawn_fault(&self, future: impl Future<Output = ()> + 'static) {
+        let task = self.spawn(future);
+        self.shared.faults.borrow_mut().push(task);
+    }
+
+    fn up_to_timeouts(&self, count: u32) -> Duration {
+        self.simulation.within(&(Duration::ZERO..=self.shared.config.host.election_timeout * count))
+    }
+}

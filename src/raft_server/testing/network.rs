@@ -1,0 +1,226 @@
+//! A network in memory, which does all that a [`Transport`] is allowed to.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use sunstar_base::Time;
+
+use super::simulation::{Simulation, Sleep};
+use crate::api::members::Address;
+use crate::parts::{Arrival, FRAME_BYTES_MAX, Transport};
+
+/// How a [`Network`] treats frames. By default it is a sound local one, which keeps their order.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Conditions {
+    /// How long a frame takes.
+    pub latency: RangeInclusive<Duration>,
+    /// The share of frames that is lost. Some of the losses are reported as a broken connection.
+    pub drop_percent: u8,
+    /// The share of frames that arrives twice. The copy is late.
+    pub duplicate_percent: u8,
+    /// The share of frames that is late, so that others overtake it.
+    pub late_percent: u8,
+    /// How much longer a late frame takes.
+    pub lateness: RangeInclusive<Duration>,
+}
+
+impl Default for Conditions {
+    fn default() -> Self {
+        Self {
+            latency: Duration::from_micros(100)..=Duration::from_millis(1),
+            drop_percent: 0,
+            duplicate_percent: 0,
+            late_percent: 0,
+            lateness: Duration::ZERO..=Duration::from_secs(3),
+        }
+    }
+}
+
+/// Carries frames between the addresses that are bound to it. Clones mean the same network.
+#[derive(Clone)]
+pub struct Network {
+    simulation: Simulation,
+    state: Rc<RefCell<State>>,
+}
+
+/// Sees each frame that is sent, with its destination, and says whether it may pass.
+type Filter = Box<dyn FnMut(&Address, &[u8]) -> bool>;
+
+#[derive(Default)]
+struct State {
+    conditions: Conditions,
+    endpoints: BTreeMap<Address, Endpoint>,
+    /// Pairs of source and destination.
+    cuts: BTreeSet<(Address, Address)>,
+    filter: Option<Filter>,
+}
+
+/// It outlives its transport, so that a late frame can reach the host's next start.
+#[derive(Default)]
+struct Endpoint {
+    is_bound: bool,
+    /// Whether senders are told that nobody is bound: the process has died, but not its machine.
+    refuses: bool,
+    inbox: BTreeMap<(Time, u64), Arrival>,
+    /// For each source, when its last punctual frame arrives.
+    queues: BTreeMap<Address, Time>,
+    waker: Option<Waker>,
+    /// Rings for the first arrival.
+    alarm: Option<Sleep>,
+}
+
+/// One host's end of a [`Network`].
+#[derive(Debug)]
+pub struct MemoryTransport {
+    network: Network,
+    address: Address,
+}
+
+impl Network {
+    /// A network under the default [`Conditions`].
+    pub fn new(simulation: &Simulation) -> Self {
+        Self { simulation: simulation.clone(), state: Rc::default() }
+    }
+
+    /// Takes an address, until the transport is dropped.
+    ///
+    /// # Panics
+    /// If the address is taken.
+    pub fn bind(&self, address: impl Into<Address>) -> MemoryTransport {
+        let (address, mut state) = (address.into(), self.state.borrow_mut());
+        let endpoint = state.endpoints.entry(address.clone()).or_default();
+        assert!(!endpoint.is_bound, "{address} is taken");
+        endpoint.is_bound = true;
+        endpoint.inbox.retain(|key, _| key.0 > self.simulation.now());
+        MemoryTransport { network: self.clone(), address }
+    }
+
+    /// Sets the conditions for the frames that are sent from now on.
+    pub fn set_conditions(&self, conditions: Conditions) {
+        self.state.borrow_mut().conditions = conditions;
+    }
+
+    /// Silently drops the frames that are sent from one address to another. The way back stays as it is.
+    pub fn cut(&self, from: impl Into<Address>, to: impl Into<Address>) {
+        self.state.borrow_mut().cuts.insert((from.into(), to.into()));
+    }
+
+    /// Ends all cuts.
+    pub fn heal(&self) {
+        self.state.borrow_mut().cuts.clear();
+    }
+
+    /// Shows each frame and its destination to `filter`, and drops the frame unless it returns `true`. The filter
+    /// replaces the last one, and must not call the network.
+    pub fn set_filter(&self, filter: impl FnMut(&Address, &[u8]) -> bool + 'static) {
+        self.state.borrow_mut().filter = Some(Box::new(filter));
+    }
+}
+
+impl State {
+    /// Lets something arrive at `to`, in order with what `from` sent before unless it `is_late`.
+    fn post(
+        &mut self,
+        simulation: &Simulation,
+        (from, to): (&Address, &Address),
+        arrival: Arrival,
+        is_late: bool,
+    ) {
+        let Some(endpoint) = self.endpoints.get_mut(to).filter(|it| it.is_bound) else { return };
+        let mut at = simulation.now() + simulation.within(&self.conditions.latency).into();
+        if is_late {
+            at = at + simulation.within(&self.conditions.lateness).into();
+        } else if let Some(last) = endpoint.queues.get_mut(from) {
+            at = at.max(*last);
+            *last = at;
+        } else {
+            endpoint.queues.insert(from.clone(), at);
+        }
+        endpoint.inbox.insert((at, simulation.next_number()), arrival);
+        endpoint.set_alarm(simulation);
+    }
+
+    /// Tells `to` that its connection to `lost` broke.
+    fn report(&mut self, simulation: &Simulation, lost: &Address, to: &Address) {
+        if !self.is_cut(lost, to) {
+            self.post(simulation, (lost, to), Arrival::Disconnected(lost.clone()), false);
+        }
+    }
+
+    fn is_cut(&self, from: &Address, to: &Address) -> bool {
+        self.cuts.iter().any(|cut| cut.0 == *from && cut.1 == *to)
+    }
+}
+
+impl Endpoint {
+    fn set_alarm(&mut self, simulation: &Simulation) {
+        self.alarm = self.inbox.first_key_value().map(|(key, _)| simulation.sleep_until(key.0));
+        if let (Some(alarm), Some(waker)) = (&self.alarm, &self.waker) {
+            alarm.arm(waker);
+        }
+    }
+}
+
+impl Transport for MemoryTransport {
+    fn send(&mut self, to: &Address, frame: Vec<u8>) {
+        assert!(frame.len() <= FRAME_BYTES_MAX, "a frame of {} bytes", frame.len());
+        let (simulation, state) = (&self.network.simulation, &mut *self.network.state.borrow_mut());
+        let from = &self.address;
+        if state.filter.as_mut().is_some_and(|passes| !passes(to, &frame)) || state.is_cut(from, to)
+        {
+            return;
+        }
+        if state.endpoints.get(to).is_some_and(|it| !it.is_bound && it.refuses) {
+            return state.report(simulation, to, from);
+        }
+        if simulation.chance(state.conditions.drop_percent) {
+            if simulation.chance(20) {
+                state.report(simulation, to, from);
+            }
+            return;
+        }
+        if simulation.chance(state.conditions.duplicate_percent) {
+            state.post(simulation, (from, to), Arrival::Frame(frame.clone()), true);
+        }
+        let is_late = simulation.chance(state.conditions.late_percent);
+        state.post(simulation, (from, to), Arrival::Frame(frame), is_late);
+    }
+
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
+        let (simulation, mut state) = (&self.network.simulation, self.network.state.borrow_mut());
+        let endpoint = state.endpoints.get_mut(&self.address).expect("it is bound");
+        if let Some(due) = endpoint.inbox.first_entry().filter(|it| it.key().0 <= simulation.now())
+        {
+            return Poll::Ready(due.remove());
+        }
+        endpoint.waker = Some(context.waker().clone());
+        endpoint.set_alarm(simulation);
+        Poll::Pending
+    }
+}
+
+/// The seed decides whether the others see their connections break, or only silence.
+impl Drop for MemoryTransport {
+    fn drop(&mut self) {
+        let (simulation, mut state) = (&self.network.simulation, self.network.state.borrow_mut());
+        let endpoint = state.endpoints.get_mut(&self.address).expect("it is bound");
+        let refuses = simulation.chance(50);
+        (endpoint.is_bound, endpoint.refuses) = (false, refuses);
+        (endpoint.waker, endpoint.alarm) = (None, None);
+        for peer in std::mem::take(&mut endpoint.queues).into_keys().filter(|_| refuses) {
+            state.report(simulation, &self.address, &peer);
+        }
+    }
+}
+
+impl fmt::Debug for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Network").field(&self.state.borrow().conditions).finish()
+    }
+}

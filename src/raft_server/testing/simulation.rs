@@ -1,0 +1,328 @@
+//! An executor whose time is virtual, and whose only source of chance is its seed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use futures_channel::{mpsc, oneshot};
+use sunstar_base::{Micros, Time};
+
+/// The number of the future that `block_on` runs.
+const MAIN: u64 = 0;
+/// Rounds in a row in which some task is ready, past which the tasks are taken to wake each other for ever.
+const BUSY_ROUNDS_MAX: u32 = 1_000_000;
+
+/// Runs futures on this thread, in an order that the seed chooses. When all of them wait, time jumps to the next timer.
+///
+/// Clones mean the same simulation. Dropping the original drops all tasks, though they may hold clones.
+pub struct Simulation {
+    shared: Rc<Shared>,
+    is_original: bool,
+}
+
+struct Shared {
+    seed: u64,
+    random: RefCell<fastrand::Rng>,
+    now: Cell<Time>,
+    time_limit: Cell<Duration>,
+    /// The last number given to a task or a timer.
+    numbers: Cell<u64>,
+    tasks: RefCell<BTreeMap<u64, Slot>>,
+    timers: RefCell<BTreeMap<(Time, u64), Waker>>,
+    /// The tasks that were woken. A waker must be `Send`, so this is a channel, though no other thread uses it.
+    woken: RefCell<mpsc::UnboundedReceiver<u64>>,
+    wakes: mpsc::UnboundedSender<u64>,
+}
+
+struct Slot {
+    /// `None` while it is being polled.
+    future: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    waker: Waker,
+    is_paused: bool,
+}
+
+struct Bell {
+    task: u64,
+    wakes: mpsc::UnboundedSender<u64>,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        // The simulation may be gone.
+        _ = self.wakes.unbounded_send(self.task);
+    }
+}
+
+impl Simulation {
+    /// A simulation at time zero, without tasks.
+    pub fn new(seed: u64) -> Self {
+        let (wakes, woken) = mpsc::unbounded();
+        let shared = Shared {
+            seed,
+            random: RefCell::new(fastrand::Rng::with_seed(seed)),
+            now: Cell::new(Time(0)),
+            time_limit: Cell::new(Duration::from_hours(1)),
+            numbers: Cell::new(MAIN),
+            tasks: RefCell::default(),
+            timers: RefCell::default(),
+            woken: RefCell::new(woken),
+            wakes,
+        };
+        Self { shared: Rc::new(shared), is_original: true }
+    }
+
+    /// The seed that it was made from.
+    pub fn seed(&self) -> u64 {
+        self.shared.seed
+    }
+
+    /// The virtual time since it was made.
+    pub fn elapsed(&self) -> Duration {
+        Duration::from_micros(self.now().0)
+    }
+
+    /// Draws a number below `end` from the seed.
+    ///
+    /// # Panics
+    /// If `end` is 0.
+    pub fn random(&self, end: u64) -> u64 {
+        self.shared.random.borrow_mut().u64(..end)
+    }
+
+    /// Sets the virtual time after which [`block_on`](Self::block_on) takes its future for hung. It is an hour at first.
+    pub fn set_time_limit(&self, limit: Duration) {
+        self.shared.time_limit.set(limit);
+    }
+
+    /// Completes after this much virtual time.
+    pub fn sleep(&self, duration: Duration) -> Sleep {
+        self.sleep_until(Time(self.now().0.saturating_add(Micros::from(duration).0)))
+    }
+
+    /// Adds a task. It runs during [`block_on`](Self::block_on), and goes on if the returned handle is dropped.
+    pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Task<T> {
+        let (number, (sender, output)) = (self.next_number(), oneshot::channel());
+        let future = Box::pin(async move { _ = sender.send(future.await) });
+        let waker = self.waker(number);
+        waker.wake_by_ref();
+        let slot = Slot { future: Some(future), waker, is_paused: false };
+        self.shared.tasks.borrow_mut().insert(number, slot);
+        Task { simulation: self.clone(), number, output }
+    }
+
+    /// Runs all tasks until `future` completes. If anything panics meanwhile, the seed is printed.
+    ///
+    /// # Panics
+    /// With the seed, if the future hangs: it passes the time limit, or nothing is left that could wake it.
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        let (mut future, waker) = (pin!(future), self.waker(MAIN));
+        let (began, limit) = (self.elapsed(), self.shared.time_limit.get());
+        let (mut ready, mut busy_rounds) = (Vec::new(), 0);
+        let mut witness = Witness(Some(self));
+        waker.wake_by_ref();
+        loop {
+            self.take_woken(&mut ready);
+            if ready.is_empty() {
+                let next = self.shared.timers.borrow().first_key_value().map(|(key, _)| key.0);
+                let Some(next) = next else { self.fail("the test hangs: nothing can wake it") };
+                self.shared.now.set(next.max(self.now()));
+                busy_rounds = 0;
+            }
+            let mut output = Poll::Pending;
+            for &task in &ready {
+                if task == MAIN {
+                    output = future.as_mut().poll(&mut Context::from_waker(&waker));
+                } else {
+                    self.poll_task(task);
+                }
+            }
+            // An effect comes later than its cause, so that times can order a history.
+            self.shared.now.set(self.now() + Micros(u64::from(!ready.is_empty())));
+            if let Poll::Ready(output) = output {
+                witness.0 = None;
+                return output;
+            }
+            busy_rounds += 1;
+            if busy_rounds > BUSY_ROUNDS_MAX {
+                self.fail("the test hangs: its tasks are busy, and never wait");
+            }
+            if self.elapsed().saturating_sub(began) > limit {
+                self.fail(format_args!("the test hangs: it has not ended after {limit:?}"));
+            }
+        }
+    }
+
+    pub(super) fn fail(&self, what: impl fmt::Display) -> ! {
+        panic!("seed {}: {what}", self.seed())
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.shared.now.get()
+    }
+
+    pub(super) fn sleep_until(&self, deadline: Time) -> Sleep {
+        Sleep { simulation: self.clone(), key: (deadline, self.next_number()) }
+    }
+
+    pub(super) fn chance(&self, percent: u8) -> bool {
+        percent > 0 && self.random(100) < u64::from(percent)
+    }
+
+    pub(super) fn within(&self, range: &RangeInclusive<Duration>) -> Duration {
+        let (low, high) = (Micros::from(*range.start()).0, Micros::from(*range.end()).0);
+        Duration::from_micros(self.shared.random.borrow_mut().u64(low..=high.max(low)))
+    }
+
+    pub(super) fn shuffle<T>(&self, items: &mut [T]) {
+        self.shared.random.borrow_mut().shuffle(items);
+    }
+
+    pub(super) fn choose<T>(&self, items: Vec<T>) -> Option<T> {
+        self.shared.random.borrow_mut().choice(items)
+    }
+
+    pub(super) fn next_number(&self) -> u64 {
+        self.shared.numbers.update(|number| number + 1);
+        self.shared.numbers.get()
+    }
+
+    fn waker(&self, task: u64) -> Waker {
+        Arc::new(Bell { task, wakes: self.shared.wakes.clone() }).into()
+    }
+
+    /// Replaces `ready` by the tasks to poll now, each once, in random order.
+    fn take_woken(&self, ready: &mut Vec<u64>) {
+        let due = || {
+            let mut timers = self.shared.timers.borrow_mut();
+            Some(timers.first_entry().filter(|timer| timer.key().0 <= self.now())?.remove())
+        };
+        std::iter::from_fn(due).for_each(Waker::wake);
+        ready.clear();
+        ready.extend(std::iter::from_fn(|| self.shared.woken.borrow_mut().try_recv().ok()));
+        ready.sort_unstable();
+        ready.dedup();
+        self.shuffle(ready);
+    }
+
+    fn poll_task(&self, task: u64) {
+        let mut tasks = self.shared.tasks.borrow_mut();
+        let Some(slot) = tasks.get_mut(&task).filter(|slot| !slot.is_paused) else { return };
+        let mut future = slot.future.take().expect("`block_on` is not called from within a task");
+        let waker = slot.waker.clone();
+        drop(tasks);
+        if future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+            self.shared.tasks.borrow_mut().remove(&task);
+        } else if let Some(slot) = self.shared.tasks.borrow_mut().get_mut(&task) {
+            slot.future = Some(future);
+        }
+    }
+}
+
+impl Clone for Simulation {
+    fn clone(&self) -> Self {
+        Self { shared: self.shared.clone(), is_original: false }
+    }
+}
+
+impl Drop for Simulation {
+    fn drop(&mut self) {
+        if self.is_original {
+            self.shared.tasks.take();
+        }
+    }
+}
+
+impl fmt::Debug for Simulation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Simulation").field(&self.seed()).field(&self.elapsed()).finish()
+    }
+}
+
+/// Names the seed when a panic unwinds through `block_on`.
+struct Witness<'a>(Option<&'a Simulation>);
+
+impl Drop for Witness<'_> {
+    fn drop(&mut self) {
+        if let Some(simulation) = self.0 {
+            let (seed, elapsed) = (simulation.seed(), simulation.elapsed());
+            eprintln!("the simulation of seed {seed} failed after {elapsed:?} of virtual time");
+        }
+    }
+}
+
+/// A spawned task. Await it for its output.
+#[derive(Debug)]
+pub struct Task<T> {
+    simulation: Simulation,
+    number: u64,
+    output: oneshot::Receiver<T>,
+}
+
+impl<T> Task<T> {
+    /// Drops the task's future at once. For a host's future, that is a crash.
+    pub fn cancel(self) {
+        let slot = self.simulation.shared.tasks.borrow_mut().remove(&self.number);
+        drop(slot);
+    }
+
+    /// Stops polling the task, or goes on with it. Time passes meanwhile.
+    pub fn set_paused(&self, is_paused: bool) {
+        if let Some(slot) = self.simulation.shared.tasks.borrow_mut().get_mut(&self.number) {
+            slot.is_paused = is_paused;
+            slot.waker.wake_by_ref();
+        }
+    }
+}
+
+impl<T> Future for Task<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let output = Pin::new(&mut self.output).poll(context);
+        output.map(|output| output.expect("the simulation outlives its tasks"))
+    }
+}
+
+/// Completes at a moment of virtual time.
+#[must_use = "it does nothing unless it is awaited"]
+#[derive(Debug)]
+pub struct Sleep {
+    simulation: Simulation,
+    key: (Time, u64),
+}
+
+impl Sleep {
+    /// Wakes `waker` at the deadline, or in the next round if that is over.
+    pub(super) fn arm(&self, waker: &Waker) {
+        self.simulation.shared.timers.borrow_mut().insert(self.key, waker.clone());
+    }
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if self.simulation.now() >= self.key.0 {
+            return Poll::Ready(());
+        }
+        self.arm(context.waker());
+        Poll::Pending
+    }
+}
+
+/// A timer that rang for nobody would hide a wake-up that the host forgot to ask for.
+impl Drop for Sleep {
+    fn drop(&mut self) {
+        self.simulation.shared.timers.borrow_mut().remove(&self.key);
+    }
+}

@@ -1,0 +1,182 @@
+//! The check at the end of a run: the members, a replay and a restored snapshot must all have one state.
+//!
+//! To compare the members with each other would not do. If all have restored snapshots, all lack what snapshots forget.
+
+use std::fmt::{Debug, Display};
+use std::time::Duration;
+
+use futures_lite::future;
+use sunstar_base::NodeId;
+
+use super::cluster::{Cluster, GLANCE};
+use crate::api::machine::{Position, StateMachine};
+use crate::api::status::{Phase, Status};
+use crate::driver::server::Server;
+
+/// The most places of a history at which a snapshot is tried.
+const TRIALS_MAX: usize = 64;
+/// The election timeouts within which a group without faults must have come to rest.
+const SETTLE_TIMEOUTS: u32 = 120;
+/// The most characters of a state that a message shows.
+const SHOWN_MAX: usize = 2000;
+
+impl<M: StateMachine> Cluster<M> {
+    /// Ends the faults, waits until all members have caught up, and checks the state machine. Returns the final state.
+    /// Call it outside [`block_on`](Self::block_on), when your clients have finished.
+    ///
+    /// It applies all commands of the run to two new machines, and restores snapshots that it takes on the way. States are
+    /// compared by `==`, so the order of a snapshot's records does not matter.
+    ///
+    /// # Panics
+    /// With the seed and the cause: if `apply` is not deterministic, a snapshot restores to another state, a member has
+    /// another state or has stopped with a failure, or the group does not recover.
+    pub fn check(&self) -> M
+    where
+        M: PartialEq + Debug,
+    {
+        self.judge(&|one, other| (one != other).then(|| [shown(one), shown(other)]))
+    }
+
+    /// As [`check`](Self::check), for a machine without `==`, or with parts that may differ between members. It compares
+    /// what `view` returns.
+    ///
+    /// # Panics
+    /// As [`check`](Self::check).
+    pub fn check_by<V: PartialEq + Debug>(&self, view: impl Fn(&M) -> V) -> M {
+        self.judge(&|one, other| {
+            let (one, other) = (view(one), view(other));
+            (one != other).then(|| [shown(&one), shown(&other)])
+        })
+    }
+
+    /// Waits until no change of the members is under way, and each member that is not retired votes or learns, and has
+    /// applied every command. Returns their servers. The faults must have ended.
+    ///
+    /// # Panics
+    /// With the seed and every host's status, if that takes 120 election timeouts.
+    pub async fn settle(&self) -> Vec<Server<M>> {
+        let settled = async {
+            loop {
+                self.fail_on_defect();
+                self.restart_stopped();
+                if let Some(servers) = self.settled_members().await {
+                    return Some(servers);
+                }
+                self.sleep(10 * GLANCE).await;
+            }
+        };
+        let patience = self.shared.config.host.election_timeout * SETTLE_TIMEOUTS;
+        if let Some(servers) = future::or(settled, self.nothing_after(patience)).await {
+            return servers;
+        }
+        let mut lines = vec![format!("the group has not recovered after {patience:?}")];
+        for node in self.nodes() {
+            lines.push(format!("{node}: {:?}", self.status(node).await));
+        }
+        self.simulation.fail(lines.join("\n"))
+    }
+
+    async fn settled_members(&self) -> Option<Vec<Server<M>>> {
+        let mut statuses = Vec::new();
+        for node in self.nodes() {
+            statuses.extend(self.status(node).await);
+        }
+        // A former member may know nothing of its removal, but then it lacks the latest entries.
+        let progress = |it: &&Status| it.lanes.iter().map(|lane| lane.commit_index).sum::<u64>();
+        let serving = statuses.iter().filter(|status| status.phase == Phase::Serving);
+        let members = serving.max_by_key(progress)?.members.clone();
+        let (mut servers, mut counts) = (Vec::new(), Vec::new());
+        for node in self.nodes().into_iter().filter(|&node| members.address(node).is_some()) {
+            let server = self.running_server(node)?;
+            server.read_barrier().await.ok()?;
+            let status = self.status(node).await?;
+            if status.phase != Phase::Serving || status.is_changing || status.members != members {
+                return None;
+            }
+            counts.push(status.applied);
+            servers.push(server);
+        }
+        let all = self.shared.ledger.borrow().commands.len() as u64;
+        (!counts.is_empty() && counts.iter().all(|&count| count == all)).then_some(servers)
+    }
+
+    async fn status(&self, node: NodeId) -> Option<Status> {
+        let status = self.running_server(node)?.status();
+        future::or(async { status.await.ok() }, self.nothing_after(GLANCE)).await
+    }
+
+    async fn nothing_after<T>(&self, duration: Duration) -> Option<T> {
+        self.sleep(duration).await;
+        None
+    }
+
+    /// `differ` shows two states if they are not the same.
+    fn judge(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
+        let compare = |one: &M, other: &M, what: &dyn Display| {
+            if let Some([one, other]) = differ(one, other) {
+                self.simulation
+                    .fail(format_args!("{what}\n  expected: {one}\n     found: {other}"));
+            }
+        };
+        self.end_faults();
+        self.block_on(async {
+            let servers = self.settle().await;
+            self.fail_on_defect();
+            let state = self.replay(&compare);
+            for server in servers {
+                let node = server.host().node();
+                let what = format!(
+                    "{node} has another state than its commands lead to: `apply` is not deterministic, or a \
+                     snapshot leaves something out"
+                );
+                server.read_stale(|theirs| compare(&state, theirs, &what));
+            }
+            state
+        })
+    }
+
+    /// Applies the ledger to two machines, one a stretch behind the other. Returns their state.
+    fn replay(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
+        let (make_empty, ledger) = (&self.shared.make_empty, self.shared.ledger.borrow());
+        let apply = |machine: &mut M, commands: &[(Vec<u8>, Position)]| {
+            for (command, position) in commands {
+                machine.apply(command, *position);
+            }
+        };
+        let (mut ahead, mut behind, mut count) = (make_empty(), make_empty(), 0);
+        compare(&ahead, &behind, &"`make_empty` is not deterministic");
+        let stretches = ledger.commands.chunks(ledger.commands.len() / TRIALS_MAX + 1);
+        for stretch in stretches.chain([&[][..]]) {
+            // As in a server, the machine goes on while its snapshot is read.
+            let (records, mut restored) = (ahead.snapshot(), make_empty());
+            apply(&mut ahead, stretch);
+            let snapshot = format!("the snapshot after {count} commands");
+            for record in records {
+                if let Err(error) = restored.restore(&record) {
+                    self.simulation.fail(format_args!("{snapshot} cannot be restored: {error}"));
+                }
+            }
+            compare(&behind, &restored, &format_args!("{snapshot} restores to another state"));
+            count += stretch.len();
+            apply(&mut behind, stretch);
+            let what =
+                format!("`apply` is not deterministic: two machines differ after {count} commands");
+            compare(&ahead, &behind, &what);
+            apply(&mut restored, stretch);
+            compare(
+                &ahead,
+                &restored,
+                &format_args!("{snapshot} leaves out what later commands need"),
+            );
+        }
+        ahead
+    }
+}
+
+fn shown(state: &impl Debug) -> String {
+    let mut text = format!("{state:?}");
+    if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {
+        text.replace_range(end.., " …");
+    }
+    text
+}
