@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Instant;
 use std::{fs, io};
 
 use serde_json::json;
@@ -24,6 +25,9 @@ pub(super) const SETS: [(&str, Hosts, Signal); 4] = [
 ];
 
 const HOUR_MS: i64 = 3_600_000;
+
+/// Keys with a date of expiry in each part of a set.
+const EXPIRING: i64 = 40;
 
 /// A line of `SET.sessions`.
 type Once = (String, String, u64, String, String, i64);
@@ -67,12 +71,13 @@ pub(super) fn record(testbed: &Testbed, folder: &Path) -> io::Result<()> {
     fs::create_dir(folder)?;
     for (name, hosts, signal) in SETS {
         println!("recording {name}");
-        let mut cluster = nodes::prepare(testbed, hosts);
+        let (mut cluster, began) = (nodes::prepare(testbed, hosts), Instant::now());
         let client = nodes::start(&mut cluster);
         let mut writer = Writer { client, keys: BTreeMap::new(), asked: Vec::new() };
         writer.fill("early");
         if hosts == Hosts::Three {
             cluster.ctl().done(&["join", "--lanes", "3", "--wait"]);
+            writer.note_moved_dates("early", began);
         }
         writer.client.churn();
         writer.fill("late");
@@ -129,7 +134,7 @@ fn repeat(client: &mut Client, asked: &[Once], has_expired: bool) -> Option<Stri
     Some(format!("{} of {} repeated commands differ: {}", wrong.len(), asked.len(), wrong.first()?))
 }
 
-/// Writes a bit of everything, and notes what must be there without asking the server.
+/// Writes a bit of everything, and notes what must be there without asking the server, except for the dates of slots that have moved.
 struct Writer {
     client: Client,
     /// The lines of `SET.expected`, by key.
@@ -140,7 +145,7 @@ struct Writer {
 impl Writer {
     fn fill(&mut self, part: &str) {
         self.fill_texts(part);
-        for number in 0..40 {
+        for number in 0..EXPIRING {
             let (key, expiry_ms) = (format!("{part}:expiring:{number}"), FAR_MS + number);
             self.client.must(&format!("SET {key} {number} PXAT {expiry_ms}"), "+OK");
             self.note(&key, number.to_string(), expiry_ms);
@@ -164,6 +169,18 @@ impl Writer {
         (0..12).for_each(|number| {
             self.fill_session(&format!("{part}:once:{number}"), number % 2 == 1);
         });
+    }
+
+    /// A slot that moves may shift its dates by its time in transit (`docs/redis.md`). Only the server knows how long that
+    /// was, but it was no longer than the cluster has run.
+    fn note_moved_dates(&mut self, part: &str, began: Instant) {
+        for number in 0..EXPIRING {
+            let key = format!("{part}:expiring:{number}");
+            let expiry_ms = integer(&self.client.ask(&format!("PEXPIRETIME {key}")));
+            let shift_ms = u128::from(expiry_ms.abs_diff(FAR_MS + number));
+            assert!(shift_ms <= began.elapsed().as_millis(), "{key} expires at {expiry_ms}");
+            self.note(&key, number.to_string(), expiry_ms);
+        }
     }
 
     fn fill_texts(&mut self, part: &str) {
