@@ -286,6 +286,11 @@ impl Ledger {
         }
     }
 
+    /// Closes the books of the groups that have left.
+    pub(super) fn forget_retired(&mut self) {
+        self.groups.retain(|_, book| !book.retired);
+    }
+
     fn drop_entries(&mut self, group: GroupId) {
         self.let_go(group, |_| true);
         self.places.remove(&group);

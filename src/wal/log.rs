@@ -148,6 +148,13 @@ impl Log {
         self.stage(group, Record::Retired);
     }
 
+    /// Leaves the groups whose retirement is sealed out of later preambles, which would otherwise grow with every
+    /// group that ever left. Their votes and doubts go with the segments that hold them, so this is only for callers
+    /// that start a returning group afresh.
+    pub fn forget_retired(&mut self) {
+        self.ledger.forget_retired();
+    }
+
     /// Stages what the group's replica may have forgotten. Repeated in preambles, until
     /// [`Self::stage_certainty`].
     pub fn stage_doubt(&mut self, group: GroupId, record: DoubtRecord) {
