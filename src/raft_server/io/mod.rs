@@ -7,6 +7,7 @@ mod tcp;
 mod tests;
 
 pub use clock::SystemClock;
+pub use disk::{DiskSnapshotReader, DiskSnapshotWriter, DiskStorage};
 pub use tcp::TcpTransport;
 
 use crate::api::error::{Error, Reason};

@@ -1,1 +1,144 @@
-//! Logs and snapshots in a directory.
+//! The bundled storage: one log for all groups of a host, and a snapshot file for each group.
+//!
+//! ```text
+//!               the executor                      ╎  two threads, for calls that block
+//!  DiskStorage ─▶ journal ─▶ io_uring, O_DIRECT   ╎
+//!       │            └─▶ spares ──────────────────╎─▶ segment files and the marker
+//!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files
+//! ```
+//!
+//! The host drops futures that it gives up. glommio then only asks the kernel to cancel, so a dropped write may land
+//! after a later one, and a dropped `open` leaks its descriptor. Therefore no caller's future owns an operation: the
+//! journal's task and the threads finish what they have begun, in order, and the directory stays locked until then.
+//!
+//! `sunstar_wal` has the formats of segments and snapshots, and `schema/raft-server.md` that of the directory.
+
+mod contents;
+mod directory;
+mod journal;
+mod marker;
+mod recovery;
+mod segment;
+mod snapshot;
+mod spares;
+mod worker;
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_channel::{mpsc, oneshot};
+use sunstar_base::{GroupId, NodeId};
+use sunstar_wal::SEGMENT_BYTES_MIN;
+
+use self::directory::Directory;
+use self::journal::{Journal, Reply, Request};
+use self::snapshot::Snapshots;
+pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
+use crate::parts::{Record, Storage, StorageError, StoredLog};
+
+/// Keeps a host's logs and snapshots in one directory.
+///
+/// All groups share one log, so a [`write`](Storage::write) is usually one durable operation, with direct I/O. The log
+/// takes 64 MiB at least, in files of 32 MiB. Entries stay in memory until they are trimmed.
+pub struct DiskStorage {
+    /// Holds the lock. The journal and the threads share it only while they work.
+    directory: Arc<Directory>,
+    journal: mpsc::UnboundedSender<Request>,
+    snapshots: Snapshots,
+}
+
+/// What tests vary.
+#[derive(Clone, Copy, Debug)]
+struct Options {
+    /// The length of a new directory's segments.
+    segment_bytes: u64,
+    /// How long the log must rest before it writes its closing batch.
+    idle_delay: Duration,
+    /// How long to wait for the lock: a storage that was dropped may still be finishing a write.
+    lock_timeout: Duration,
+    /// Whether to try direct I/O.
+    is_direct: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            segment_bytes: SEGMENT_BYTES_MIN,
+            idle_delay: Duration::from_millis(100),
+            lock_timeout: Duration::from_secs(1),
+            is_direct: true,
+        }
+    }
+}
+
+impl DiskStorage {
+    /// Opens and locks the storage of `node` in `directory`, and creates it if that is missing or empty.
+    ///
+    /// # Errors
+    /// - [`StorageError::Unusable`] if the directory is in use, is another node's, or holds something else.
+    /// - [`StorageError::Damaged`] if anything durable is damaged or missing. No file is changed then.
+    /// - [`StorageError::Io`] if the system refuses, as it does on a full disk.
+    ///
+    /// # Panics
+    /// Outside a glommio executor.
+    pub async fn open(directory: &Path, node: NodeId) -> Result<Self, StorageError> {
+        Self::open_with(directory, node, Options::default()).await
+    }
+
+    async fn open_with(path: &Path, node: NodeId, options: Options) -> Result<Self, StorageError> {
+        let files = worker::Worker::start("raft-snapshots", ())?;
+        let found = recovery::recover(&files, path, node, options).await?;
+        let directory = Arc::clone(&found.directory);
+        let snapshots = Snapshots::new(&directory, files, found.marker.identity());
+        let (journal, requests) = mpsc::unbounded();
+        glommio::spawn_local(Journal::open(found, options).await?.serve(requests)).detach();
+        Ok(Self { directory, journal, snapshots })
+    }
+
+    async fn ask<T>(&self, request: impl FnOnce(Reply<T>) -> Request) -> Result<T, StorageError> {
+        let (reply, answer) = oneshot::channel();
+        // A request that cannot be sent drops its reply.
+        _ = self.journal.unbounded_send(request(reply));
+        answer.await.unwrap_or_else(|_| Err(directory::closed()))
+    }
+}
+
+impl Storage for DiskStorage {
+    type Writer = DiskSnapshotWriter;
+    type Reader = DiskSnapshotReader;
+
+    async fn read_log(&self, log: GroupId) -> Result<Option<StoredLog>, StorageError> {
+        self.ask(|reply| Request::Read(log, reply)).await
+    }
+
+    async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
+        self.ask(|reply| Request::Write(records, reply)).await
+    }
+
+    async fn create_snapshot(&self, group: GroupId) -> Result<Self::Writer, StorageError> {
+        self.snapshots.create(group).await
+    }
+
+    async fn open_snapshot(&self, group: GroupId) -> Result<Option<Self::Reader>, StorageError> {
+        self.snapshots.open(group).await
+    }
+
+    async fn remove_snapshot(&self, group: GroupId) -> Result<(), StorageError> {
+        self.snapshots.remove(group).await
+    }
+
+    async fn close(self) -> Result<(), StorageError> {
+        let closed = self.ask(Request::Close).await;
+        self.snapshots.settle().await;
+        closed
+    }
+}
+
+impl fmt::Debug for DiskStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let directory = self.directory.path();
+        f.debug_struct("DiskStorage").field("directory", &directory).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,228 @@
+//! The task that owns the log. It serves one request at a time, and writes the closing batch when they pause.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use futures_channel::{mpsc, oneshot};
+use futures_lite::{FutureExt, StreamExt};
+use glommio::timer::Timer;
+use sunstar_base::GroupId;
+use sunstar_wal::{BatchNumber, Log, SegmentId, Write};
+
+use super::Options;
+use super::contents::Contents;
+use super::directory::{Directory, failed};
+use super::recovery::Found;
+use super::segment::Segment;
+use super::spares::Spares;
+use crate::parts::{Record, StorageError, StoredLog};
+
+/// The bytes of copies that even the smallest write may carry. They add little to its latency.
+const COPY_BYTES_MIN: u64 = 64 << 10;
+
+pub(super) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
+
+pub(super) enum Request {
+    Read(GroupId, Reply<Option<StoredLog>>),
+    Write(Vec<(GroupId, Record)>, Reply<()>),
+    Close(Reply<()>),
+}
+
+enum Event {
+    /// `None` if the storage was dropped.
+    Request(Option<Request>),
+    Timer,
+}
+
+pub(super) struct Journal {
+    /// Weak, because an executor that ends may never drop this task, and the lock must not stay with it.
+    directory: Weak<Directory>,
+    options: Options,
+    wal: Log,
+    contents: Contents,
+    spares: Spares,
+    /// The segment of the last write.
+    head: Option<Segment>,
+    /// Whether a staged record retires a log.
+    has_retirements: bool,
+    /// The first error of a write. What the disk holds is unknown from then on, so every request gets this error.
+    health: Result<(), StorageError>,
+}
+
+impl Journal {
+    pub(super) async fn open(found: Found, options: Options) -> Result<Self, StorageError> {
+        let Found { directory, marker, contents, log: mut wal } = found;
+        let is_new = marker.segments.is_empty();
+        let mut spares = Spares::start(marker)?;
+        if is_new {
+            spares.make_first(&mut wal, &directory).await?;
+        }
+        Ok(Self {
+            directory: Arc::downgrade(&directory),
+            options,
+            wal,
+            contents,
+            spares,
+            head: None,
+            has_retirements: false,
+            health: Ok(()),
+        })
+    }
+
+    pub(super) async fn serve(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
+        // One timer serves many writes: it is set again if there was one since it was set. An idle log has none.
+        let mut timer = self.wal.needs_idle_seal().then(|| Timer::new(self.options.idle_delay));
+        let mut has_written = false;
+        loop {
+            let event = next_event(&mut requests, timer.as_mut()).await;
+            let Some(directory) = self.directory.upgrade() else { break };
+            match event {
+                Event::Request(None) => break,
+                Event::Request(Some(Request::Read(log, reply))) => {
+                    _ = reply.send(self.health.clone().map(|()| self.contents.read(log)));
+                }
+                Event::Request(Some(Request::Write(records, reply))) => {
+                    if self.health.is_ok() {
+                        self.health = self.write(&directory, records).await;
+                    }
+                    _ = reply.send(self.health.clone());
+                    has_written = timer.is_some();
+                    timer.get_or_insert_with(|| Timer::new(self.options.idle_delay));
+                }
+                Event::Request(Some(Request::Close(reply))) => {
+                    let closed = self.close(directory).await;
+                    _ = reply.send(closed);
+                    return;
+                }
+                Event::Timer if has_written => {
+                    (timer, has_written) = (Some(Timer::new(self.options.idle_delay)), false);
+                }
+                Event::Timer => {
+                    timer = None;
+                    self.rest(&directory).await;
+                }
+            }
+        }
+        if let Some(head) = self.head.take() {
+            head.close().await;
+        }
+    }
+
+    async fn write(
+        &mut self,
+        directory: &Arc<Directory>,
+        records: Vec<(GroupId, Record)>,
+    ) -> Result<(), StorageError> {
+        let segment_bytes = self.wal.segment_bytes();
+        if !self.contents.fits(&records, segment_bytes) {
+            let cause = format!(
+                "an entry is too large, or there are too many logs, for segments of {segment_bytes} bytes"
+            );
+            let error = io::Error::new(io::ErrorKind::InvalidInput, cause);
+            return Err(failed("write the log in", directory.path())(error));
+        }
+        for (log, record) in records {
+            self.has_retirements |= matches!(record, Record::Remove);
+            self.contents.stage(&mut self.wal, log, record);
+        }
+        // Copies must free segments faster than records fill them: in bytes, and in segments, of which a round frees one.
+        let bytes = self.wal.staged_bytes() as u64;
+        let mut budget = (2 * bytes).max(COPY_BYTES_MIN.min(segment_bytes / 8));
+        for _ in 0..=2 * bytes / segment_bytes {
+            self.contents.stage_copies(&mut self.wal, &mut budget);
+            self.flush(directory).await?;
+            self.contents.settle(&mut self.wal);
+        }
+        self.flush(directory).await
+    }
+
+    /// Makes what is staged durable, one batch after the other.
+    async fn flush(&mut self, directory: &Arc<Directory>) -> Result<(), StorageError> {
+        while self.wal.has_staged() {
+            self.spares.replenish(&mut self.wal, directory);
+            let mut writes = Vec::new();
+            self.wal.seal(&mut writes);
+            if self.has_retirements {
+                self.wal.forget_retired();
+            }
+            if writes.is_empty() {
+                self.spares.demand(&mut self.wal, directory).await?;
+            }
+            self.perform(directory, writes).await?;
+        }
+        self.has_retirements = false;
+        Ok(())
+    }
+
+    async fn perform(
+        &mut self,
+        directory: &Arc<Directory>,
+        writes: Vec<Write>,
+    ) -> Result<(), StorageError> {
+        for Write { write, segment, offset, bytes } in writes {
+            self.segment(directory, segment).await?.write(bytes, offset).await?;
+            self.wal.written(write);
+            if offset == 0 {
+                self.spares.note_segment(&mut self.wal, directory);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes segment `id` the head.
+    async fn segment(
+        &mut self,
+        directory: &Directory,
+        id: SegmentId,
+    ) -> Result<&Segment, StorageError> {
+        if let Some(previous) = self.head.take_if(|head| head.id != id) {
+            previous.close().await;
+        }
+        if self.head.is_none() {
+            let head = Segment::open(id, directory.segment(id), self.options.is_direct).await?;
+            if self.options.is_direct && !head.is_direct() {
+                let directory = directory.path().display();
+                tracing::info!(%directory, "no direct I/O here: the log is synced through the page cache");
+                self.options.is_direct = false;
+            }
+            self.head = Some(head);
+        }
+        Ok(self.head.as_ref().expect("the head was opened"))
+    }
+
+    /// Writes the closing batch, without which damage to the last batch would pass for a torn write.
+    async fn rest(&mut self, directory: &Arc<Directory>) {
+        if self.health.is_ok() {
+            let mut writes = Vec::new();
+            self.wal.seal_idle(&mut writes);
+            self.health = self.perform(directory, writes).await;
+        }
+        if self.health.is_ok() {
+            self.spares.note_idle(&mut self.wal, directory);
+        }
+    }
+
+    async fn close(mut self, directory: Arc<Directory>) -> Result<(), StorageError> {
+        self.rest(&directory).await;
+        let mut end: Option<(BatchNumber, SegmentId)> = None;
+        if let Some(head) = self.head.take() {
+            end = self.health.is_ok().then(|| (self.wal.durable(), head.id));
+            head.close().await;
+        }
+        self.spares.close(&directory, end).await;
+        self.health
+    }
+}
+
+async fn next_event(
+    requests: &mut mpsc::UnboundedReceiver<Request>,
+    timer: Option<&mut Timer>,
+) -> Event {
+    let request = async { Event::Request(requests.next().await) };
+    let Some(timer) = timer else { return request.await };
+    let rung = async {
+        timer.await;
+        Event::Timer
+    };
+    request.or(rung).await
+}

@@ -1,0 +1,145 @@
+//! The file that says whose directory this is, and what must be in it.
+//!
+//! The log cannot show that its newest segment is gone: it would seem to end earlier. So the marker lists every segment
+//! from before its first use until its last.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
+use std::str::{FromStr, Lines};
+
+use rustix::rand::{GetRandomFlags, getrandom};
+use sunstar_base::checksum::crc32c;
+use sunstar_base::{Incarnation, NodeId};
+use sunstar_wal::{BLOCK, BatchNumber, Identity, LogConfig, SegmentId};
+
+use super::directory::{Directory, damaged, failed, unusable};
+use crate::parts::StorageError;
+
+const VERSION: u32 = 1;
+/// Enough for a million segments. A longer file is read in part, and fails its checksum.
+const BYTES_MAX: u64 = 16 << 20;
+/// The shortest segment that `sunstar_wal` takes.
+const SEGMENT_BYTES_MIN: u64 = 8 * BLOCK as u64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Marker {
+    pub node: NodeId,
+    /// Random. It stands in every segment and snapshot, and tells them from those of another directory.
+    incarnation: Incarnation,
+    /// Random. The log's salts follow from it.
+    seed: u64,
+    segment_bytes: u64,
+    pub segments: BTreeSet<SegmentId>,
+    /// The log's last batch when it was last closed, and that batch's segment. The log never ends before it.
+    pub closed_at: (BatchNumber, SegmentId),
+}
+
+impl Marker {
+    pub(super) fn new(node: NodeId, segment_bytes: u64) -> Result<Self, StorageError> {
+        Ok(Self {
+            node,
+            incarnation: Incarnation(random()?),
+            seed: random()?,
+            segment_bytes,
+            segments: BTreeSet::new(),
+            closed_at: Default::default(),
+        })
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        Identity { node: self.node, incarnation: self.incarnation, ..Identity::default() }
+    }
+
+    pub(super) fn log_config(&self) -> LogConfig {
+        LogConfig { identity: self.identity(), segment_bytes: self.segment_bytes, seed: self.seed }
+    }
+
+    pub(super) fn load(directory: &Directory) -> Result<Self, StorageError> {
+        let (path, mut bytes) = (directory.marker(), Vec::new());
+        File::open(&path)
+            .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
+            .map_err(failed("read", &path))?;
+        let text = verified(&bytes).ok_or_else(|| damaged(&path, "its checksum is wrong"))?;
+        let mut lines = text.lines();
+        match number::<u32>(&mut lines, "sunstar-raft-host") {
+            Some(version) if version != VERSION => Err(unusable(
+                directory.path(),
+                format!(
+                    "it has format version {version}, and this program reads version {VERSION}. Use the program \
+                     that wrote it, or a later one"
+                ),
+            )),
+            version => version
+                .and_then(|_| Self::parse(lines))
+                .ok_or_else(|| damaged(&path, "a line is missing or invalid")),
+        }
+    }
+
+    pub(super) fn store(&self, directory: &Directory) -> Result<(), StorageError> {
+        directory.replace(&directory.marker(), self.encode().as_bytes())
+    }
+
+    fn encode(&self) -> String {
+        let segments: Vec<_> = self.segments.iter().map(|it| it.0.to_string()).collect();
+        let (batch, segment) = self.closed_at;
+        let lines = [
+            format!("sunstar-raft-host {VERSION}"),
+            format!("node {}", self.node.0),
+            format!("incarnation {}", self.incarnation.0),
+            format!("seed {}", self.seed),
+            format!("segment-bytes {}", self.segment_bytes),
+            format!("segments {}", segments.join(" ")),
+            format!("closed-at-batch {}", batch.0),
+            format!("closed-in-segment {}\n", segment.0),
+        ];
+        let text = lines.join("\n");
+        format!("{text}{}", checksum_line(&text))
+    }
+
+    fn parse(mut lines: Lines<'_>) -> Option<Self> {
+        let lines = &mut lines;
+        let is_valid = |it: &u64| *it >= SEGMENT_BYTES_MIN && it.is_multiple_of(BLOCK as u64);
+        let segment = |word: &str| word.parse().ok().map(SegmentId);
+        Some(Self {
+            node: NodeId(number(lines, "node")?),
+            incarnation: Incarnation(number(lines, "incarnation")?),
+            seed: number(lines, "seed")?,
+            segment_bytes: number(lines, "segment-bytes").filter(is_valid)?,
+            segments: value(lines, "segments")?
+                .split_whitespace()
+                .map(segment)
+                .collect::<Option<_>>()?,
+            closed_at: (
+                BatchNumber(number(lines, "closed-at-batch")?),
+                SegmentId(number(lines, "closed-in-segment")?),
+            ),
+        })
+    }
+}
+
+fn checksum_line(text: &str) -> String {
+    format!("checksum {:08x}\n", crc32c(text.as_bytes()))
+}
+
+/// The text before the last line, if that line is its checksum.
+fn verified(bytes: &[u8]) -> Option<&str> {
+    let whole = str::from_utf8(bytes).ok()?;
+    let (text, last) = whole.split_at(whole.rfind("checksum ")?);
+    (last == checksum_line(text)).then_some(text)
+}
+
+fn value<'a>(lines: &mut Lines<'a>, name: &str) -> Option<&'a str> {
+    lines.next()?.strip_prefix(name)?.strip_prefix(' ')
+}
+
+fn number<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
+    value(lines, name)?.parse().ok()
+}
+
+fn random() -> Result<u64, StorageError> {
+    let mut bytes = [0; 8];
+    rustix::io::retry_on_intr(|| getrandom(&mut bytes, GetRandomFlags::empty()))
+        .map_err(|error| StorageError::io("draw a random number", error.into()))?;
+    Ok(u64::from_le_bytes(bytes))
+}

@@ -1,0 +1,48 @@
+//! A thread for calls that block.
+//!
+//! glommio's own pool would not do: it keeps no order if it has several threads, the application's jobs wait in the same
+//! queue, and it panics if the executor ends during a job.
+
+use std::sync::mpsc;
+use std::thread;
+
+use futures_channel::oneshot;
+
+use crate::parts::StorageError;
+
+type Job<S> = Box<dyn FnOnce(&mut S) + Send>;
+
+/// Runs jobs on its state `S`, one at a time and in order. The thread ends after the last clone is dropped.
+#[derive(Clone)]
+pub(super) struct Worker<S> {
+    jobs: mpsc::Sender<Job<S>>,
+}
+
+impl<S: Send + 'static> Worker<S> {
+    pub(super) fn start(name: &str, mut state: S) -> Result<Self, StorageError> {
+        let (jobs, queue) = mpsc::channel::<Job<S>>();
+        thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || queue.into_iter().for_each(|job| job(&mut state)))
+            .map_err(|error| StorageError::io(format!("start the thread {name}"), error))?;
+        Ok(Self { jobs })
+    }
+
+    /// Queues a job, which runs whether or not anybody waits. What it has captured is dropped before its result is sent.
+    pub(super) fn post<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut S) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (sender, result) = oneshot::channel();
+        _ = self.jobs.send(Box::new(move |state| _ = sender.send(job(state))));
+        result
+    }
+
+    /// Runs a job and waits for its result.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut S) -> T + Send + 'static,
+    ) -> T {
+        self.post(job).await.expect("no job panics")
+    }
+}
