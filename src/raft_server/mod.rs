@@ -49,5 +49,6 @@ pub use driver::host::Host;
 pub use driver::server::Server;
 pub use futures_lite::future::block_on;
 pub use glommio;
+pub use io::host::IoConfig;
 pub use sunstar_base::{GroupId, NodeId, WallTime};
 pub use sunstar_raft::Lease;

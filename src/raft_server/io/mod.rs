@@ -2,6 +2,7 @@
 
 mod clock;
 mod disk;
+pub(crate) mod host;
 mod tcp;
 #[cfg(test)]
 mod tests;

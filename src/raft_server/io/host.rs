@@ -1,0 +1,144 @@
+//! Puts a host together from the bundled parts, in the caller's executor or on a thread of its own.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
+
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
+use rustix::thread::{CpuSet, sched_setaffinity};
+
+use super::clock::{SystemClock, paced};
+use super::{DiskStorage, TcpTransport, refusal};
+use crate::api::config::HostConfig;
+use crate::api::error::{ConfigError, Error};
+use crate::driver::handle::HostHandle;
+use crate::driver::host::Host;
+use crate::parts::{Parts, TimeoutDetector, Transport};
+
+/// Where a host keeps its data, listens and runs. A path converts into one.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct IoConfig {
+    /// The directory of the log and the snapshots, which is this host's alone. It is created if it is missing.
+    pub directory: PathBuf,
+    /// The `host:port` to listen on, if that is not the host's address: `0.0.0.0:7000` in a container, for example.
+    pub listen: Option<String>,
+    /// The CPU to which [`HostHandle::spawn`] pins its thread. [`Host::open`] leaves the caller's thread as it is.
+    pub cpu: Option<usize>,
+}
+
+impl IoConfig {
+    /// Keeps the data in `directory`, listens on the host's address, and runs on any CPU.
+    pub fn new(directory: impl Into<PathBuf>) -> Self {
+        Self { directory: directory.into(), listen: None, cpu: None }
+    }
+}
+
+impl<P: AsRef<Path> + ?Sized> From<&P> for IoConfig {
+    fn from(directory: &P) -> Self {
+        Self::new(directory.as_ref())
+    }
+}
+
+impl From<PathBuf> for IoConfig {
+    fn from(directory: PathBuf) -> Self {
+        Self::new(directory)
+    }
+}
+
+impl From<String> for IoConfig {
+    fn from(directory: String) -> Self {
+        Self::new(directory)
+    }
+}
+
+impl Host {
+    /// Opens a host with a log on disk and TCP, as a task of this thread's glommio executor.
+    ///
+    /// Await [`stop`](Self::stop) before the executor ends. Ending without it is like a crash.
+    ///
+    /// # Errors
+    /// If a setting is out of range, the port cannot be bound, or the directory is in use, another node's or damaged.
+    ///
+    /// # Panics
+    /// Outside a glommio executor. [`HostHandle::spawn`] works anywhere.
+    pub async fn open(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
+        let (host, work) = assemble(config, io.into()).await?;
+        glommio::spawn_local(work).detach();
+        Ok(host)
+    }
+}
+
+impl HostHandle {
+    /// Starts a thread that runs a host with a log on disk and TCP. Blocks until the port is bound and the storage is
+    /// open. The thread ends when the host has stopped.
+    ///
+    /// # Errors
+    /// Those of [`Host::open`], or if the system refuses the thread, the CPU or an `io_uring`.
+    pub fn spawn(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
+        let (io, (opened, opening)) = (io.into(), mpsc::channel());
+        let thread = thread::Builder::new()
+            .name(format!("raft-host-{}", config.node.0))
+            .spawn(move || {
+                make_executor(io.cpu)?.run(async {
+                    let (host, work) = assemble(config, io).await?;
+                    _ = opened.send(host.handle());
+                    work.await
+                })
+            })
+            .map_err(|error| refusal(format!("cannot start the host's thread: {error}")))?;
+        opening.recv().map_err(|_| match thread.join() {
+            Ok(result) => result.expect_err("a host that has opened sends its handle"),
+            Err(_) => refusal("the host's thread has panicked while it started".to_owned()),
+        })
+    }
+}
+
+/// Returns a host and the future that does its work. The disk comes last, so that a wrong setting creates nothing.
+async fn assemble(
+    config: HostConfig,
+    io: IoConfig,
+) -> Result<(Host, impl Future<Output = Result<(), Error>>), Error> {
+    config.check()?;
+    if io.directory.as_os_str().is_empty() {
+        return Err(ConfigError::Setting { setting: "directory", rule: "a path, not empty" }.into());
+    }
+    let listen = io.listen.as_deref().unwrap_or(config.address.as_str());
+    let transport = TcpTransport::bind(listen, &config.address).await?;
+    let storage = match DiskStorage::open(&io.directory, config.node).await {
+        Ok(storage) => storage,
+        Err(error) => {
+            transport.close().await;
+            return Err(error.into());
+        }
+    };
+    let detector = TimeoutDetector::new(config.election_timeout);
+    let (host, work) = Host::new(config, Parts::new(storage, transport, detector, SystemClock))?;
+    Ok((host, paced(work)))
+}
+
+/// Pins this thread, and makes its executor.
+fn make_executor(cpu: Option<usize>) -> Result<LocalExecutor, Error> {
+    if let Some(cpu) = cpu {
+        let mut cpus = CpuSet::new();
+        if cpu < CpuSet::MAX_CPU {
+            cpus.set(cpu);
+        }
+        sched_setaffinity(None, &cpus).map_err(|_| {
+            refusal(format!(
+                "cannot pin the host to CPU {cpu}: set IoConfig::cpu to a CPU that this process may use, or to None"
+            ))
+        })?;
+    }
+    // By default glommio locks 10 MiB, which is more than the usual limit for all of a user's processes.
+    LocalExecutorBuilder::new(Placement::Unbound).io_memory(0).make().map_err(|error| {
+        refusal(format!(
+            "cannot set up io_uring ({error}): a host needs Linux 5.8 or later with io_uring allowed (see \
+             kernel.io_uring_disabled, and a container's seccomp profile), 512 KiB of lockable memory (ulimit -l) \
+             and free file descriptors (ulimit -n)"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,187 @@
+//! Whole hosts in one process, on real sockets and files.
+
+use std::net::TcpListener;
+
+use rustix::thread::sched_getaffinity;
+use tempfile::TempDir;
+
+use super::*;
+use crate::io::tests::{PATIENCE, Reserved, run};
+use crate::{
+    BoxError, GroupConfig, GroupId, Handle, Members, NodeId, Position, Reason, StateMachine,
+};
+
+/// Keeps every command's bytes, and answers with their number so far.
+#[derive(Default)]
+struct Journal(Vec<u8>);
+
+impl StateMachine for Journal {
+    type Output = usize;
+
+    fn apply(&mut self, command: &[u8], _: Position) -> usize {
+        assert_ne!(command, b"panic");
+        self.0.extend(command);
+        self.0.len()
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
+        std::iter::once(self.0.clone())
+    }
+
+    fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.0.extend(record);
+        Ok(())
+    }
+}
+
+/// What a host keeps from one start to the next.
+struct Site {
+    node: NodeId,
+    port: Reserved,
+    parent: TempDir,
+}
+
+impl Site {
+    fn new(node: u16) -> Self {
+        Self { node: NodeId(node.into()), port: Reserved::new(), parent: TempDir::new().unwrap() }
+    }
+
+    fn config(&self) -> HostConfig {
+        let mut config = HostConfig::new(self.node, self.port.address);
+        config.request_timeout = PATIENCE;
+        config
+    }
+
+    fn io(&self) -> IoConfig {
+        self.parent.path().join("data").into()
+    }
+
+    fn spawn(&self, group: &GroupConfig) -> Handle<Journal> {
+        let host = HostHandle::spawn(self.config(), self.io()).unwrap();
+        host.start(group.clone(), Journal::default).wait().unwrap()
+    }
+}
+
+fn group_of<'a>(sites: impl IntoIterator<Item = &'a Site>) -> GroupConfig {
+    let members = sites.into_iter().map(|site| (site.node, site.port.address));
+    GroupConfig::new(GroupId(1), Members::new(members))
+}
+
+fn contents(server: &Handle<Journal>) -> Vec<u8> {
+    server.read(|journal| journal.0.clone()).wait().unwrap()
+}
+
+#[test]
+fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart() {
+    let sites = [1, 2, 3].map(Site::new);
+    let group = group_of(&sites);
+    let servers = sites.each_ref().map(|site| site.spawn(&group));
+    // Until it is ready a member may catch up by a snapshot, which leaves the outcome of its commands unknown.
+    for server in &servers {
+        server.ready().wait().unwrap();
+    }
+    let mut answers: Vec<(usize, u8)> = thread::scope(|scope| {
+        let threads = [0, 1, 2].map(|index: u8| {
+            let (server, bytes) = (&servers[usize::from(index)], 20 * index..20 * index + 20);
+            scope.spawn(move || -> Vec<_> {
+                bytes.map(|byte| (server.submit([byte]).wait().unwrap(), byte)).collect()
+            })
+        });
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+        let tasks = (60..120).zip(servers.iter().cloned().cycle()).map(|(byte, server)| {
+            tokio::spawn(async move { (server.submit([byte]).await.unwrap(), byte) })
+        });
+        for task in tasks.collect::<Vec<_>>() {
+            answers.push(task.await.unwrap());
+        }
+    });
+    answers.sort_unstable();
+    let (places, mut expected): (Vec<usize>, Vec<u8>) = answers.into_iter().unzip();
+    assert!(places.into_iter().eq(1..=120));
+    for server in &servers {
+        assert_eq!(contents(server), expected);
+    }
+
+    servers[0].host().stop().wait().unwrap();
+    assert_eq!(servers[1].submit([120]).wait().unwrap(), 121);
+    expected.push(120);
+    for server in &servers[1..] {
+        server.host().stop().wait().unwrap();
+    }
+    assert!(matches!(servers[1].submit([0]).wait(), Err(Error::Rejected(Reason::Stopped))));
+
+    let servers = sites.each_ref().map(|site| site.spawn(&group));
+    for server in &servers {
+        assert_eq!(contents(server), expected);
+    }
+    for server in &servers {
+        server.host().stop().wait().unwrap();
+    }
+}
+
+#[test]
+fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
+    let site = Site::new(1);
+    run(async {
+        for round in 1..=3 {
+            let host = Host::open(site.config(), site.io()).await.unwrap();
+            let server = host.start(group_of([&site]), Journal::default).await.unwrap();
+            assert_eq!(server.submit([0]).await.unwrap(), round);
+            host.stop().await.unwrap();
+            TcpListener::bind(site.port.address).unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_wrong_setting_creates_nothing() {
+    let site = Site::new(1);
+    let refused = |change: fn(&mut HostConfig, &mut IoConfig), remedy: &str| {
+        let (mut config, mut io) = (site.config(), site.io());
+        change(&mut config, &mut io);
+        let error = HostHandle::spawn(config, io).unwrap_err();
+        assert!(error.to_string().contains(remedy), "{error}");
+        assert!(!site.io().directory.exists());
+    };
+    refused(|config, _| config.node = NodeId(0), "count from 1");
+    refused(|config, _| config.address = "127.0.0.1".into(), "must be a host and a port");
+    refused(|_, io| io.listen = Some("7000".to_owned()), "IoConfig::listen");
+    refused(|_, io| io.cpu = Some(usize::MAX), "set IoConfig::cpu");
+    refused(|_, io| io.directory.clear(), "directory must be a path");
+}
+
+#[test]
+fn a_directory_in_use_is_refused_and_leaves_the_port_free() {
+    let (first, second) = (Site::new(1), Site::new(1));
+    let host = HostHandle::spawn(first.config(), first.io()).unwrap();
+    let error = HostHandle::spawn(second.config(), first.io()).unwrap_err();
+    assert!(matches!(error, Error::Rejected(Reason::Storage(_))), "{error}");
+    TcpListener::bind(second.port.address).unwrap();
+    host.stop().wait().unwrap();
+}
+
+#[test]
+fn a_spawned_host_has_a_named_thread_on_its_cpu_and_listens_where_it_is_told() {
+    let (site, elsewhere) = (Site::new(7), Reserved::new());
+    let allowed = sched_getaffinity(None).unwrap();
+    let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).unwrap();
+    let io = IoConfig { cpu: Some(cpu), listen: Some(elsewhere.address.to_string()), ..site.io() };
+    let host = HostHandle::spawn(site.config(), io).unwrap();
+    let server = host.start(group_of([&site]), Journal::default).wait().unwrap();
+    let seen = server.read_stale(|_| (thread::current(), sched_getaffinity(None).unwrap()));
+    let (thread, cpus) = seen.wait().unwrap();
+    assert_eq!((thread.name(), cpus.count(), cpus.is_set(cpu)), (Some("raft-host-7"), 1, true));
+    TcpListener::bind(site.port.address).unwrap();
+    TcpListener::bind(elsewhere.address).unwrap_err();
+    host.stop().wait().unwrap();
+}
+
+#[test]
+fn a_panic_of_the_state_machine_ends_the_host_and_answers_its_callers() {
+    let site = Site::new(1);
+    let server = site.spawn(&group_of([&site]));
+    assert!(server.submit("panic").wait().unwrap_err().is_unknown());
+    server.read_barrier().wait().unwrap_err();
+}
