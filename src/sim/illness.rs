@@ -6,12 +6,13 @@
 //! refused is answered as an administrator would: with a blank disk, and a replacement (`replacement`).
 
 use sunstar_base::{CoreId, Micros, NodeId};
+use sunstar_placement::ShardMap;
 
 use super::atlas::{Atlas, Condition, Illness};
 use super::disk::{Refusal, WriteHarm};
 use super::event::Event;
 use super::faults::Fault;
-use super::node::Failure;
+use super::node::{Failure, Standing};
 use super::replacement::Replacements;
 use super::swarm::span;
 use super::world::World;
@@ -22,6 +23,8 @@ const ROUND: Micros = Micros::from_millis(500);
 const CORES_MAX: u16 = 3;
 /// How long it takes to put another disk in.
 const ABSENCE: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(6));
+/// Of so many nodes that lose their disks, one is told nothing before it starts.
+const UNTOLD_ONE_IN: u32 = 4;
 
 /// Who is ill, and what is done about it.
 #[derive(Debug)]
@@ -124,8 +127,18 @@ impl World {
     }
 
     /// A node's disk, whose process does not run, is gone; it has a blank one.
+    ///
+    /// As a rule its peers then tell it the map, as in `io::node::bootstrap`. Otherwise it goes by the map of its last blank
+    /// disk, as a founder does that reaches no peer in time.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         self.node_mut(id).disk.wipe();
+        let is_member =
+            self.nodes[&id].standing == Standing::Member && self.out.map.node(id).is_some();
+        if is_member && self.ward.random.u32(..UNTOLD_ONE_IN) > 0 {
+            let map = ShardMap::clone(&self.out.map);
+            self.out.trace.say(self.out.now, || format!("{id} is told the map of {}", map.epoch));
+            self.node_mut(id).is_told(map);
+        }
         self.ward.atlas.lost(id);
         self.ward.replacements.forget();
         self.plan_round();

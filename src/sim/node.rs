@@ -31,8 +31,10 @@ pub(super) struct Node {
     pub(super) clock: NodeClock,
     pub(super) disk: Disk,
     /// What it goes by as long as its disk keeps no later one: of the first start, or what it was told when
-    /// it joined.
+    /// it joined or returned with a blank disk.
     first_map: ShardMap,
+    /// Whether a running cluster has told it that map.
+    was_told: bool,
     /// Cores that its processes are started with.
     smp: u16,
     /// Whether the next one dies while it moves the groups to other cores, if it does that.
@@ -82,6 +84,7 @@ impl Node {
             clock,
             disk: Disk::new(Speed::default(), random.fork()),
             first_map,
+            was_told: false,
             smp,
             dies_on_the_way: false,
             powered: true,
@@ -146,6 +149,7 @@ impl Node {
             cluster: CLUSTER,
             node: self.id,
             map: &self.first_map,
+            joins: self.was_told,
             smp: self.smp,
             segment_bytes: shape.segment_bytes,
             dies_on_the_way: std::mem::take(&mut self.dies_on_the_way),
@@ -245,10 +249,10 @@ impl Node {
         stored(&self.disk).known(node).is_some_and(known)
     }
 
-    /// It joins: this is what it is told before its first start.
+    /// It joins, or returns with a blank disk: this is what it is told before it formats that.
     pub(super) fn is_told(&mut self, map: ShardMap) {
         assert!(self.process.is_none(), "{} runs", self.id);
-        (self.first_map, self.standing) = (map, Standing::Member);
+        (self.first_map, self.was_told, self.standing) = (map, true, Standing::Member);
     }
 
     /// It was removed: its process ends, and there will be no other.

@@ -103,7 +103,8 @@ mod tests {
     fn start(disk: &mut Disk) -> u64 {
         let (cluster, node, map) = (ClusterId(7), NodeId(1), &map(1));
         let (smp, segment_bytes, dies_on_the_way) = (1, 64 << 10, false);
-        let settings = Settings { cluster, node, map, smp, segment_bytes, dies_on_the_way };
+        let settings =
+            Settings { cluster, node, map, joins: false, smp, segment_bytes, dies_on_the_way };
         disk.start(&settings).expect("undamaged").map.epoch
     }
 

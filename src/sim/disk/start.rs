@@ -23,6 +23,8 @@ pub struct Settings<'a> {
     pub node: NodeId,
     /// Who owns what, where no later map is kept.
     pub map: &'a ShardMap,
+    /// Whether a blank disk is formatted to join a running cluster or to return to one, and not for a first start.
+    pub joins: bool,
     /// Cores.
     pub smp: u16,
     /// Bytes of each log segment.
@@ -130,7 +132,8 @@ impl Disk {
         let layout = self.layouts.get(&superblock.layout).map(Vec::as_slice).unwrap_or_default();
         let cores = (0..superblock.smp).map(CoreId).map(|core| {
             let files = layout.get(usize::from(core.0)).ok_or(Refusal::CoreMissing(core))?;
-            recover(core, &files.volume, superblock.log_config(core))
+            let recovered = recover(core, &files.volume, superblock.log_config(core));
+            recovered.map(|found| Recovered { has_joined: superblock.groups == 0, ..found })
         });
         Ok((superblock, cores.collect::<Result<_, _>>()?))
     }
@@ -151,7 +154,7 @@ impl Disk {
     pub(super) fn format(&mut self, settings: &Settings<'_>) -> Superblock {
         let cores = (0..settings.smp).map(|_| CoreFiles::default()).collect();
         self.layouts = VecMap::from_iter([(0, cores)]);
-        let groups = settings.map.groups.len();
+        let groups = if settings.joins { 0 } else { settings.map.groups.len() };
         let incarnation = Incarnation(self.random.u64(1..));
         let log_seed = self.random.u64(1..);
         self.put_superblock(Superblock {

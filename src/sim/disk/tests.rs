@@ -39,7 +39,15 @@ struct Writer {
 
 fn settings(map: &ShardMap) -> Settings<'_> {
     let (cluster, node) = (ClusterId(7), NodeId(1));
-    Settings { cluster, node, map, smp: 1, segment_bytes: SEGMENT_BYTES, dies_on_the_way: false }
+    Settings {
+        cluster,
+        node,
+        map,
+        joins: false,
+        smp: 1,
+        segment_bytes: SEGMENT_BYTES,
+        dies_on_the_way: false,
+    }
 }
 
 fn blank(seed: u64) -> Disk {
