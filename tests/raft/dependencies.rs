@@ -1,11 +1,11 @@
-//! This package builds the examples of `docs/raft.md`, so its dependencies show what a reader has to build.
+//! This package builds the examples of `docs/raft-core.md`, so its dependencies show what a reader has to build.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 #[test]
 fn the_manual_advises_dependencies_that_build_only_raft() {
-    let (_, rest) = include_str!("../../docs/raft.md").split_once("[dependencies]\n").unwrap();
+    let (_, rest) = include_str!("../../docs/raft-core.md").split_once("[dependencies]\n").unwrap();
     let advised = own_crates(rest.split_once("```").unwrap().0);
     assert_eq!(advised, BTreeSet::from(["sunstar-base", "sunstar-raft"]));
 

@@ -1,0 +1,174 @@
+//! Processes of the counter, with their directories, addresses and consoles.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{ChildStdin, Stdio};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Instant;
+
+use sunstar_testbed::process::log_tail;
+use sunstar_testbed::wait::TIMEOUT;
+use sunstar_testbed::{Process, Signal, Testbed, free_address, wait_until};
+use tempfile::TempDir;
+
+pub(crate) fn testbed() -> Testbed {
+    Testbed::new(env!("CARGO_BIN_EXE_counter"))
+}
+
+/// Nodes 1 to 5, of which those run that were started. Dropping it kills them.
+pub(crate) struct Cluster {
+    running: BTreeMap<u64, Running>,
+    /// What each node was last started with, after its ID and directory.
+    arguments: BTreeMap<u64, Vec<String>>,
+    addresses: BTreeMap<u64, SocketAddr>,
+    /// A node's line of output, or `None` at its end.
+    sender: Sender<(u64, Option<String>)>,
+    receiver: Receiver<(u64, Option<String>)>,
+    /// Lines that came while `kill` waited for the end of another node's output.
+    postponed: VecDeque<(u64, Option<String>)>,
+    /// Last, so that it is removed after the processes are gone.
+    directory: TempDir,
+}
+
+struct Running {
+    process: Process,
+    input: Option<ChildStdin>,
+}
+
+impl Cluster {
+    pub(crate) fn new() -> Self {
+        let (sender, receiver) = mpsc::channel();
+        Self {
+            running: BTreeMap::new(),
+            arguments: BTreeMap::new(),
+            addresses: (1..=5).map(|node| (node, free_address())).collect(),
+            sender,
+            receiver,
+            postponed: VecDeque::new(),
+            directory: testbed().new_directory(),
+        }
+    }
+
+    pub(crate) fn address(&self, node: u64) -> String {
+        self.addresses[&node].to_string()
+    }
+
+    /// These nodes as a list of members.
+    pub(crate) fn members(&self, nodes: &[u64]) -> String {
+        let member = |&node| format!("{node}={}", self.address(node));
+        nodes.iter().map(member).collect::<Vec<_>>().join(",")
+    }
+
+    /// Starts a node with these arguments after its ID and directory.
+    pub(crate) fn start(&mut self, node: u64, arguments: &[&str]) {
+        self.arguments.insert(node, arguments.iter().map(|&it| it.to_owned()).collect());
+        self.restart(node);
+    }
+
+    /// Starts a node with the arguments that it had last.
+    pub(crate) fn restart(&mut self, node: u64) {
+        let log = File::options().create(true).append(true).open(self.log(node));
+        let mut command = testbed().command();
+        command.arg(node.to_string()).arg(self.data(node)).args(&self.arguments[&node]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.expect("a new file"));
+        let mut process = Process::spawn(&mut command).expect("Cargo has built it");
+        let (input, output) = (process.take_stdin(), process.take_stdout().expect("piped"));
+        let sender = self.sender.clone();
+        std::thread::spawn(move || {
+            let lines = BufReader::new(output).lines().map_while(Result::ok);
+            // The cluster may be gone.
+            lines.map(Some).chain([None]).for_each(|line| _ = sender.send((node, line)));
+        });
+        assert!(self.running.insert(node, Running { process, input }).is_none(), "{node} runs");
+    }
+
+    /// Sends SIGKILL to these nodes at once. Returns the lines that they had printed and nobody has taken.
+    pub(crate) fn kill(&mut self, nodes: &[u64]) -> Vec<(u64, String)> {
+        for node in nodes {
+            self.running[node].process.signal(Signal::KILL);
+        }
+        for node in nodes {
+            let status = self.running.remove(node).expect("it runs").process.kill();
+            assert_eq!(status.code(), None, "node {node} had ended by itself");
+        }
+        // The kernel closes the sockets of an io_uring some time after its process has ended.
+        let is_closed = |node| TcpStream::connect(self.addresses[node]).is_err();
+        wait_until("their ports are free", || nodes.iter().all(is_closed));
+        let (mut last_lines, mut others, mut open) = (Vec::new(), VecDeque::new(), nodes.len());
+        while open > 0 {
+            match self.receive(Instant::now() + TIMEOUT).expect("the output of a dead process ends")
+            {
+                (node, line) if !nodes.contains(&node) => others.push_back((node, line)),
+                (node, Some(line)) => last_lines.push((node, line)),
+                (_, None) => open -= 1,
+            }
+        }
+        others.append(&mut self.postponed);
+        self.postponed = others;
+        last_lines
+    }
+
+    pub(crate) fn pause(&self, node: u64) {
+        self.running[&node].process.pause();
+    }
+
+    pub(crate) fn resume(&self, node: u64) {
+        self.running[&node].process.signal(Signal::CONT);
+    }
+
+    pub(crate) fn wipe(&self, node: u64) {
+        assert!(!self.running.contains_key(&node), "{node} runs");
+        std::fs::remove_dir_all(self.data(node)).expect("the node has made it");
+    }
+
+    pub(crate) fn close_input(&mut self, node: u64) {
+        self.running.get_mut(&node).expect("it runs").input = None;
+    }
+
+    /// Types a line, without waiting for the answer.
+    pub(crate) fn send(&mut self, node: u64, line: &str) {
+        let input = self.running.get_mut(&node).and_then(|it| it.input.as_mut());
+        let written = input.expect("its input is open").write_all(format!("{line}\n").as_bytes());
+        written.unwrap_or_else(|error| panic!("node {node} has ended: {error}"));
+    }
+
+    /// The next line that any node prints before `deadline`.
+    pub(crate) fn next_line(&mut self, deadline: Instant) -> Option<(u64, String)> {
+        let (node, line) = self.receive(deadline)?;
+        Some((node, line.unwrap_or_else(|| panic!("node {node} has ended"))))
+    }
+
+    /// Types a line and returns the answer. No other line may be unanswered.
+    pub(crate) fn ask(&mut self, node: u64, line: &str) -> String {
+        self.send(node, line);
+        let (from, answer) = self.next_line(Instant::now() + TIMEOUT).expect("an answer in time");
+        assert_eq!(from, node, "{answer}");
+        answer
+    }
+
+    fn receive(&mut self, deadline: Instant) -> Option<(u64, Option<String>)> {
+        let left = deadline.checked_duration_since(Instant::now())?;
+        self.postponed.pop_front().or_else(|| self.receiver.recv_timeout(left).ok())
+    }
+
+    pub(crate) fn data(&self, node: u64) -> PathBuf {
+        self.directory.path().join(format!("n{node}"))
+    }
+
+    fn log(&self, node: u64) -> PathBuf {
+        self.data(node).with_extension("log")
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for &node in self.arguments.keys() {
+                eprintln!("standard error of node {node}:\n{}", log_tail(&self.log(node)));
+            }
+        }
+    }
+}

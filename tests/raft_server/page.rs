@@ -1,0 +1,115 @@
+//! The Rust blocks of `docs/raft.md`, which `build.rs` has joined, and the tests that call them.
+
+include!(concat!(env!("OUT_DIR"), "/raft.md.rs"));
+
+mod calls {
+    use sunstar_raft_server::io::TcpTransport;
+    use sunstar_testbed::wait::TIMEOUT;
+    use sunstar_testbed::{free_address, wait_until};
+
+    use super::*;
+    use crate::cluster::testbed;
+
+    #[test]
+    fn a_group_is_founded_restarted_used_joined_and_changed() {
+        let directory = testbed().new_directory();
+        let data = |node: NodeId| directory.path().join(node.to_string());
+        let members = new_members(3);
+        let list = members.to_string();
+        let first: Vec<_> =
+            members.all().map(|(n, _)| start(n, &list, &data(n)).unwrap()).collect();
+        for store in &first {
+            store.ready().wait().unwrap();
+        }
+        stop(&first);
+
+        let restart = |(node, _)| {
+            let host = HostHandle::spawn(with_lease(patient(node, &members)), data(node)).unwrap();
+            host.start(GroupConfig::new(GROUP, members.clone()), Store::default).wait().unwrap()
+        };
+        let mut stores: Vec<_> = members.all().map(restart).collect();
+        assert_eq!(greet(&stores[0]).unwrap().unwrap(), "hello");
+        assert_eq!(append(&stores[1], "greeting=, world").unwrap(), 12);
+        assert_eq!(append(&stores[1], "greeting").unwrap_err().to_string(), "write KEY=TEXT");
+        let tokio = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let appends = tokio.spawn(append_all(stores[2].clone(), vec!["dots=.".to_owned(); 100]));
+        tokio.block_on(appends).unwrap().unwrap();
+        for store in &stores {
+            store.snapshot().wait().unwrap();
+        }
+
+        let (new, address) = (NodeId(4), free_address().to_string());
+        let changed = members.clone().without(NodeId(1)).with_voter(new, &address);
+        let host = HostHandle::spawn(patient(new, &changed), data(new)).unwrap();
+        stores.push(join(&host, members.voters[&NodeId(2)].as_str()).unwrap());
+        // On a busy machine the new host can seem dead for a moment, and the transfer is refused.
+        wait_until("node 4 takes over", || replace(&stores[2], NodeId(1), new, &address).is_ok());
+        assert_eq!(stores[2].status().wait().unwrap().members, changed);
+        let values = [("dots", ".".repeat(100)), ("greeting", "hello, world".to_owned())];
+        let values = BTreeMap::from(values.map(|(key, value)| (key.to_owned(), value)));
+        assert_eq!(stores[3].read(|store| store.values.clone()).wait().unwrap(), values);
+        stop(&stores);
+    }
+
+    #[test]
+    fn an_enqueued_command_is_seen_through_every_lane() {
+        let (directory, members) = (testbed().new_directory(), new_members(3));
+        let start = |(node, _): (NodeId, _)| {
+            let data = directory.path().join(node.to_string());
+            let host = HostHandle::spawn(patient(node, &members), data).unwrap();
+            start_with_lanes(&host, members.clone()).unwrap()
+        };
+        let stores: Vec<_> = members.all().map(start).collect();
+        let visits: Vec<_> = stores.iter().map(|store| note_visit(store).unwrap()).collect();
+        assert_eq!(visits, [Some(1), Some(2), Some(3)]);
+        assert_eq!(stores[0].status().wait().unwrap().lanes.len(), 3);
+        stop(&stores);
+    }
+
+    #[test]
+    fn one_directory_serves_a_pinned_thread_an_own_executor_and_own_parts() {
+        let (directory, members) = (testbed().new_directory(), new_members(1));
+        let (config, cpu) = (patient(NodeId(1), &members), allowed_cpu());
+        let stores = start_core(config.clone(), cpu, directory.path(), &members, 1..4).unwrap();
+        for (store, command) in stores.iter().zip(["a=x", "a=yy", "b=zzz"]) {
+            assert_eq!(append(store, command).unwrap(), command.len() - 2);
+        }
+        stop(&stores[..1]);
+
+        let data = directory.path().join(format!("core{cpu}"));
+        assert_eq!(count_keys(config.clone(), members.clone(), &data).unwrap(), 1);
+
+        glommio::LocalExecutor::default().run(async {
+            let transport = TcpTransport::bind(config.address.as_str(), &config.address).await;
+            let host = open(config, &data, transport.unwrap()).await.unwrap();
+            let group = GroupConfig::new(GroupId(3), members);
+            let store = host.start(group, Store::default).await.unwrap();
+            assert_eq!(store.submit("b=z").await.unwrap(), Ok(4));
+            host.stop().await.unwrap();
+        });
+    }
+
+    fn new_members(count: u64) -> Members {
+        Members::new((1..=count).map(|node| (NodeId(node), free_address())))
+    }
+
+    /// Settings with which no call times out on a busy machine.
+    fn patient(node: NodeId, members: &Members) -> HostConfig {
+        let mut config = HostConfig::new(node, members.address(node).expect("a member"));
+        config.request_timeout = TIMEOUT;
+        config
+    }
+
+    fn stop(stores: &[Handle<Store>]) {
+        for store in stores {
+            store.host().stop().wait().expect("its storage has not failed");
+        }
+    }
+
+    fn allowed_cpu() -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
+        let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+        let first = list.and_then(|list| list.trim().split([',', '-']).next()?.parse().ok());
+        first.expect("as proc(5) says")
+    }
+}
