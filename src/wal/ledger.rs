@@ -167,7 +167,8 @@ impl Ledger {
                 {
                     return Err(Gap { group, index, last });
                 }
-                let replaces = book.last_index.replace(index).is_some_and(|last| index <= last);
+                // After a restart that found only copies, the last entry is unknown.
+                let replaces = book.last_index.replace(index).is_none_or(|last| index <= last);
                 let is_needed = index > book.trimmed;
                 self.note_entry(group, batch, index, replaces);
                 if is_needed {

@@ -285,6 +285,26 @@ fn a_lagging_group_is_written_forward_and_found_again() {
 }
 
 #[test]
+fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
+    let mut bench = Bench::new(16);
+    (1..=3).for_each(|index| bench.stage(G2, index, b"kept"));
+    for index in 1..200 {
+        if index == 100 {
+            // The originals are written over by now, so nothing says which entry was the last.
+            bench.restart();
+            bench.write(G2, 2, b"other");
+        }
+        bench.write(G1, index, &[1; 3000]);
+        bench.log.trim(G1, Index(index));
+        if bench.log.live_segments() > 2 {
+            rewrite(&mut bench);
+        }
+        assert!(bench.log.live_segments() <= 4, "after {index}");
+    }
+    assert_eq!(indices(&bench.restart()[&G2]), [1, 2]);
+}
+
+#[test]
 fn a_copy_of_what_a_reset_dropped_does_not_count() {
     let mut bench = Bench::new(16);
     bench.write(G1, 1, b"dropped");
