@@ -21,6 +21,8 @@ mod recovery;
 mod segment;
 mod snapshot;
 mod spares;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 use std::fmt;
@@ -42,6 +44,9 @@ use crate::parts::{Record, Storage, StorageError, StoredLog};
 ///
 /// All groups share one log, so a [`write`](Storage::write) is usually one durable operation, with direct I/O. The log
 /// takes 64 MiB at least, in files of 32 MiB. Entries stay in memory until they are trimmed.
+///
+/// [Close](Storage::close) it before its executor ends. Dropping it loses nothing, but a write that the executor never
+/// finishes keeps the directory locked until the process exits.
 pub struct DiskStorage {
     /// Holds the lock. The journal and the threads share it only while they work.
     directory: Arc<Directory>,

@@ -1,0 +1,101 @@
+//! Damage to the log or the marker is reported by the file's name, and changes nothing.
+
+use super::*;
+
+/// A closed directory whose log needs segments 0, 1 and 2.
+async fn sound() -> Image {
+    let directory = temporary();
+    let storage = open(directory.path()).await;
+    write(&storage, GROUP, [RESET]).await;
+    for index in 1..=15 {
+        write(&storage, GROUP, [entry(1, index, 7_000)]).await;
+    }
+    close(storage).await;
+    let mut image = image(directory.path());
+    assert!(batches(&image["segment-2.log"]).len() > 1);
+    // A refused start must not even remove this.
+    image.insert("snapshot-1-0.snap.tmp".to_owned(), vec![1]);
+    image
+}
+
+async fn assert_refused(sound: &Image, file: &str, harm: impl FnOnce(&mut Image)) {
+    let mut harmed = sound.clone();
+    harm(&mut harmed);
+    let directory = restore(&harmed);
+    assert_damaged(try_open(directory.path()).await, file);
+    assert!(image(directory.path()) == harmed, "damage to {file} has changed the directory");
+}
+
+async fn assert_change_refused(sound: &Image, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
+    assert_refused(sound, file, |image| change(image.get_mut(file).expect("a file"))).await;
+}
+
+const SEGMENTS: [&str; 3] = ["segment-0.log", "segment-1.log", "segment-2.log"];
+
+#[test]
+fn a_flipped_byte_in_any_header_or_batch() {
+    run(async {
+        let sound = sound().await;
+        for file in SEGMENTS {
+            let bytes = &sound[file];
+            let in_batches = batches(bytes).into_iter().flat_map(|at| [at, at + 20, at + 5_000]);
+            for at in [0, 8, 30].into_iter().chain(in_batches) {
+                // Zeros at that distance are the padding of a short batch.
+                if at % 4096 < 64 || bytes.get(at).is_some_and(|&byte| byte != 0) {
+                    assert_change_refused(&sound, file, |bytes| bytes[at] ^= 4).await;
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_segment_that_is_missing_truncated_or_blank() {
+    run(async {
+        let sound = sound().await;
+        for file in SEGMENTS {
+            assert_refused(&sound, file, |image| _ = image.remove(file)).await;
+            for length in [0, 100, 60 << 10, 68 << 10] {
+                assert_change_refused(&sound, file, |bytes| bytes.resize(length, 0)).await;
+            }
+            assert_change_refused(&sound, file, |bytes| bytes[..512].fill(0)).await;
+        }
+        assert_change_refused(&sound, "segment-2.log", |bytes| bytes.fill(0)).await;
+        let lose_all = |image: &mut Image| image.retain(|name, _| !name.starts_with("segment"));
+        assert_refused(&sound, "segment-0.log", lose_all).await;
+    });
+}
+
+#[test]
+fn the_newest_segment_missing_after_a_crash() {
+    let directory = temporary();
+    run(async {
+        let storage = open(directory.path()).await;
+        write(&storage, GROUP, [RESET]).await;
+        write(&storage, GROUP, (1..=5).map(|index| entry(1, index, 15_000))).await;
+        drop(storage);
+        fs::remove_file(directory.path().join("segment-1.log")).unwrap();
+        assert_damaged(try_open(directory.path()).await, "segment-1.log");
+    });
+}
+
+#[test]
+fn a_segment_of_another_directory() {
+    run(async {
+        let (sound, mut other) = (sound().await, sound().await);
+        let stranger = other.remove("segment-1.log").unwrap();
+        assert_change_refused(&sound, "segment-1.log", |bytes| *bytes = stranger).await;
+    });
+}
+
+#[test]
+fn a_marker_that_is_missing_truncated_or_changed() {
+    run(async {
+        let (sound, file) = (sound().await, "raft-host");
+        assert_refused(&sound, file, |image| _ = image.remove(file)).await;
+        for at in (0..sound[file].len()).step_by(3) {
+            assert_change_refused(&sound, file, |bytes| bytes[at] ^= 1).await;
+            assert_change_refused(&sound, file, |bytes| bytes.truncate(at)).await;
+        }
+    });
+}

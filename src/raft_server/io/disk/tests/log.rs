@@ -1,0 +1,243 @@
+//! Large writes, torn writes, and the log's use of the disk.
+
+use futures_lite::future::poll_once;
+use glommio::timer::sleep;
+use sunstar_raft::{Doubt, HardState};
+
+use super::*;
+
+const POLL: Duration = Duration::from_millis(1);
+
+#[test]
+fn the_largest_entries_are_written_at_once_beyond_a_segment() {
+    let directory = temporary();
+    let entries = (1..=4).map(|index| entry(1, index, crate::COMMAND_BYTES_MAX + 4096));
+    let records: Vec<_> = [RESET].into_iter().chain(entries).collect();
+    run(async {
+        let storage = DiskStorage::open(directory.path(), NODE).await.unwrap();
+        write(&storage, GROUP, records.clone()).await;
+        close(storage).await;
+        // The marker has the length of the segments.
+        let storage = open(directory.path()).await;
+        assert!(read(&storage, GROUP).await == replay(records));
+        close(storage).await;
+    });
+}
+
+#[test]
+fn what_fits_no_segment_is_an_error() {
+    let many = (0..600).map(|log| (GroupId(log), RESET)).collect();
+    for records in [vec![(GROUP, RESET), (GROUP, entry(1, 1, 60_000))], many] {
+        let directory = temporary();
+        run(async {
+            let storage = open(directory.path()).await;
+            let error = storage.write(records).await.unwrap_err();
+            assert!(error.to_string().contains("too large, or there are too many"), "{error}");
+            storage.close().await.unwrap_err();
+        });
+    }
+}
+
+#[test]
+fn a_torn_write_leaves_a_prefix_of_its_records() {
+    let vote = Record::HardState(HardState { term: Term(4), vote: Some(NodeId(2)) });
+    let mut records = vec![RESET, vote, Record::Doubt(Some(Doubt::Votes))];
+    let durable = records.len();
+    // No two of the large entries share a batch.
+    records.extend([entry(1, 1, 16_250), Record::Remove, RESET, entry(2, 1, 9_000)]);
+    records.push(entry(2, 2, 9_000));
+    let directory = temporary();
+    run(async {
+        let mut images = Vec::new();
+        for part in [&records[..durable], &records[durable..]] {
+            let options = Options { segment_bytes: 68 << 10, ..SMALL };
+            let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
+            write(&storage, GROUP, part.to_vec()).await;
+            close(storage).await;
+            images.push(image(directory.path()));
+        }
+        let (mut kept, mut states) = (durable, 0);
+        let written = &images[1]["segment-0.log"];
+        for cut in (16 << 10..written.len()).step_by(1536) {
+            let mut torn = images[0].clone();
+            torn.get_mut("segment-0.log").unwrap()[..cut].copy_from_slice(&written[..cut]);
+            let torn = restore(&torn);
+            let storage = open(torn.path()).await;
+            let found = read(&storage, GROUP).await;
+            let count = (kept..=records.len()).find(|&it| replay(records[..it].to_vec()) == found);
+            let count = count.unwrap_or_else(|| panic!("cut at {cut}: {found:?} is no prefix"));
+            (states, kept) = (states + usize::from(count > kept), count);
+            write(&storage, GroupId(1), [RESET]).await;
+            close(storage).await;
+            let storage = open(torn.path()).await;
+            assert_eq!(read(&storage, GROUP).await, found, "cut at {cut}");
+            close(storage).await;
+        }
+        assert_eq!(kept, records.len());
+        assert!(states >= 3, "{states} batches");
+    });
+}
+
+#[test]
+fn a_dropped_write_is_finished_before_the_storage_closes() {
+    let directory = temporary();
+    run(async {
+        let storage = open(directory.path()).await;
+        let records = vec![(GROUP, RESET), (GROUP, entry(1, 1, 9))];
+        assert!(poll_once(storage.write(records)).await.is_none());
+        close(storage).await;
+        let storage = open(directory.path()).await;
+        assert_eq!(read(&storage, GROUP).await, replay([RESET, entry(1, 1, 9)]));
+        close(storage).await;
+    });
+}
+
+#[test]
+fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
+    let (directory, busy) = (temporary(), GroupId(5_000));
+    let options = Options { segment_bytes: 256 << 10, ..SMALL };
+    run(async {
+        let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
+        write(&storage, busy, [RESET]).await;
+        for index in 1..=1_000 {
+            let quiet = GroupId(u32::try_from(index).unwrap());
+            let mut records = vec![(quiet, RESET), (quiet, entry(1, 1, 50))];
+            records.push((busy, entry(1, index, 12_000)));
+            records.push((busy, Record::Trim(Index(index - 1))));
+            storage.write(records).await.unwrap();
+            assert!(count_segments(directory.path()) <= 16, "after {index} writes");
+        }
+        close(storage).await;
+        let storage = open(directory.path()).await;
+        for quiet in 1..=1_000 {
+            assert_eq!(read(&storage, GroupId(quiet)).await, replay([RESET, entry(1, 1, 50)]));
+        }
+        close(storage).await;
+    });
+}
+
+#[test]
+fn removed_logs_take_no_room_for_ever() {
+    let directory = temporary();
+    run(async {
+        // A segment's preamble has room for fewer than 800 logs.
+        for life in 0..2 {
+            let storage = open(directory.path()).await;
+            for round in life * 15..(life + 1) * 15 {
+                let logs = (round * 100..(round + 1) * 100).map(GroupId);
+                storage.write(logs.clone().map(|log| (log, RESET)).collect()).await.unwrap();
+                storage.write(logs.map(|log| (log, Record::Remove)).collect()).await.unwrap();
+                assert_eq!(read(&storage, GroupId(round * 50)).await, None);
+            }
+            close(storage).await;
+        }
+    });
+}
+
+/// Fills about 30 segments with entries 1 to 100.
+async fn grow(storage: &DiskStorage, path: &Path) {
+    write(storage, GROUP, [RESET]).await;
+    write(storage, GROUP, (1..=100).map(|index| entry(1, index, 15_000))).await;
+    assert!(count_segments(path) > 25);
+}
+
+#[test]
+fn an_idle_log_gives_its_spares_back() {
+    let directory = temporary();
+    run(async {
+        let storage = open(directory.path()).await;
+        grow(&storage, directory.path()).await;
+        close(storage).await;
+        // No closing batch is due when the trim comes.
+        let storage = open(directory.path()).await;
+        write(&storage, GROUP, [Record::Trim(Index(100))]).await;
+        close(storage).await;
+        assert!(count_segments(directory.path()) <= 6, "{:?}", names(directory.path()));
+        close(open(directory.path()).await).await;
+    });
+}
+
+#[test]
+fn a_busy_log_gives_back_the_spares_that_it_does_not_need() {
+    let directory = temporary();
+    run(async {
+        let storage = open(directory.path()).await;
+        grow(&storage, directory.path()).await;
+        for index in 101..500 {
+            write(&storage, GROUP, [entry(1, index, 15_000), Record::Trim(Index(index))]).await;
+        }
+        drop(storage);
+        // The lock is free once the files are removed.
+        let storage = open(directory.path()).await;
+        assert!(count_segments(directory.path()) <= 8, "{:?}", names(directory.path()));
+        close(storage).await;
+    });
+}
+
+#[test]
+fn an_idle_log_writes_its_closing_batch() {
+    let directory = temporary();
+    let path = directory.path().join("segment-0.log");
+    run(async {
+        // The test reads the file meanwhile, through the page cache.
+        let options = Options { idle_delay: POLL, is_direct: false, ..SMALL };
+        let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
+        write(&storage, GROUP, [RESET, entry(1, 1, 3_000)]).await;
+        while batches(&fs::read(&path).unwrap()).len() < 3 {
+            sleep(POLL).await;
+        }
+        // The journal answers only after the closing batch is complete.
+        read(&storage, GROUP).await;
+        drop(storage);
+        let mut bytes = fs::read(&path).unwrap();
+        let last = batches(&bytes)[1];
+        bytes[last + 1024..][..512].fill(0);
+        fs::write(&path, bytes).unwrap();
+        assert_damaged(try_open(directory.path()).await, "segment-0.log");
+    });
+}
+
+#[test]
+fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
+    let directory = temporary();
+    let obstacle = directory.path().join("segment-1.log.tmp");
+    run(async {
+        let storage = open(directory.path()).await;
+        fs::create_dir(&obstacle).unwrap();
+        let mut records = vec![RESET];
+        write(&storage, GROUP, [RESET]).await;
+        let error = loop {
+            let next = entry(1, records.len() as u64, 5_000);
+            match storage.write(vec![(GROUP, next.clone())]).await {
+                Ok(()) => records.push(next),
+                Err(error) => break error,
+            }
+        };
+        assert!(matches!(&error, StorageError::Io { action, .. } if action.contains("segment-1")));
+        storage.write(vec![(GROUP, Record::Remove)]).await.unwrap_err();
+        storage.close().await.unwrap_err();
+        fs::remove_dir(&obstacle).unwrap();
+        let storage = open(directory.path()).await;
+        assert_eq!(read(&storage, GROUP).await, replay(records));
+        close(storage).await;
+    });
+}
+
+#[test]
+fn the_segment_is_open_for_durable_writes() {
+    let directory = temporary();
+    for is_direct in [true, false] {
+        run(async {
+            let options = Options { is_direct, ..SMALL };
+            let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
+            write(&storage, GROUP, [RESET]).await;
+            let segment = directory.path().join("segment-0.log");
+            let [descriptor] = &descriptors(&segment)[..] else { panic!("one is open") };
+            let info = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap();
+            let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
+            let flags = i32::from_str_radix(flags.trim(), 8).unwrap();
+            assert_eq!(flags & libc::O_SYNC, libc::O_DSYNC, "{flags:o}");
+            close(storage).await;
+        });
+    }
+}

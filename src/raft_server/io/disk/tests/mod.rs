@@ -1,0 +1,158 @@
+//! Tests of the storage on real files, mostly with small segments.
+
+mod damage;
+mod directory;
+mod log;
+mod model;
+mod snapshots;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
+use sunstar_raft::{Entry, EntryKind};
+use tempfile::TempDir;
+
+use super::{DiskStorage, Options};
+use crate::parts::{Record, SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
+
+const NODE: NodeId = NodeId(3);
+const GROUP: GroupId = GroupId(7);
+const RESET: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
+const NEVER: Duration = Duration::from_hours(1);
+/// No closing batch before `close`, and no haste with the lock of a dropped storage.
+const SMALL: Options =
+    Options { segment_bytes: 64 << 10, idle_delay: NEVER, lock_timeout: NEVER, is_direct: true };
+
+/// The files of a directory, by name.
+type Image = BTreeMap<String, Vec<u8>>;
+
+fn run<T>(future: impl Future<Output = T>) -> T {
+    // If a time slice ends before its first task has run, the executor parks for ever.
+    let builder = glommio::LocalExecutorBuilder::default().io_memory(0).preempt_timer(NEVER);
+    builder.make().expect("an executor").run(future)
+}
+
+fn temporary() -> TempDir {
+    tempfile::tempdir().expect("a directory")
+}
+
+async fn try_open(path: &Path) -> Result<DiskStorage, StorageError> {
+    DiskStorage::open_with(path, NODE, SMALL).await
+}
+
+async fn open(path: &Path) -> DiskStorage {
+    try_open(path).await.expect("the storage opens")
+}
+
+async fn close(storage: DiskStorage) {
+    storage.close().await.expect("the storage closes");
+}
+
+async fn write(storage: &DiskStorage, log: GroupId, records: impl IntoIterator<Item = Record>) {
+    let records = records.into_iter().map(|record| (log, record)).collect();
+    storage.write(records).await.expect("the write succeeds");
+}
+
+async fn read(storage: &DiskStorage, log: GroupId) -> Option<StoredLog> {
+    storage.read_log(log).await.expect("the log is read")
+}
+
+/// An entry whose payload follows from its place, and has no zeros.
+fn entry(term: u64, index: u64, bytes: usize) -> Record {
+    let mut random = fastrand::Rng::with_seed(term << 32 | index);
+    let payload: Vec<u8> = (0..bytes).map(|_| random.u8(1..)).collect();
+    Record::Entry(Entry {
+        term: Term(term),
+        index: Index(index),
+        timestamp: WallTime(random.u64(..)),
+        kind: [EntryKind::Command, EntryKind::Noop, EntryKind::Configuration][random.usize(..3)],
+        payload: Bytes::copy_of(&payload),
+    })
+}
+
+fn replay(records: impl IntoIterator<Item = Record>) -> Option<StoredLog> {
+    let mut log = None;
+    records.into_iter().for_each(|record| StoredLog::apply(&mut log, record));
+    log
+}
+
+async fn save(storage: &DiskStorage, group: GroupId, chunks: &[Vec<u8>]) {
+    let mut writer = storage.create_snapshot(group).await.expect("a writer");
+    for chunk in chunks {
+        writer.write(chunk).await.expect("the chunk is written");
+    }
+    writer.commit().await.expect("the snapshot is committed");
+}
+
+/// The chunks up to the end or the first error.
+async fn drain(mut reader: impl SnapshotReader) -> (Vec<Vec<u8>>, Result<(), StorageError>) {
+    let mut chunks = Vec::new();
+    loop {
+        match reader.read().await {
+            Ok(Some(chunk)) => chunks.push(chunk),
+            end => {
+                let again = reader.read().await;
+                assert_eq!(format!("{again:?}"), format!("{end:?}"), "the end is final");
+                return (chunks, end.map(drop));
+            }
+        }
+    }
+}
+
+async fn load(storage: &DiskStorage, group: GroupId) -> Option<Vec<Vec<u8>>> {
+    let (chunks, end) = drain(storage.open_snapshot(group).await.expect("it opens")?).await;
+    end.expect("the snapshot is whole");
+    Some(chunks)
+}
+
+fn names(path: &Path) -> Vec<String> {
+    let entries = fs::read_dir(path).expect("a directory");
+    entries.map(|it| it.expect("an entry").file_name().to_string_lossy().into_owned()).collect()
+}
+
+fn count_segments(path: &Path) -> usize {
+    names(path).iter().filter(|name| name.starts_with("segment-")).count()
+}
+
+/// Of a directory whose storage is closed.
+fn image(path: &Path) -> Image {
+    let file = |name: String| (name.clone(), fs::read(path.join(name)).expect("a file"));
+    names(path).into_iter().map(file).collect()
+}
+
+fn restore(image: &Image) -> TempDir {
+    let directory = temporary();
+    for (name, bytes) in image {
+        fs::write(directory.path().join(name), bytes).expect("a file");
+    }
+    directory
+}
+
+/// The offsets of a segment's batches.
+fn batches(segment: &[u8]) -> Vec<usize> {
+    let blocks = (0..segment.len()).step_by(sunstar_wal::BLOCK);
+    blocks.filter(|&offset| segment[offset..].starts_with(b"SBAT")).collect()
+}
+
+#[track_caller]
+fn assert_damaged<T>(result: Result<T, StorageError>, file: &str) {
+    match result {
+        Err(StorageError::Damaged { what, .. }) if what.ends_with(file) => {}
+        other => panic!("{file} should be damaged: {:?}", other.map(drop)),
+    }
+}
+
+/// This process's descriptors of `path` and of the files in it.
+fn descriptors(path: &Path) -> Vec<String> {
+    let (table, mut found) = (Path::new("/proc/self/fd"), Vec::new());
+    let path = path.canonicalize().expect("it exists");
+    for name in names(table) {
+        if fs::read_link(table.join(&name)).is_ok_and(|target| target.starts_with(&path)) {
+            found.push(name);
+        }
+    }
+    found
+}

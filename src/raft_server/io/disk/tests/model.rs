@@ -1,0 +1,141 @@
+//! Random writes against `StoredLog::apply`, with restarts, recycled segments and copies.
+
+use fastrand::Rng;
+use sunstar_raft::{Doubt, HardState};
+
+use super::*;
+
+const LOGS: u32 = 6;
+const WRITES: usize = 700;
+
+#[derive(Default)]
+struct Model {
+    stored: Option<StoredLog>,
+    term: u64,
+    /// The index of the snapshot, and of the last entry.
+    covered: u64,
+    last: u64,
+    /// Whether the trim has been repeated since the last start.
+    is_started: bool,
+}
+
+impl Model {
+    /// The records of one step that a host could take.
+    fn step(&mut self, random: &mut Rng) -> Vec<Record> {
+        let doubts = [None, Some(Doubt::Entries), Some(Doubt::Votes), Some(Doubt::Blank)];
+        let doubt = Record::Doubt(doubts[random.usize(..doubts.len())]);
+        if self.stored.is_none() {
+            *self = Self { is_started: true, ..Self::default() };
+            let start = [RESET, Record::HardState(HardState::default()), doubt];
+            return match random.usize(..=start.len()) {
+                0 => vec![Record::Remove],
+                count => start[..count].to_vec(),
+            };
+        }
+        if !std::mem::replace(&mut self.is_started, true) {
+            return vec![Record::Trim(Index(self.covered))];
+        }
+        match random.u32(..100) {
+            0 => vec![Record::Remove],
+            1 => {
+                self.covered += random.u64(..20);
+                self.last = self.covered;
+                vec![Record::Reset { index: Index(self.covered), term: Term(self.term) }]
+            }
+            2..6 => vec![doubt],
+            6..12 => {
+                self.term += 1;
+                let vote = random.bool().then(|| NodeId(random.u64(1..9)));
+                vec![Record::HardState(HardState { term: Term(self.term), vote })]
+            }
+            12..24 => {
+                self.covered = random.u64(self.covered..=self.last);
+                vec![Record::Trim(Index(self.covered))]
+            }
+            24..36 => {
+                (self.term, self.last) = (self.term + 1, random.u64(self.covered..=self.last));
+                self.append(random)
+            }
+            _ => self.append(random),
+        }
+    }
+
+    fn append(&mut self, random: &mut Rng) -> Vec<Record> {
+        let bytes_max = if random.u32(..150) == 0 { 30_000 } else { 300 };
+        let first = self.last + 1;
+        self.last += random.u64(1..5);
+        (first..=self.last).map(|it| entry(self.term, it, random.usize(..bytes_max))).collect()
+    }
+
+    async fn check(&self, storage: &DiskStorage, log: GroupId) {
+        let mut found = read(storage, log).await;
+        if let Some(StoredLog { entries, .. }) = &found {
+            assert!(entries.is_sorted_by(|a, b| a.index.next() == b.index), "{log} has a gap");
+            StoredLog::apply(&mut found, Record::Trim(Index(self.covered)));
+        }
+        assert_eq!(found, self.stored, "{log}");
+    }
+}
+
+async fn exercise(path: &Path, seed: u64, options: Options) {
+    println!("seed {seed}");
+    let mut random = Rng::with_seed(seed);
+    let mut models: BTreeMap<_, _> = (0..LOGS).map(|it| (GroupId(it), Model::default())).collect();
+    let mut storage = DiskStorage::open_with(path, NODE, options).await.expect("it opens");
+    for _ in 0..WRITES {
+        let mut records = Vec::new();
+        for _ in 0..if random.u32(..100) == 0 { 200 } else { random.u32(1..4) } {
+            // Each log is written half as often as the one before it.
+            let log = GroupId(random.u32(..).trailing_zeros().min(LOGS - 1));
+            let model = models.get_mut(&log).expect("a model");
+            for record in model.step(&mut random) {
+                StoredLog::apply(&mut model.stored, record.clone());
+                records.push((log, record));
+            }
+        }
+        storage.write(records).await.expect("the write succeeds");
+        if random.u32(..40) > 0 {
+            continue;
+        }
+        for (&log, model) in &models {
+            model.check(&storage, log).await;
+        }
+        if random.bool() {
+            close(storage).await;
+        } else {
+            drop(storage);
+        }
+        storage = DiskStorage::open_with(path, NODE, options).await.expect("it opens again");
+        for (&log, model) in &mut models {
+            model.is_started = false;
+            model.check(&storage, log).await;
+        }
+    }
+    // Once the logs have stopped growing, no segment may stay in use for what they no longer need.
+    for _ in 0..400 {
+        write(&storage, GroupId(LOGS), [RESET]).await;
+    }
+    close(storage).await;
+    let entries = models.values().flat_map(|it| &it.stored).flat_map(|it| &it.entries);
+    let needed: usize = entries.map(Entry::cost).sum();
+    let segments = count_segments(path);
+    assert!(segments <= 12 + 3 * needed / (64 << 10), "{segments} segments for {needed} bytes");
+}
+
+#[test]
+fn the_logs_are_what_their_records_say() {
+    run(exercise(temporary().path(), 1, SMALL));
+}
+
+#[test]
+fn the_page_cache_serves_where_there_is_no_direct_io() {
+    run(exercise(temporary().path(), 2, Options { is_direct: false, ..SMALL }));
+}
+
+/// Syncs cost nothing there, so this test has most of the seeds.
+#[test]
+fn tmpfs_serves_too() {
+    for seed in 22..26 {
+        run(exercise(tempfile::tempdir_in("/dev/shm").unwrap().path(), seed, SMALL));
+    }
+}

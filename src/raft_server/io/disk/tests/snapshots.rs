@@ -1,0 +1,120 @@
+//! Snapshots: replaced atomically, verified as they are read, and given up without a trace.
+
+use futures_lite::future::poll_once;
+
+use super::*;
+use crate::parts::CHUNK_BYTES_MAX;
+
+const FILE: &str = "snapshot-7.snap";
+
+fn large() -> Vec<Vec<u8>> {
+    let lengths = [1, CHUNK_BYTES_MAX, CHUNK_BYTES_MAX - 1, 9, CHUNK_BYTES_MAX];
+    lengths.into_iter().zip(1..).map(|(length, byte)| vec![byte; length]).collect()
+}
+
+#[test]
+fn a_snapshot_is_replaced_and_removed_while_its_reader_goes_on() {
+    let (directory, second) = (temporary(), vec![b"second".to_vec()]);
+    run(async {
+        let storage = open(directory.path()).await;
+        assert_eq!(load(&storage, GROUP).await, None);
+        storage.remove_snapshot(GROUP).await.unwrap();
+        save(&storage, GROUP, &large()).await;
+        let reader = storage.open_snapshot(GROUP).await.unwrap().unwrap();
+        save(&storage, GROUP, &second).await;
+        let (chunks, end) = drain(reader).await;
+        assert!(chunks == large() && end.is_ok(), "{end:?}");
+        close(storage).await;
+        let storage = open(directory.path()).await;
+        assert_eq!(load(&storage, GROUP).await, Some(second));
+        storage.remove_snapshot(GROUP).await.unwrap();
+        assert_eq!(load(&storage, GROUP).await, None);
+        close(storage).await;
+    });
+}
+
+#[test]
+fn what_is_dropped_leaves_the_old_snapshot_and_no_file_or_descriptor() {
+    let (directory, old) = (temporary(), vec![b"old".to_vec()]);
+    run(async {
+        let storage = open(directory.path()).await;
+        write(&storage, GROUP, [RESET]).await;
+        save(&storage, GROUP, &old).await;
+        drop(poll_once(storage.create_snapshot(GROUP)).await);
+        drop(poll_once(storage.open_snapshot(GROUP)).await);
+        let mut writer = storage.create_snapshot(GROUP).await.unwrap();
+        writer.write(b"new").await.unwrap();
+        if poll_once(writer.write(&vec![1; CHUNK_BYTES_MAX])).await.is_none() {
+            writer.commit().await.expect_err("nobody knows whether the chunk was written");
+        } else {
+            drop(writer);
+        }
+        drop(storage.create_snapshot(GROUP).await.unwrap());
+        let mut reader = storage.open_snapshot(GROUP).await.unwrap().unwrap();
+        let early = poll_once(reader.read()).await.map(|chunk| chunk.unwrap().unwrap());
+        let chunks: Vec<_> = early.into_iter().chain(drain(reader).await.0).collect();
+        assert_eq!(chunks, old);
+        close(storage).await;
+        assert_eq!(descriptors(directory.path()), [""; 0]);
+        let files = image(directory.path()).into_keys().filter(|it| it.starts_with("snapshot"));
+        assert!(files.eq([FILE]));
+    });
+}
+
+#[test]
+fn a_writer_that_outlives_its_storage_cannot_commit() {
+    let directory = temporary();
+    run(async {
+        let storage = open(directory.path()).await;
+        let writer = storage.create_snapshot(GROUP).await.unwrap();
+        close(storage).await;
+        let storage = open(directory.path()).await;
+        writer.commit().await.unwrap_err();
+        assert_eq!(load(&storage, GROUP).await, None);
+        close(storage).await;
+    });
+}
+
+#[test]
+fn no_damaged_byte_is_returned() {
+    let (directory, chunks) = (temporary(), [b"one".to_vec(), b"eight by".to_vec()]);
+    let path = directory.path().join(FILE);
+    run(async {
+        let storage = open(directory.path()).await;
+        save(&storage, GroupId(8), &chunks).await;
+        save(&storage, GROUP, &chunks).await;
+        let sound = fs::read(&path).unwrap();
+        let mut files = vec![[&sound[..], &[0; 8]].concat()];
+        files.push(fs::read(directory.path().join("snapshot-8.snap")).unwrap());
+        for at in 0..sound.len() {
+            files.push(sound[..at].to_vec());
+            files.push_mut(sound.clone())[at] ^= 64;
+        }
+        for bytes in files {
+            fs::write(&path, &bytes).unwrap();
+            let (found, end) = drain(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
+            assert!(chunks.starts_with(&found), "{found:?}");
+            assert_damaged(end, FILE);
+            assert_eq!(fs::read(&path).unwrap(), bytes);
+        }
+        close(storage).await;
+    });
+}
+
+#[test]
+fn a_damaged_length_does_not_make_the_reader_gather_the_file() {
+    let directory = temporary();
+    let path = directory.path().join(FILE);
+    run(async {
+        let storage = open(directory.path()).await;
+        save(&storage, GROUP, &large()).await;
+        let mut bytes = fs::read(&path).unwrap();
+        // The highest byte of the first chunk's length, behind the header's 80 bytes.
+        bytes[83] = 0x7f;
+        fs::write(&path, bytes).unwrap();
+        let (_, end) = drain(storage.open_snapshot(GROUP).await.unwrap().unwrap()).await;
+        let error = end.unwrap_err().to_string();
+        assert!(error.contains("a chunk before offset 1572864 has no end"), "{error}");
+        close(storage).await;
+    });
+}
