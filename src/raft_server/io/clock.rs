@@ -15,6 +15,8 @@ use crate::parts::Clock;
 
 /// How long a host may work before its executor must poll I/O.
 const TIME_SLICE: Micros = Micros::from_millis(1);
+/// The fewest polls of a time slice. A host that mostly sleeps would otherwise pay for a pause at each poll.
+const SLICE_POLLS_MIN: u32 = 16;
 /// The longest timer. glommio panics on one that overflows its clock.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
 
@@ -75,14 +77,15 @@ pub(super) fn sleep(span: Duration) -> Task<()> {
 /// ready, so they would starve the sockets and the disk.
 pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
-    let (mut pause, mut resumed_at) = (None::<Task<()>>, SystemClock.now());
+    let (mut pause, mut polls, mut resumed_at) = (None::<Task<()>>, 0, SystemClock.now());
     poll_fn(|context| {
         if let Some(task) = &mut pause {
             ready!(Pin::new(task).poll(context));
-            (pause, resumed_at) = (None, SystemClock.now());
+            (pause, polls, resumed_at) = (None, 0, SystemClock.now());
         }
         let poll = work.as_mut().poll(context);
-        if poll.is_pending() && SystemClock.now().since(resumed_at) >= TIME_SLICE {
+        polls += 1;
+        if polls >= SLICE_POLLS_MIN && SystemClock.now().since(resumed_at) >= TIME_SLICE {
             pause = Some(sleep(Duration::ZERO));
         }
         poll
@@ -97,8 +100,6 @@ fn read(clock: ClockId) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use futures_lite::future::{poll_once, yield_now};
     use futures_lite::{AsyncReadExt, AsyncWriteExt};
     use glommio::LocalExecutorBuilder;
@@ -143,11 +144,11 @@ mod tests {
     fn paced_work_that_is_always_ready_does_not_starve_io() {
         let builder = LocalExecutorBuilder::default().io_memory(0).preempt_timer(SLEEP_MAX);
         builder.make().unwrap().run(async {
-            let (mut task, polls) = (pin!(task_with_io().await), Cell::new(0_u32));
+            let (mut task, mut polls) = (pin!(task_with_io().await), 0);
             paced(async {
                 while poll_once(&mut task).await.is_none() {
-                    polls.update(|polls| polls + 1);
-                    assert!(polls.get() < 1_000_000, "the executor polls no I/O");
+                    polls += 1;
+                    assert!(polls < 1_000_000, "the executor polls no I/O");
                     yield_now().await;
                 }
             })

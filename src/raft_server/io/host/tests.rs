@@ -76,7 +76,6 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
     let sites = [1, 2, 3].map(Site::new);
     let group = group_of(&sites);
     let servers = sites.each_ref().map(|site| site.spawn(&group));
-    // Until it is ready a member may catch up by a snapshot, which leaves the outcome of its commands unknown.
     for server in &servers {
         server.ready().wait().unwrap();
     }

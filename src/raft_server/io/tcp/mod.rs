@@ -22,6 +22,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use glommio::Task;
+use rustix::io::Errno;
 
 use self::links::{Links, SWEEP_INTERVAL};
 use self::socket::Port;
@@ -125,7 +126,9 @@ fn check_port(address: &str, what: &str) -> Result<(), Error> {
 }
 
 fn cannot_listen(listen: &str, error: &io::Error) -> Error {
+    let is_out_of_files = matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE));
     let remedy = match error.kind() {
+        _ if is_out_of_files => "raise the limit of open files (ulimit -n)",
         ErrorKind::AddrInUse => "stop the program that listens there, or take another port",
         ErrorKind::PermissionDenied => "take a port above 1023",
         _ => {

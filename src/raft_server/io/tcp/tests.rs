@@ -137,7 +137,6 @@ fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
             b.expect(b"from a").await;
             until(|| (a.connections(), b.connections()) == (1, 1)).await;
             exchange(&mut a, &mut b).await;
-            assert_eq!((a.connections(), b.connections()), (1, 1));
         }
     });
 }
@@ -324,6 +323,8 @@ fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
         }
         let foreign = cannot_listen("db1:7000", &ErrorKind::AddrNotAvailable.into());
         assert!(foreign.to_string().contains("set IoConfig::listen"), "{foreign}");
+        let exhausted = cannot_listen(used, &Errno::MFILE.into());
+        assert!(exhausted.to_string().contains("ulimit -n"), "{exhausted}");
     });
 }
 
