@@ -30,7 +30,8 @@ impl Slot {
 
     /// The slot of `key`: CRC16 of the key, or of its first non-empty `{tag}`, modulo 16384.
     pub fn of_key(key: &[u8]) -> Self {
-        Self(crc16(hashed_part(key)) % SLOT_COUNT)
+        let crc = if has_brace(key) { crc16_of_tag(key) } else { crc16(key) };
+        Self(crc % SLOT_COUNT)
     }
 
     /// The slot's number.
@@ -52,14 +53,34 @@ impl fmt::Display for Slot {
     }
 }
 
-/// What lies between the first `{` and the next `}`, if that is not empty; else the whole key.
+/// Whether the key has a `{`, eight bytes a step. Hardly any key has one, so there is no early exit.
 #[inline]
-fn hashed_part(key: &[u8]) -> &[u8] {
-    // Without an early exit this is a few vector instructions, and hardly any key has a tag.
-    let opens = key.iter().fold(0, |opens, &byte| opens | u8::from(byte == b'{'));
-    if opens == 0 { key } else { tag(key) }
+fn has_brace(key: &[u8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    const BRACES: u64 = u64::from_le_bytes([b'{'; 8]);
+    // The first byte that the XOR makes zero borrows, and so gains its high bit.
+    let borrows = |word: &[u8; 8]| {
+        let differences = u64::from_le_bytes(*word) ^ BRACES;
+        differences.wrapping_sub(ONES) & !differences
+    };
+    let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
+        return key.contains(&b'{');
+    };
+    // The last word overlaps those before it, so that no tail is left.
+    let mut found = borrows(first) | borrows(last);
+    if key.len() > 16 {
+        found |= key[8..].as_chunks().0.iter().fold(0, |found, word| found | borrows(word));
+    }
+    found & (ONES << 7) != 0
 }
 
+/// Kept apart, so that keys without a tag save no registers for it.
+#[inline(never)]
+fn crc16_of_tag(key: &[u8]) -> u16 {
+    crc16(tag(key))
+}
+
+/// What lies between the first `{` and the next `}`, if that is not empty; else the whole key.
 fn tag(key: &[u8]) -> &[u8] {
     let Some(open) = key.iter().position(|&byte| byte == b'{') else { return key };
     let tail = &key[open + 1..];
@@ -76,7 +97,7 @@ fn tag(key: &[u8]) -> &[u8] {
 #[inline]
 fn crc16(bytes: &[u8]) -> u16 {
     let (words, tail) = bytes.as_chunks();
-    let crc = words.iter().copied().fold(0, crc16_word);
+    let crc = words.iter().fold(0, crc16_word);
     let [high, low] = crc.to_be_bytes();
     // The tail is one step too, so that no lookup waits for the one before.
     match *tail {
@@ -91,11 +112,14 @@ fn crc16(bytes: &[u8]) -> u16 {
 
 /// The checksum of what `crc` covers followed by eight bytes.
 #[inline]
-fn crc16_word(crc: u16, mut word: [u8; 8]) -> u16 {
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "loading each byte is cheaper than shifting it out"
+)]
+fn crc16_word(crc: u16, word: &[u8; 8]) -> u16 {
     let [high, low] = crc.to_be_bytes();
-    word[0] ^= high;
-    word[1] ^= low;
-    (0..8).fold(0, |crc, at| crc ^ after(7 - at, word[at]))
+    let head = after(7, word[0] ^ high) ^ after(6, word[1] ^ low);
+    (2..8).fold(head, |crc, at| crc ^ after(7 - at, word[at]))
 }
 
 /// The checksum of `byte` followed by `zeros` zero bytes.
@@ -150,6 +174,21 @@ mod tests {
             let by_bits =
                 bytes.iter().fold(0, |crc, &byte| crc16_shift(crc ^ u16::from(byte) << 8));
             assert_eq!(crc16(&bytes), by_bits, "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_brace_is_found_at_every_place_and_nowhere_else() {
+        for length in 0..40 {
+            for other in (0..=u8::MAX).filter(|&byte| byte != b'{') {
+                let mut key = vec![other; length];
+                assert!(!has_brace(&key), "{key:?}");
+                for at in 0..length {
+                    key[at] = b'{';
+                    assert!(has_brace(&key), "{key:?}");
+                    key[at] = other;
+                }
+            }
         }
     }
 
