@@ -52,6 +52,9 @@ enum Command {
     /// The server beside the floor: three processes that only replicate and make durable.
     #[cfg(feature = "server")]
     Floor(floor::Options),
+    /// What idle groups of the Raft server cost their hosts.
+    #[cfg(feature = "server")]
+    Idle(floor::idle::Options),
     /// A long load beside busy loops that occupy the cores; fails on errors and on stalls.
     Soak(soak::Options),
     /// Our Raft library beside TiKV's: CPU time per proposal, in memory and in one thread.
@@ -84,6 +87,10 @@ enum Command {
     #[cfg(feature = "server")]
     #[command(hide = true)]
     FloorNode(floor::Node),
+    /// One member of a map on the Raft server.
+    #[cfg(feature = "server")]
+    #[command(hide = true)]
+    LibraryMember(floor::Member),
     /// Occupies a core until it is killed.
     #[command(hide = true)]
     BusyLoop,
@@ -97,6 +104,10 @@ fn main() -> ExitCode {
         Command::Floor(options) => floor::run(&options),
         #[cfg(feature = "server")]
         Command::FloorNode(node) => node.run(),
+        #[cfg(feature = "server")]
+        Command::Idle(options) => floor::idle::run(&options),
+        #[cfg(feature = "server")]
+        Command::LibraryMember(member) => member.run(),
         Command::Soak(options) => soak::run(&options),
         Command::Raft(options) => raft::run(&options),
         #[cfg(feature = "server")]

@@ -8,6 +8,8 @@
 //! measured; the floor starts in milliseconds, for each run. The clients run in this process.
 
 mod client;
+pub(crate) mod idle;
+mod library;
 mod node;
 mod protocol;
 mod report;
@@ -24,6 +26,8 @@ use sunstar::base::Micros;
 use sunstar::load::LoadOptions;
 
 use self::client::{Client, micros};
+pub(crate) use self::library::Member;
+use self::library::Trio;
 pub(crate) use self::node::Node;
 use self::report::{Counters, Sample, Summary};
 use crate::child::{Driver, Interrupt, directory_in};
@@ -45,6 +49,9 @@ pub(crate) struct Options {
     /// program.
     #[arg(long, visible_alias = "sunstar")]
     server: Vec<PathBuf>,
+    /// Also measure a map on `sunstar-raft-server`, with one group.
+    #[arg(long)]
+    library: bool,
     /// Runs of each system under each load.
     #[arg(long, default_value = "5")]
     rounds: NonZeroUsize,
@@ -72,14 +79,21 @@ struct Load {
     depth: usize,
 }
 
-/// The floor, or one server with one number of groups.
+/// The floor, the library, or one server with one number of groups.
 struct Subject {
     system: String,
-    /// `None` for the floor, as is `cluster`.
+    /// `None` for the floor.
     groups: Option<NonZeroUsize>,
-    cluster: Option<Nodes>,
+    cluster: Cluster,
     /// By load, then by round.
     samples: Vec<Vec<Sample>>,
+}
+
+enum Cluster {
+    /// It starts anew for each run.
+    Floor,
+    Library(Trio),
+    Server(Box<Nodes>),
 }
 
 /// Measures and prints.
@@ -110,8 +124,9 @@ impl Bench<'_> {
                 for subject in sooner.iter_mut().chain(later) {
                     self.interrupt.check()?;
                     subject.samples[position].push(match &mut subject.cluster {
-                        Some(cluster) => self.measure_server(cluster, load)?,
-                        None => self.measure_floor(load)?,
+                        Cluster::Floor => self.measure_floor(load)?,
+                        Cluster::Library(trio) => self.measure_library(trio, load)?,
+                        Cluster::Server(cluster) => self.measure_server(cluster, load)?,
                     });
                 }
                 let (before, after) =
@@ -139,7 +154,20 @@ impl Bench<'_> {
             cluster,
             samples: loads.iter().map(|_| Vec::new()).collect(),
         };
-        let mut subjects = vec![subject("floor".to_owned(), None, None)];
+        let mut subjects = vec![subject("floor".to_owned(), None, Cluster::Floor)];
+        if self.options.library {
+            eprintln!("starting the library");
+            let trio = Trio::start(self.directory, 1, self.options.keys)?;
+            let filling =
+                Client::connect(trio.port, FILLING).and_then(|mut it| it.run(FIRST_WARMUP, None));
+            filling.map_err(BenchError::io("the library's client"))?;
+            cpu::await_idle(&trio.pids(), Duration::from_secs(10))?;
+            subjects.push(subject(
+                "library".to_owned(),
+                Some(NonZeroUsize::MIN),
+                Cluster::Library(trio),
+            ));
+        }
         for program in programs.collect::<Result<Vec<_>, _>>()? {
             for &groups in groups {
                 eprintln!("starting {}, groups: {groups}", program.display());
@@ -148,11 +176,11 @@ impl Bench<'_> {
                 let shape = Shape { groups: Some(groups), ..Shape::default() };
                 let mut cluster = Nodes::start_shaped(&program, &directory, shape, self.interrupt)?;
                 // Creates the keys, while the nodes prepare their spare log segments.
-                let filling =
-                    self.load(&cluster, Load { connections: 4, depth: 128 }, FIRST_WARMUP);
+                let filling = self.load(&cluster, FILLING, FIRST_WARMUP);
                 run_load(&LoadOptions { rate: None, ..filling })?;
                 cluster.suspend()?;
-                subjects.push(subject(program.display().to_string(), shape.groups, Some(cluster)));
+                let cluster = Cluster::Server(Box::new(cluster));
+                subjects.push(subject(program.display().to_string(), shape.groups, cluster));
             }
         }
         Ok(subjects)
@@ -172,8 +200,20 @@ impl Bench<'_> {
         drop(client);
         let counters: Counters =
             nodes.iter_mut().map(Driver::result::<Counters>).sum::<Result<_, _>>()?;
-        let per_write = counters.per_write(Counters::ZERO, warm.ops + drove.ops);
+        let per_write = Some(counters.per_write(Counters::ZERO, warm.ops + drove.ops));
         Ok(Sample { run: Run::new(&drove, used.as_secs_f64()), per_write })
+    }
+
+    fn measure_library(&self, trio: &Trio, load: Load) -> Result<Sample, BenchError> {
+        let Options { seconds, warmup, rate, .. } = *self.options;
+        let failed = || BenchError::io("the library's client");
+        let mut client = Client::connect(trio.port, load).map_err(failed())?;
+        client.run(warmup, rate).map_err(failed())?;
+        let (drove, used) =
+            cpu::during(&trio.pids(), || client.run(seconds, rate).map_err(failed()))?;
+        // It is not suspended, so what it still does in the background must not fall into another's run.
+        cpu::await_idle(&trio.pids(), Duration::from_secs(10))?;
+        Ok(Sample { run: Run::new(&drove, used), per_write: None })
     }
 
     fn measure_server(&self, cluster: &mut Nodes, load: Load) -> Result<Sample, BenchError> {
@@ -186,7 +226,7 @@ impl Bench<'_> {
         if drove.errors > 0 {
             return Err(BenchError::Failed(format!("{} writes failed", drove.errors)));
         }
-        let per_write = counters(cluster)?.per_write(before, drove.ops);
+        let per_write = Some(counters(cluster)?.per_write(before, drove.ops));
         cluster.suspend()?;
         Ok(Sample { run: Run::new(&drove, used.as_secs_f64()), per_write })
     }
@@ -275,6 +315,7 @@ impl fmt::Display for Load {
     }
 }
 
+const FILLING: Load = Load { connections: 4, depth: 128 };
 const FIRST_WARMUP: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

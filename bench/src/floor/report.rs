@@ -52,7 +52,8 @@ pub(super) struct PerWrite<T> {
 pub(super) struct Sample {
     #[serde(flatten)]
     pub(super) run: Run,
-    pub(super) per_write: PerWrite<f64>,
+    /// The library counts nothing.
+    pub(super) per_write: Option<PerWrite<f64>>,
 }
 
 /// All rounds of one system under one load.
@@ -60,7 +61,7 @@ pub(super) struct Sample {
 pub(super) struct Summary {
     #[serde(flatten)]
     runs: RunSummary,
-    per_write: PerWrite<Spread>,
+    per_write: Option<PerWrite<Spread>>,
     /// Each round's figure divided by the floor's in the same round.
     ratio: RatioSummary,
 }
@@ -69,16 +70,16 @@ impl Summary {
     pub(super) const HEADER: &str = "    ops/s   p50 µs   p99 µs  CPU µs  client   turns     log   calls  of floor (min to max)";
 
     pub(super) fn of(samples: &[Sample], floor: &[Sample]) -> Self {
-        let counts = samples.iter().map(|sample| &sample.per_write);
+        let counts = samples.iter().filter_map(|sample| sample.per_write.as_ref());
         let calls: Option<Vec<f64>> = counts.clone().map(|it| it.system_calls).collect();
         let ratios = samples.iter().zip(floor).map(|(it, floor)| Ratio::of(&it.run, &floor.run));
         Self {
             runs: RunSummary::of(&samples.iter().map(|sample| &sample.run)),
-            per_write: PerWrite {
+            per_write: counts.clone().next().map(|_| PerWrite {
                 turns: Spread::of(counts.clone().map(|it| it.turns)),
                 log_writes: Spread::of(counts.map(|it| it.log_writes)),
                 system_calls: calls.map(|calls| Spread::of(calls.into_iter())),
-            },
+            }),
             ratio: RatioSummary::of(&ratios),
         }
     }
@@ -87,16 +88,19 @@ impl Summary {
     pub(super) fn row(&self) -> String {
         let Self { runs, per_write, ratio } = self;
         let Spread { median, min, max } = ratio.throughput;
+        let count = |of: fn(&PerWrite<Spread>) -> Option<Spread>| {
+            per_write.as_ref().and_then(of).map_or("-".into(), |it| format!("{:.3}", it.median))
+        };
         format!(
-            "{:9.0}{:9.0}{:9.0}{:8.2}{:8.2}{:8.3}{:8.3}{:>8}{median:8.2} ({min:.2} to {max:.2})",
+            "{:9.0}{:9.0}{:9.0}{:8.2}{:8.2}{:>8}{:>8}{:>8}{median:8.2} ({min:.2} to {max:.2})",
             runs.ops_per_s.median,
             runs.p50_us.median,
             runs.p99_us.median,
             runs.server_cpu_s_per_mop.median,
             runs.client_cpu_s_per_mop.median,
-            per_write.turns.median,
-            per_write.log_writes.median,
-            per_write.system_calls.map_or("-".into(), |calls| format!("{:.3}", calls.median)),
+            count(|it| Some(it.turns)),
+            count(|it| Some(it.log_writes)),
+            count(|it| it.system_calls),
         )
     }
 }
@@ -125,7 +129,7 @@ mod tests {
             Drove { ops, seconds: 1.0, p50_us: 1.0, p99_us: 2.0, errors: 0, client_cpu_s: 1.0 };
         Sample {
             run: Run::new(&drove, 1.0),
-            per_write: Counters::ZERO.per_write(Counters::ZERO, ops),
+            per_write: Some(Counters::ZERO.per_write(Counters::ZERO, ops)),
         }
     }
 
