@@ -49,7 +49,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["glommio"],
         harmless: &[],
-        allowed: &["io"],
+        allowed: &["io", "raft_server/io"],
         reason: "the runtime stays behind `io`, so that another can take its place",
     },
     Restriction {
@@ -74,6 +74,11 @@ const RESTRICTIONS: &[Restriction] = &[
             "client/drivers/operations.rs",
             "client/drivers/transactions.rs",
             "client/drivers/tokio",
+            // All of that crate but `protocol`. Its simulation runs the driver too.
+            "raft_server/parts",
+            "raft_server/driver",
+            "raft_server/io",
+            "raft_server/testing",
         ],
         reason: "protocol logic is driven, it never waits: what is simulated is what ships",
     },
@@ -90,6 +95,7 @@ const RESTRICTIONS: &[Restriction] = &[
             "io",
             "server",
             "tls/pem.rs",
+            "raft_server/io",
             // The drivers under the pure client core, and the engine that runs many of them.
             "client/drivers/blocking",
             "load",
@@ -99,7 +105,14 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["std::time::Instant", "std::time::SystemTime", "std::thread"],
         harmless: &[],
-        allowed: &["io", "server", "client/drivers/clock.rs", "client/drivers/blocking", "load"],
+        allowed: &[
+            "io",
+            "server",
+            "client/drivers/clock.rs",
+            "client/drivers/blocking",
+            "load",
+            "raft_server/io",
+        ],
         reason: "a deterministic module is told the time and starts no thread",
     },
     Restriction {
@@ -109,6 +122,9 @@ const RESTRICTIONS: &[Restriction] = &[
             "io",
             "server",
             "load",
+            "raft_server/io",
+            // Calls from other threads.
+            "raft_server/driver/handle.rs",
             // With the feature `planted-bugs` only: which mistake to make.
             "base/planted.rs",
         ],
