@@ -64,7 +64,6 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
     let mut groups = vec![row([
         "GROUP",
         "NODE",
-        "CORE",
         "ROLE",
         "LEADER",
         "TERM",
@@ -72,6 +71,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
         "APPLIED",
         "KEYS",
         "STATE HASH",
+        "CORE",
     ])];
     let mut lanes = vec![row([
         "LANE",
@@ -172,7 +172,6 @@ fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
     [
         name_of(&group["group"]),
         format!("n{}", status.json["node"]),
-        core["core"].to_string(),
         role(group),
         group["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
         number("term"),
@@ -180,6 +179,7 @@ fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
         number("applied_index"),
         number("keys"),
         text("state_hash"),
+        core["core"].to_string(),
     ]
 }
 
@@ -260,9 +260,9 @@ mod tests {
             NODE  READY  CORES  GROUPS  LEADS  COMMANDS  READS  STATE BYTES  STALLS
             n1    yes    1      2       1      7         0      0            0
 
-            GROUP  NODE  CORE  ROLE      LEADER  TERM  COMMIT  APPLIED  KEYS  STATE HASH
-            g1     n1    0     leader    n1      1     9       9        5     -
-            g2     n1    0     follower  n2      2     4       3        1     -
+            GROUP  NODE  ROLE      LEADER  TERM  COMMIT  APPLIED  KEYS  STATE HASH  CORE
+            g1     n1    leader    n1      1     9       9        5     -           0
+            g2     n1    follower  n2      2     4       3        1     -           0
             b:1: refused
         "#]]
         .assert_eq(&table(&answers));
