@@ -182,6 +182,11 @@ impl ClusterVersion {
         self.0 >= Self::SIXTH.0
     }
 
+    /// Whether the shard map keeps a leader that was chosen for a lane other than a group's first.
+    pub const fn keeps_lane_leaders(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
     /// Whether `maxmemory` limits only data, and a call's working memory counts only against `--memory`.
     pub const fn separates_working_memory(self) -> bool {
         self.0 >= Self::SIXTH.0

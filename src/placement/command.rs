@@ -79,7 +79,7 @@ impl Command {
     }
 
     /// Whether it chooses the leader of a lane other than a group's first. Before cluster version 6 that is refused.
-    pub const fn needs_version_6(&self) -> bool {
+    pub const fn chooses_lane_leader(&self) -> bool {
         matches!(self, Self::SetLeader { group, .. } if group.lane() > 0)
     }
 }

@@ -1,6 +1,6 @@
 //! How a group's leader carries out an administrator's operation.
 
-use sunstar_base::{ClusterVersion, GroupId, NodeId, Time};
+use sunstar_base::{GroupId, NodeId, Time};
 use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
@@ -32,7 +32,7 @@ pub(crate) fn operate(
             hand_over(host, now, i, *node)?;
             // Else it would go back before long to whom the map prefers.
             let command = Command::SetLeader { group, leader: *node };
-            if !command.needs_version_6() || host.core.cluster_version() >= ClusterVersion::SIXTH {
+            if !command.chooses_lane_leader() || host.core.cluster_version().keeps_lane_leaders() {
                 movement.tell_done_by_hand(host, now, group, &command);
             }
         }

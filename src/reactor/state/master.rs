@@ -89,7 +89,7 @@ impl MasterState {
                     return;
                 }
                 Ok(command @ Command::SetLeader { group, .. })
-                    if command.needs_version_6() && machine.version() < ClusterVersion::SIXTH =>
+                    if command.chooses_lane_leader() && !machine.version().keeps_lane_leaders() =>
                 {
                     Err(Refusal::UnknownGroup(group))
                 }
