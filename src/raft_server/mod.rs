@@ -38,6 +38,8 @@ pub mod io;
 pub mod parts;
 mod protocol;
 pub mod testing;
+#[cfg(test)]
+mod tests;
 
 pub use api::config::{COMMAND_BYTES_MAX, GroupConfig, HostConfig};
 pub use api::error::{ConfigError, Error, Reason};

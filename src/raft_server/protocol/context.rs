@@ -18,6 +18,8 @@ pub(super) struct Context {
     pub config: HostConfig,
     pub election_timeout: Micros,
     pub heartbeat_interval: Micros,
+    /// Counts the turns.
+    pub turn: u64,
     /// The time of this turn.
     pub now: Time,
     pub wall: WallTime,
@@ -39,6 +41,7 @@ impl Context {
         Self {
             election_timeout: config.election_timeout.into(),
             heartbeat_interval: config.heartbeat_interval.into(),
+            turn: 0,
             now: Time(0),
             wall: WallTime(0),
             peers: Peers::new(&config, detector),

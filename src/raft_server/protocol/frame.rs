@@ -9,7 +9,7 @@ use crate::api::config::Founding;
 
 /// One host's notes of one turn for one other.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Frame<'a> {
+pub(crate) struct Frame<'a> {
     pub sender: Sender<'a>,
     /// The node that is meant, unless the sender knows only its address.
     pub to: Option<NodeId>,
@@ -17,7 +17,7 @@ pub(super) struct Frame<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sender<'a> {
+pub(crate) struct Sender<'a> {
     pub node: NodeId,
     /// Differs between two starts of the host.
     pub life: u64,
@@ -25,7 +25,7 @@ pub(super) struct Sender<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Note<'a> {
+pub(crate) enum Note<'a> {
     Ping,
     Pong,
     /// Asks for a description of the group, and perhaps to be added to it.
@@ -46,17 +46,17 @@ pub(super) enum Note<'a> {
 
 /// What a member knows of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Description {
+pub(crate) struct Description {
     pub charter: Charter,
     pub roster: Roster,
     /// Whether the group may have held an election.
     pub has_begun: bool,
-    /// Whether every lane has the roster's voters.
+    /// Whether every lane has the roster's voters, and a leader that the sender follows.
     pub is_complete: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Word<'a> {
+pub(crate) enum Word<'a> {
     Raft {
         lane: u16,
         message: Message,
@@ -100,7 +100,7 @@ const CHUNK: u8 = 11;
 
 impl<'a> Frame<'a> {
     /// Appends what comes before the notes.
-    pub(super) fn encode_head(sender: &Sender<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
+    pub(crate) fn encode_head(sender: &Sender<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
         out.push(VERSION);
         out.put_u64(sender.node.0);
         out.put_u64(sender.life);
@@ -108,7 +108,7 @@ impl<'a> Frame<'a> {
         out.put_u64(to.map_or(0, |to| to.0));
     }
 
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(bytes);
         reader.version()?;
         let sender =
@@ -124,7 +124,7 @@ impl<'a> Frame<'a> {
 }
 
 impl<'a> Note<'a> {
-    pub(super) fn encode(&self, group: GroupId, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, group: GroupId, out: &mut Vec<u8>) {
         out.push(self.kind());
         out.put_u32(group.0);
         out.put_nested(|out| match self {

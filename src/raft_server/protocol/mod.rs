@@ -6,9 +6,9 @@
 //! Only the groups that got an input or reached a deadline take part in a turn, so idle groups cost nothing.
 
 pub(crate) mod calls;
-mod codec;
+pub(crate) mod codec;
 mod context;
-mod frame;
+pub(crate) mod frame;
 mod group;
 pub(crate) mod image;
 pub(crate) mod jobs;
@@ -18,6 +18,8 @@ mod outbox;
 mod payload;
 mod peers;
 pub(crate) mod roster;
+#[cfg(test)]
+mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -145,6 +147,7 @@ impl Protocol {
             let Some(id) = self.touched.pop_first() else { break };
             self.advance(id);
         }
+        self.context.turn += 1;
     }
 
     /// The next write, unless one is in flight.

@@ -1,6 +1,7 @@
 //! The other hosts: where they are, and what the groups are told of their lives.
 //!
-//! A peer is kept, and pinged, while some group has it as a member or hears from it.
+//! A peer is kept, and pinged, while some group has it as a member or hears from it. Any other host that sends a frame is
+//! remembered for an election timeout, and not pinged: two hosts would keep each other for ever.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +50,7 @@ struct Peer {
     /// Before then it has had no time to answer, so its silence means nothing.
     excused_until: Time,
     kept_until: Time,
+    remembered_until: Time,
 }
 
 impl Peers {
@@ -68,6 +70,10 @@ impl Peers {
 
     pub(super) fn address(&self, node: NodeId) -> Option<&Address> {
         self.peers.get(&node).map(|peer| &peer.address)
+    }
+
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.peers.values().map(|peer| &peer.address)
     }
 
     pub(super) fn is_up(&self, node: NodeId) -> bool {
@@ -109,6 +115,7 @@ impl Peers {
     /// A peer may move, but only while nobody answers at its old address, or two processes could act as one member.
     /// Only a host with running groups pings, so an empty one that was given a used ID moves nothing.
     pub(super) fn heard(&mut self, now: Time, sender: &Sender<'_>, pings: bool) -> bool {
+        let remembered_until = now + self.election_timeout;
         let peer = self.entry(now, sender.node, sender.address);
         if peer.address.as_str() != sender.address {
             if peer.is_up() || !pings {
@@ -116,6 +123,7 @@ impl Peers {
             }
             peer.address = sender.address.into();
         }
+        peer.remembered_until = remembered_until;
         let is_new_life = peer.life.replace(sender.life) != Some(sender.life);
         if is_new_life {
             if peer.kept_until > now {
@@ -162,14 +170,16 @@ impl Peers {
             return urgent;
         }
         self.ping_at = now + self.ping_interval;
-        for (node, peer) in self.peers.extract_if(.., |_, peer| peer.kept_until <= now) {
+        let is_over = |peer: &Peer| peer.kept_until.max(peer.remembered_until) <= now;
+        for (node, peer) in self.peers.extract_if(.., |_, peer| is_over(peer)) {
             self.detector.forget(node);
             self.events.extend(peer.is_up().then_some(PeerEvent::Down(node)));
         }
-        let all: Vec<NodeId> = self.peers.keys().copied().collect();
+        let mut all: Vec<NodeId> = self.peers.keys().copied().collect();
         for &node in &all {
             self.judge(now, node);
         }
+        all.retain(|node| self.peers[node].kept_until > now);
         all
     }
 
@@ -192,6 +202,7 @@ impl Peers {
             told: None,
             excused_until: now + self.election_timeout,
             kept_until: now,
+            remembered_until: now,
         })
     }
 
@@ -200,7 +211,9 @@ impl Peers {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let event = match peer.life.filter(|_| self.detector.is_alive(now, node)) {
             Some(life) => PeerEvent::Up { node, life },
-            None if peer.told.is_none() && now < peer.excused_until => return,
+            None if peer.told.is_none() && (now < peer.excused_until || peer.kept_until <= now) => {
+                return;
+            }
             None => PeerEvent::Down(node),
         };
         if peer.told.replace(event) != Some(event) {

@@ -90,7 +90,12 @@ impl<M: StateMachine> Cluster<M> {
             let server = self.running_server(node)?;
             server.read_barrier().await.ok()?;
             let status = self.status(node).await?;
-            if status.phase != Phase::Serving || status.is_changing || status.members != members {
+            let is_led = status.lanes.iter().all(|lane| lane.leader.is_some());
+            if !is_led
+                || status.phase != Phase::Serving
+                || status.is_changing
+                || status.members != members
+            {
                 return None;
             }
             counts.push(status.applied);

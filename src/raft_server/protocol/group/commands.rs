@@ -9,6 +9,9 @@
 //! A leader appends a proposal only in the term in which it was sent. So once an entry of a later term is committed,
 //! and the proposal was not before it, it is in no log that counts and can be sent again. That is why callers seldom
 //! notice a change of leader.
+//!
+//! A snapshot from another member may hold a proposal unseen, so what was sent before it is not sent again by that
+//! rule. It is still answered if its entry follows the snapshot, as that of a member that has just started mostly does.
 
 use std::collections::BTreeMap;
 
@@ -49,6 +52,8 @@ pub(super) struct Commands {
     sent: BTreeMap<u64, Sent>,
     /// The attempts that are committed and have a `Reply::Place`.
     unplaced: Vec<u64>,
+    /// The last attempt before the last snapshot from another member.
+    overtaken: u64,
     /// The cost of all batches, and the bytes of those in `sent`.
     bytes: usize,
     sent_bytes: usize,
@@ -75,6 +80,8 @@ struct Sent {
     term: Term,
     /// Its entry, once that is committed.
     index: Option<Index>,
+    /// Whether Raft has stopped following it: it is committed, or Raft cannot tell.
+    is_left: bool,
 }
 
 impl Commands {
@@ -86,6 +93,7 @@ impl Commands {
             queued: BTreeMap::new(),
             sent: BTreeMap::new(),
             unplaced: Vec::new(),
+            overtaken: 0,
             bytes: 0,
             sent_bytes: 0,
             held_until: Time(0),
@@ -161,7 +169,7 @@ impl Commands {
         let ticket = Ticket { origin: self.origin, attempt: self.attempts };
         let payload = Bytes::copy_of(batch.draft.stamped(ticket));
         self.sent_bytes += payload.len();
-        self.sent.insert(ticket.attempt, Sent { batch, lane, term, index: None });
+        self.sent.insert(ticket.attempt, Sent { batch, lane, term, index: None, is_left: false });
         (ticket.attempt, payload)
     }
 
@@ -177,9 +185,31 @@ impl Commands {
     pub(super) fn term_began(&mut self, lane: u16, term: Term) {
         let is_lost = |sent: &Sent| sent.lane == lane && sent.term < term && sent.index.is_none();
         for attempt in self.attempts_where(is_lost) {
-            self.refused(attempt, Time(0));
+            if attempt > self.overtaken {
+                self.refused(attempt, Time(0));
+            }
         }
         self.held_until = Time(0);
+    }
+
+    /// Raft has no more to say of an attempt, and has not refused it.
+    pub(super) fn left_by_raft(&mut self, attempt: u64) {
+        self.sent.entry(attempt).and_modify(|sent| sent.is_left = true);
+    }
+
+    pub(super) fn snapshot_installed(&mut self) {
+        self.overtaken = self.attempts;
+    }
+
+    /// Fails the attempts that a snapshot holds, or may hold. `merged_index` says how far a lane is applied, and all
+    /// that Raft knows to be committed must have been passed to [`Self::committed`].
+    pub(super) fn give_up_overtaken(&mut self, merged_index: impl Fn(u16) -> Index) {
+        let is_gone =
+            |sent: &Sent| sent.index.map_or(sent.is_left, |index| index <= merged_index(sent.lane));
+        let gone = self.sent.range(..=self.overtaken).filter(|(_, sent)| is_gone(sent));
+        for attempt in gone.map(|(&attempt, _)| attempt).collect::<Vec<_>>() {
+            self.give_up(attempt, &Reason::SnapshotInstalled);
+        }
     }
 
     /// An entry is committed, of whichever member.
@@ -228,15 +258,11 @@ impl Commands {
 
     pub(super) fn fail_all(&mut self, reason: &Reason) {
         self.reject_queued(reason);
-        self.give_up_sent(reason);
+        self.fail_sent(|_| true, reason);
     }
 
     pub(super) fn reject_queued(&mut self, reason: &Reason) {
         self.fail_queued(|_| true, reason);
-    }
-
-    pub(super) fn give_up_sent(&mut self, reason: &Reason) {
-        self.fail_sent(|_| true, reason);
     }
 
     fn fail_queued(&mut self, is_meant: impl Fn(&Batch) -> bool, reason: &Reason) {
@@ -249,10 +275,14 @@ impl Commands {
 
     fn fail_sent(&mut self, is_meant: impl Fn(&Sent) -> bool, reason: &Reason) {
         for attempt in self.attempts_where(is_meant) {
-            let batch = self.take_sent(attempt).expect("found just now");
-            for reply in self.release(batch) {
-                reply.fail(Error::Unknown(reason.clone()));
-            }
+            self.give_up(attempt, reason);
+        }
+    }
+
+    fn give_up(&mut self, attempt: u64, reason: &Reason) {
+        let batch = self.take_sent(attempt).expect("the attempt is under way");
+        for reply in self.release(batch) {
+            reply.fail(Error::Unknown(reason.clone()));
         }
     }
 

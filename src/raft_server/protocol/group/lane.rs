@@ -1,6 +1,6 @@
 //! One Raft log of a group, and how it is made from what the storage holds.
 
-use sunstar_base::{GroupId, Term, Time, WallTime};
+use sunstar_base::{GroupId, NodeId, Term, Time, WallTime};
 use sunstar_merge::{self as merge, Content, Point};
 use sunstar_raft::{
     Configuration, Entry, EntryKind, Input, Output, Raft, RaftConfig, RoleKind, SnapshotMeta,
@@ -27,8 +27,16 @@ pub(super) struct Lane {
     pub balance_at: Time,
     /// While the merge waits for this lane: a stamp that it lacks, and when to tell its leader.
     pub reminder: Option<(WallTime, Time)>,
+    /// This server is stopping, and stands for no election.
+    pub is_leaving: bool,
     /// This server is stopping, and has asked another to lead.
     pub is_handed_over: bool,
+    /// While this server is removed, Raft gets no tick before then.
+    pub rests_until: Time,
+    /// Until the first election: the founding voters that have not said that they vote.
+    pub unready: Vec<NodeId>,
+    /// Until the first election: when this server next says that it votes.
+    pub announce_at: Time,
 }
 
 impl Lane {
@@ -65,6 +73,7 @@ impl Lane {
             ..RaftConfig::new(log, context.node())
         };
         let (committed_term, merged) = (snapshot.term, snapshot.configuration.clone());
+        let founders = header.charter.founding.members.voters.keys().copied();
         let stored = Stored { hard_state, snapshot, entries, doubt };
         Ok(Self {
             number,
@@ -75,12 +84,22 @@ impl Lane {
             merged,
             balance_at: context.now,
             reminder: None,
+            is_leaving: false,
             is_handed_over: false,
+            rests_until: context.now,
+            unready: founders.filter(|&node| node != context.node()).collect(),
+            announce_at: context.now,
         })
     }
 
     pub(super) fn step(&mut self, context: &Context, input: Input) {
+        if let Input::Message(message) = &input {
+            self.note_founder(message);
+        }
+        self.update_bar();
         self.raft.step(context.now, input, &mut self.output);
+        // The input may have begun the first term, and Raft sets no timer while it is barred.
+        self.update_bar();
     }
 
     pub(super) fn is_leader(&self) -> bool {

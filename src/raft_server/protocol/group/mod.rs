@@ -7,6 +7,7 @@
 //! Commands and reads are taken in every stage before the last, and wait for the replica.
 
 mod commands;
+mod inauguration;
 mod lane;
 mod reads;
 mod replica;
@@ -163,6 +164,10 @@ impl Group {
         match (&self.stage, call) {
             (Stage::Ending(reason), _) => return Err(reason.clone()),
             _ if self.leaves_at.is_some() => return Err(Reason::Stopped),
+            (Stage::Running(_), Call::Snapshot(_)) => {}
+            (Stage::Running(replica), _) if replica.steering.is_removed() => {
+                return Err(Reason::NotAMember);
+            }
             (Stage::Running(replica), Call::Change(Change::Leader(_, node), _)) => {
                 replica.check_may_lead(context, *node)?;
             }

@@ -50,8 +50,16 @@ pub(super) struct Replica {
     pub snapshots: Snapshots,
     /// Peers that are alive, but have said that this group does not run there. The lanes take them for down.
     absent: Vec<NodeId>,
-    /// Entries may be ready that the last turn left unapplied.
-    has_backlog: bool,
+    budget: Budget,
+}
+
+/// What a group may still apply in a turn, in which it may advance several times.
+struct Budget {
+    turn: u64,
+    /// If none are left, entries may be ready that must wait for the next turn.
+    bytes: usize,
+    /// Whether the turn before had none left.
+    was_spent: bool,
 }
 
 impl Replica {
@@ -81,7 +89,7 @@ impl Replica {
             steering: Steering::new(context),
             snapshots: Snapshots::new(image),
             absent: Vec::new(),
-            has_backlog: false,
+            budget: Budget { turn: context.turn, bytes: TURN_BYTES, was_spent: false },
         };
         for event in context.peers.events_so_far() {
             replica.peer_event(context, event);
@@ -97,28 +105,48 @@ impl Replica {
         note: Note<'_>,
     ) -> Result<(), Reason> {
         let from = sender.node;
+        // A host that was given a used ID does not speak for the member.
+        let is_member = |replica: &Self| {
+            replica.peers().any(|node| node == from)
+                && context.peers.address(from).is_some_and(|it| it.as_str() == sender.address)
+        };
         match note {
             Note::Member { identity, word } if identity == self.charter.identity => {
-                if let Some(at) = self.absent.iter().position(|&node| node == from) {
-                    self.absent.swap_remove(at);
-                    context.peers.event_of(from).into_iter().for_each(|it| self.tell(context, it));
-                }
+                self.note_present(context, from);
+                self.enlighten(context, desk, sender);
                 return self.hear(context, desk, from, word);
             }
             Note::Member { .. } => return self.meet_rival(context, sender),
-            Note::Ask { joins } => self.describe(context, desk, sender, joins),
+            Note::Ask { joins } => {
+                if is_member(self) {
+                    // It may have lost its log, and may know nobody to tell. A leader finds out by probing it.
+                    self.note_present(context, from);
+                    for lane in self.lanes.iter_mut().filter(|lane| lane.is_leader()) {
+                        lane.step(context, Input::PeerReset { peer: from });
+                    }
+                }
+                self.describe(context, desk, sender, joins);
+            }
+            Note::Blank(_) if self.newest_roster().lists(from) => {
+                self.describe(context, desk, sender, false);
+            }
             Note::Description(description) if description.charter == self.charter => {
                 self.note_description(context, *description);
             }
-            Note::Absent
-                if self.peers().any(|node| node == from) && !self.absent.contains(&from) =>
-            {
+            Note::Absent if is_member(self) && !self.absent.contains(&from) => {
                 self.absent.push(from);
                 self.tell(context, PeerEvent::Down(from));
             }
             _ => {}
         }
         Ok(())
+    }
+
+    fn note_present(&mut self, context: &Context, node: NodeId) {
+        if let Some(at) = self.absent.iter().position(|&absent| absent == node) {
+            self.absent.swap_remove(at);
+            context.peers.event_of(node).into_iter().for_each(|it| self.tell(context, it));
+        }
     }
 
     fn hear(
@@ -219,19 +247,26 @@ impl Replica {
 
     /// This group's part of a turn.
     pub(super) fn advance(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
-        for lane in self.lanes.iter_mut().filter(|lane| lane.raft.deadline() <= context.now) {
-            lane.step(context, Input::Tick);
+        for at in 0..self.lanes.len() {
+            self.tick(context, at);
+            self.lanes[at].announce(context);
         }
-        let (mut budget, was_behind) = (TURN_BYTES, std::mem::take(&mut self.has_backlog));
+        if self.budget.turn != context.turn {
+            let was_spent = self.budget.bytes == 0;
+            self.budget = Budget { turn: context.turn, bytes: TURN_BYTES, was_spent };
+        }
         loop {
             self.dispatch(context, desk);
             self.perform(context, desk);
             let fixed_index = |lane| self.merge.fixed_index(self.id.with_lane(lane));
-            if desk.commands.answer_placed(fixed_index) && !was_behind {
+            if desk.commands.answer_placed(fixed_index) && !self.budget.was_spent {
                 // Those callers run before their commands are executed. Never twice in a row, or nothing might be.
-                budget = 0;
+                self.budget.bytes = 0;
             }
-            self.apply(context, desk, &mut budget)?;
+            self.apply(context, desk)?;
+            desk.commands.give_up_overtaken(|lane| {
+                self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
+            });
             desk.reads.answer(|lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
             });
@@ -242,7 +277,6 @@ impl Replica {
                 break;
             }
         }
-        self.has_backlog = budget == 0;
         self.tend_snapshots(context, desk);
         Ok(())
     }
@@ -253,7 +287,12 @@ impl Replica {
             return;
         }
         let led_here = self.lanes.iter().position(Lane::takes_proposals);
-        let led_elsewhere = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
+        // Raft follows no proposal of a joiner that has not reached its own admission in the log.
+        let led_elsewhere = |lane: &Lane| {
+            lane.raft.leader().is_some()
+                && !lane.is_leader()
+                && lane.raft.configuration().is_member(context.node())
+        };
         let Some(at) = led_here.or_else(|| self.lanes.iter().position(led_elsewhere)) else {
             for lane in self.lanes.iter_mut().filter(|lane| lane.raft.leader().is_none()) {
                 // It fails, and makes Raft ask who leads: the leader of an idle group says nothing by itself.
@@ -321,11 +360,13 @@ impl Replica {
         for round in lane.output.reads_failed.drain(..) {
             desk.reads.repeat(round, retry_at);
         }
-        // Success shows in the log. So may what Raft calls unknown, which is why that changes nothing here.
+        // Success shows in the log. So may what Raft calls unknown, which is why neither answers a caller.
         for (attempt, outcome) in lane.output.outcomes.drain(..) {
             if let Outcome::Rejected(_) = outcome {
                 desk.commands.refused(attempt, retry_at);
                 self.steering.doubt_membership();
+            } else {
+                desk.commands.left_by_raft(attempt);
             }
         }
         let last = lane.output.committed.last().map(|entry| entry.index);
@@ -350,16 +391,11 @@ impl Replica {
         }
     }
 
-    fn apply(
-        &mut self,
-        context: &mut Context,
-        desk: &mut Desk,
-        budget: &mut usize,
-    ) -> Result<(), Reason> {
-        while *budget > 0
+    fn apply(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
+        while self.budget.bytes > 0
             && let Some(Merged { lane, entry, .. }) = self.merge.take_merged(context.wall)
         {
-            *budget = budget.saturating_sub(entry.cost());
+            self.budget.bytes = self.budget.bytes.saturating_sub(entry.cost());
             self.snapshots.count_applied(entry.cost());
             match entry.content {
                 Content::Commands(bytes) => {
@@ -431,7 +467,7 @@ impl Replica {
     }
 
     pub(super) fn deadline(&self, context: &Context, desk: &Desk) -> Time {
-        if self.has_backlog {
+        if self.budget.bytes == 0 {
             return context.now;
         }
         // What is queued and not held waits for a leader or for room, which some input announces.
@@ -440,8 +476,11 @@ impl Replica {
             true => context.now + context.heartbeat_interval,
             false => NEVER,
         };
-        let of_lane =
-            |lane: &Lane| lane.raft.deadline().min(lane.reminder.map_or(NEVER, |it| it.1));
+        let of_lane = |lane: &Lane| {
+            self.tick_at(lane)
+                .min(lane.announcement_due())
+                .min(lane.reminder.map_or(NEVER, |it| it.1))
+        };
         [
             retry(desk.commands.has_queued(), desk.commands.held_until()),
             retry(desk.reads.has_queued(), desk.reads.held_until()),

@@ -4,7 +4,8 @@
 //! group, the server enrols in that one. Only the founder with the lowest ID founds, and only when
 //!
 //! - every other founding voter has answered that it is empty too, and was given the same members;
-//! - it has listened for an election timeout, in which members that joined later would have called;
+//! - it has listened for an election timeout, in which members that joined later would have called. An idle group calls
+//!   nobody, so the server tells every host that it hears from that it is empty;
 //! - every host that did call has since said that it knows no such group.
 //!
 //! A single founder that is cut off from the others cannot tell that from a first start. It founds a group with another
@@ -138,6 +139,9 @@ impl Seeker {
                 if *address != context.config.address {
                     context.outbox.send_to_address(address, group, &Note::Ask { joins });
                 }
+            }
+            for address in context.peers.addresses().filter(|it| !contacts.contains(it)) {
+                context.outbox.send_to_address(address, group, &Note::Blank(None));
             }
         }
         None

@@ -178,7 +178,7 @@ impl Replica {
                 lane.merged = place_of(&self.charter, &header.cut.lanes[&lane.log]).configuration;
             }
             self.roster_changed(context);
-            desk.commands.give_up_sent(&Reason::SnapshotInstalled);
+            desk.commands.snapshot_installed();
         }
         let previous = std::mem::replace(&mut self.snapshots.stored, image).header.cut;
         self.snapshots.is_unreadable = false;
@@ -199,6 +199,7 @@ impl Replica {
             return false;
         }
         assert!(lane.output.is_empty(), "Raft would take back entries that are not staged yet");
+        lane.committed_term = term;
         let follows = lane.raft.term_at(index) == Some(term);
         let members = snapshot.configuration.voters.iter().copied();
         let anybody =

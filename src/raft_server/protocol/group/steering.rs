@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::{NodeId, Term, Time};
-use sunstar_raft::{Configuration, Doubt};
+use sunstar_raft::{Configuration, Doubt, Input};
 
 use super::Desk;
 use super::commands::Reply;
@@ -30,6 +30,9 @@ use crate::protocol::roster::{Change, Roster, configuration};
 /// The preferred leader takes over only if it lacks no more entries than this: proposals wait while it catches up.
 const HANDOVER_LAG_MAX: u64 = 64;
 
+/// Election timeouts between two ticks of a removed server's lane.
+const REST_TIMEOUTS: u64 = 60;
+
 pub(super) struct Steering {
     /// Whether every lane has the roster's members and no others. Nothing need be looked at until that changes.
     is_settled: bool,
@@ -42,7 +45,8 @@ pub(super) struct Steering {
     has_doubts: bool,
     /// Before then the others are not asked again.
     ask_at: Time,
-    is_leaving: bool,
+    /// Before then no further stranger is told how the group stands.
+    enlighten_at: Time,
     waiters: Vec<Waiter>,
 }
 
@@ -65,7 +69,7 @@ impl Steering {
             is_removed: false,
             has_doubts: false,
             ask_at: context.after_timeouts(1),
-            is_leaving: false,
+            enlighten_at: context.now,
             waiters: Vec::new(),
         }
     }
@@ -162,7 +166,10 @@ impl Replica {
         if !self.steering.is_settled {
             self.steering.is_settled = self.change_members(context);
             self.steering.was_listed |= self.roster.lists(own);
-            let knows = self.steering.was_listed || self.steering.told.is_some();
+            // Unless another member says so, a roster without this host may be one that its log has since replaced.
+            let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
+            let is_told = self.steering.told.as_ref().is_some_and(|told| told.is_complete);
+            let knows = is_told || self.steering.was_listed && !votes;
             self.steering.is_removed =
                 knows && !self.newest_roster().lists(own) && self.is_complete();
         }
@@ -206,11 +213,13 @@ impl Replica {
         if !lane.takes_proposals() {
             return None;
         }
-        if self.steering.is_leaving {
+        if lane.is_leaving {
             return lane.raft.successor(|node| self.reaches(context, node));
         }
         lane.raft.config().preferred_leader.filter(|&node| {
+            // The first commit of a term sets `balance_at`. Before it, the preferred one may be just leaving.
             node != context.node()
+                && lane.committed_term == lane.raft.term()
                 && self.reaches(context, node)
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         })
@@ -219,7 +228,7 @@ impl Replica {
     fn move_leader(&mut self, context: &Context, at: usize) {
         let Some(successor) = self.successor(context, &self.lanes[at]) else { return };
         let lane = &mut self.lanes[at];
-        if self.steering.is_leaving {
+        if lane.is_leaving {
             lane.is_handed_over |=
                 lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
         } else if context.now >= lane.balance_at {
@@ -266,8 +275,7 @@ impl Replica {
 
     pub(super) fn steering_deadline(&self, context: &Context) -> Time {
         let ask_at = self.wants_description(context.node()).then_some(self.steering.ask_at);
-        let is_due =
-            |lane: &&Lane| !self.steering.is_leaving && self.successor(context, lane).is_some();
+        let is_due = |lane: &&Lane| !lane.is_leaving && self.successor(context, lane).is_some();
         let handovers = self.lanes.iter().filter(is_due).map(|lane| lane.balance_at);
         let waiters = self.steering.waiters.iter().map(|waiter| waiter.deadline);
         handovers.chain(waiters).chain(ask_at).fold(NEVER, Time::min)
@@ -286,8 +294,12 @@ impl Replica {
             && desk.commands.bytes() < context.config.pending_bytes_max
         {
             let change = Change::Admit(asker.node, asker.address.into());
-            // The joiner asks until a description lists it.
-            desk.commands.push_change(context, &change, Box::new(|_| {}));
+            // The joiner asks until a description lists it, so an admission that must fail would fill the log.
+            match roster.clone().apply(&change, self.charter.founding.lanes, |_| false) {
+                Ok(()) => desk.commands.push_change(context, &change, Box::new(|_| {})),
+                Err(error) => context
+                    .complain(format_args!("{} cannot join {}: {error}", asker.node, self.id)),
+            }
         }
         let is_untouched =
             |lane: &Lane| lane.raft.term() == Term::ZERO && lane.raft.doubt() != Some(Doubt::Votes);
@@ -296,14 +308,53 @@ impl Replica {
             charter: self.charter.clone(),
             roster: roster.clone(),
             has_begun: !(is_founder && self.lanes.iter().all(is_untouched)),
-            is_complete: self.is_complete(),
+            is_complete: self.is_complete() && self.is_current(),
         };
         context.outbox.reply(asker, self.id, &Note::Description(Box::new(description)));
     }
 
+    /// Whether the roster here is likely the group's. After a restart it is the snapshot's, until a leader commits.
+    fn is_current(&self) -> bool {
+        let follows = |Lane { raft, committed_term, .. }: &Lane| {
+            raft.leader().is_some() && raft.doubt().is_none() && *committed_term == raft.term()
+        };
+        !self.steering.is_removed && self.lanes.iter().all(follows)
+    }
+
+    /// A former member that has missed its removal learns of it as soon as it says anything.
+    pub(super) fn enlighten(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Desk,
+        sender: &Sender<'_>,
+    ) {
+        if context.now >= self.steering.enlighten_at
+            && !self.peers().any(|node| node == sender.node)
+        {
+            self.steering.enlighten_at = context.now + context.heartbeat_interval;
+            self.describe(context, desk, sender, false);
+        }
+    }
+
+    /// When a lane gets its next tick. A removed server would stand for election, or ask who leads, for ever. It still
+    /// does so now and then: what it was told may be older than its log, which may make it a voter again.
+    pub(super) fn tick_at(&self, lane: &Lane) -> Time {
+        let rests = self.steering.is_removed && !lane.is_leader();
+        lane.raft.deadline().max(if rests { lane.rests_until } else { Time(0) })
+    }
+
+    pub(super) fn tick(&mut self, context: &Context, at: usize) {
+        if self.tick_at(&self.lanes[at]) <= context.now {
+            self.lanes[at].step(context, Input::Tick);
+            if self.steering.is_removed {
+                self.lanes[at].rests_until = context.after_timeouts(REST_TIMEOUTS);
+            }
+        }
+    }
+
     pub(super) fn note_description(&mut self, context: &mut Context, description: Description) {
-        let known = (self.newest_roster().generation, self.is_complete());
-        // A joiner's first rosters do not list it either, and neither may those of a member that lags.
+        let is_told = self.steering.told.as_ref().is_some_and(|told| told.is_complete);
+        let known = (self.newest_roster().generation, is_told);
         if (description.roster.generation, description.is_complete) > known {
             self.steering.told = Some(description);
             self.roster_changed(context);
@@ -329,8 +380,10 @@ impl Replica {
 
     /// Begins to stop: hands the lanes over, and stands for no election.
     pub(super) fn leave(&mut self) {
-        self.steering.is_leaving = true;
-        self.lanes.iter_mut().for_each(|lane| lane.raft.bar(true));
+        for lane in &mut self.lanes {
+            lane.is_leaving = true;
+            lane.update_bar();
+        }
     }
 
     /// Whether each lane that was handed over has its next leader, which may have needed this member's vote.

@@ -1,0 +1,252 @@
+//! The bytes of frames, entries and snapshots. The golden ones are those of format version 1, which must stay readable.
+
+use std::cell::RefCell;
+use std::fmt::Write;
+use std::rc::Rc;
+
+use expect_test::expect;
+use sunstar_base::{GroupId, Index, NodeId, Term, WallTime};
+use sunstar_merge::Cut;
+use sunstar_raft::{Message, MessageBody};
+
+use super::codec::{Malformed, Put};
+use super::frame::{Description, Frame, Note, Sender, Word};
+use super::image::{Header, Packer, Unpacker};
+use super::machine::Restoring;
+use super::payload::{Draft, Payload, Ticket};
+use super::roster::{Change, Charter, Roster};
+use crate::api::config::Founding;
+use crate::api::error::Reason;
+use crate::api::machine::BoxError;
+use crate::parts::CHUNK_BYTES_MAX;
+
+const GROUP: GroupId = GroupId(5);
+const SENDER: Sender<'static> = Sender { node: NodeId(1), life: 0xAB, address: "a" };
+const TICKET: Ticket = Ticket { origin: 0xCD, attempt: 3 };
+
+fn charter() -> Charter {
+    let members = "1=a,learner:2=b".parse().expect("a list");
+    Charter { identity: 0xEF, founding: Founding { members, lanes: 2 } }
+}
+
+fn roster() -> Roster {
+    let (leavers, leaders) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
+    Roster { generation: 4, members: "1=a".parse().expect("a list"), leavers, leaders }
+}
+
+fn header() -> Header {
+    let mut cut = Cut::first(charter().logs(GROUP));
+    cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
+        charter().first_configuration().encode();
+    Header { charter: charter(), roster: roster(), commands: 6, cut }
+}
+
+fn notes() -> Vec<Note<'static>> {
+    let description =
+        Description { charter: charter(), roster: roster(), has_begun: true, is_complete: false };
+    let message =
+        Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
+    let words = [
+        Word::Raft { lane: 1, message },
+        Word::Fill { lane: 1, stamp: WallTime(7) },
+        Word::Offer { lane: 1, place: Index(7), merged: Index(8) },
+        Word::Fetch { transfer: 7, sequence: 8 },
+        Word::Chunk { transfer: 7, sequence: 8, bytes: b"xy" },
+    ];
+    let plain = [
+        Note::Ping,
+        Note::Pong,
+        Note::Ask { joins: true },
+        Note::Blank(None),
+        Note::Blank(Some(charter().founding)),
+        Note::Description(Box::new(description)),
+        Note::Absent,
+    ];
+    plain.into_iter().chain(words.map(|word| Note::Member { identity: 0xEF, word })).collect()
+}
+
+fn changes() -> [Change; 6] {
+    [
+        Change::Members(charter().founding.members),
+        Change::Voter(NodeId(2), "b".into()),
+        Change::Learner(NodeId(2), "b".into()),
+        Change::Admit(NodeId(2), "b".into()),
+        Change::Remove(NodeId(2)),
+        Change::Leader(1, NodeId(2)),
+    ]
+}
+
+fn frame() -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
+    for note in notes() {
+        note.encode(GROUP, &mut bytes);
+    }
+    bytes
+}
+
+fn payloads() -> Vec<Vec<u8>> {
+    let mut commands = Draft::of_commands();
+    commands.push(b"xy");
+    commands.push(b"");
+    let drafts = changes().map(|change| Draft::of_change(&change)).into_iter().chain([commands]);
+    drafts.map(|mut draft| draft.stamped(TICKET).to_vec()).collect()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for line in bytes.chunks(48) {
+        for byte in line {
+            write!(text, "{byte:02x}").expect("memory");
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// A machine that keeps the records which it is given.
+struct Kept(Rc<RefCell<Vec<Vec<u8>>>>);
+
+impl Restoring for Kept {
+    fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.0.borrow_mut().push(record.to_vec());
+        Ok(())
+    }
+
+    fn install(self: Box<Self>) {}
+}
+
+fn pack(records: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let (mut packer, mut chunk) =
+        (Packer::new(Box::new(Vec::from(records).into_iter())), Vec::new());
+    std::iter::from_fn(|| packer.fill(&mut chunk).then(|| chunk.clone())).collect()
+}
+
+fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Reason> {
+    let records = Rc::new(RefCell::default());
+    let mut unpacker = Unpacker::new(Box::new(Kept(records.clone())));
+    chunks.iter().try_for_each(|chunk| unpacker.feed(chunk))?;
+    unpacker.finish().map(|_| records.take())
+}
+
+#[test]
+fn the_bytes_of_version_1_stay_as_they_are() {
+    expect![[r#"
+        010100000000000000ab0000000000000001000000610200000000000000010500000000000000020500000000000000
+        030500000001000000010405000000000000000405000000240000000200010000000100000000000000010000006101
+        0000000200000000000000010000006205050000006a000000ef00000000000000020001000000010000000000000001
+        000000610100000002000000000000000100000062040000000000000001000000010000000000000001000000610000
+        000001000000030000000000000001000000630100000001000100000000000000010006050000000000000007050000
+        0024000000ef000000000000000100010100000000000000020000000000000003000000000000000d08050000001200
+        0000ef000000000000000100070000000000000009050000001a000000ef000000000000000100070000000000000008
+        000000000000000a0500000018000000ef00000000000000070000000000000008000000000000000b050000001a0000
+        00ef00000000000000070000000000000008000000000000007879
+    "#]].assert_eq(&hex(&frame()));
+    expect![[r#"
+        02cd00000000000000030000000000000001010000000100000000000000010000006101000000020000000000000001
+        00000062
+        02cd0000000000000003000000000000000202000000000000000100000062
+        02cd0000000000000003000000000000000302000000000000000100000062
+        02cd0000000000000003000000000000000402000000000000000100000062
+        02cd000000000000000300000000000000050200000000000000
+        02cd0000000000000003000000000000000601000200000000000000
+        01cd00000000000000030000000000000002000000787900000000
+    "#]].assert_eq(&payloads().iter().map(|payload| hex(payload)).collect::<String>());
+    expect![[r#"
+        01ef00000000000000020001000000010000000000000001000000610100000002000000000000000100000062040000
+        000000000001000000010000000000000001000000610000000001000000030000000000000001000000630100000001
+        000100000000000000060000000000000088000000000000000000000005001000020000000500000038000000000000
+        000000000000000000000000000000000000000000010000000100000001000000000000000200000000000000010000
+        000000000001000000000000000200000000000000010000000000000005001000000000000000000000000000000000
+        00000000000000000000000000
+    "#]].assert_eq(&hex(&header().encode()));
+    expect![[r#"
+        02000000787900000000
+    "#]]
+    .assert_eq(&hex(&pack(&[b"xy".to_vec(), Vec::new()])[0]));
+    let long = pack(&[vec![7; CHUNK_BYTES_MAX - 3]]);
+    expect![[r#"
+        fcff0f8007
+        0100000007
+    "#]]
+    .assert_eq(&(hex(&long[0][..5]) + &hex(&long[1])));
+}
+
+#[test]
+fn what_is_written_is_read() {
+    let notes = notes().into_iter().map(|note| (GROUP, note)).collect();
+    assert_eq!(Frame::decode(&frame()), Ok(Frame { sender: SENDER, to: Some(NodeId(2)), notes }));
+    assert_eq!(Header::decode(&header().encode()).unwrap(), header());
+    let mut changes = changes().into_iter();
+    for payload in payloads() {
+        assert_eq!(Ticket::of(&payload), Some(TICKET));
+        match Payload::decode(&payload).unwrap() {
+            Payload::Change(change) => assert_eq!(Some(change), changes.next()),
+            Payload::Commands(commands) => assert!(commands.eq([&b"xy"[..], b""])),
+        }
+    }
+    assert_eq!(changes.next(), None);
+}
+
+#[test]
+fn records_of_any_length_are_cut_into_chunks_and_joined_again() {
+    for length in (CHUNK_BYTES_MAX - 13..CHUNK_BYTES_MAX - 2).chain([0, 2 * CHUNK_BYTES_MAX]) {
+        let records = [vec![1; length], Vec::new(), vec![2; 3], Vec::new()];
+        let chunks = pack(&records);
+        assert!(chunks.iter().all(|chunk| (1..=CHUNK_BYTES_MAX).contains(&chunk.len())));
+        assert!(unpack(&chunks).unwrap() == records, "{length}");
+    }
+    assert_eq!(pack(&[]).len(), 0);
+    assert!(unpack(&pack(&[vec![1; CHUNK_BYTES_MAX]])[..1]).is_err());
+}
+
+#[test]
+fn bytes_that_are_cut_short_give_an_error_or_whole_notes() {
+    let (frame, header, notes) = (frame(), header().encode(), notes());
+    let mut counts = Vec::new();
+    for cut in (0..frame.len()).filter_map(|end| Frame::decode(&frame[..end]).ok()) {
+        assert!(cut.notes.iter().zip(&notes).all(|(read, written)| read.1 == *written));
+        counts.push(cut.notes.len());
+    }
+    assert!(counts.into_iter().eq(0..notes.len()));
+    assert!((0..header.len()).all(|end| Header::decode(&header[..end]).is_err()));
+    for change in &payloads()[..changes().len()] {
+        assert!((0..change.len()).all(|end| Payload::decode(&change[..end]).is_err()));
+    }
+    let commands = payloads().pop().unwrap();
+    assert!(Payload::decode(&commands[..commands.len() - 1]).is_err());
+}
+
+#[test]
+fn corrupt_bytes_cause_no_panic() {
+    let chunk = pack(&[b"xy".to_vec(), Vec::new()]).remove(0);
+    let mut refused = 0;
+    for sound in payloads().into_iter().chain([frame(), header().encode(), chunk]) {
+        for (at, byte) in
+            (0..sound.len()).flat_map(|at| [0, 1, 9, 0x80, 0xFF].map(|byte| (at, byte)))
+        {
+            let mut bytes = sound.clone();
+            bytes[at] = byte;
+            _ = (Ticket::of(&bytes), Payload::change_in(&bytes));
+            let reads = [
+                Frame::decode(&bytes).is_ok(),
+                Header::decode(&bytes).is_ok(),
+                Payload::decode(&bytes).is_ok(),
+            ];
+            refused += u32::from(unpack(&[bytes]).is_err() && reads == [false; 3]);
+        }
+    }
+    assert!(refused > 1000, "{refused}");
+}
+
+#[test]
+fn a_later_version_is_named_and_a_later_kind_of_note_is_skipped() {
+    let (mut frame, mut header) = (frame(), header().encode());
+    frame.push(200);
+    frame.put_u32(GROUP.0);
+    frame.put_bytes(b"later");
+    assert_eq!(Frame::decode(&frame).unwrap().notes.len(), notes().len());
+    (frame[0], header[0]) = (2, 2);
+    assert_eq!(Frame::decode(&frame), Err(Malformed::Version(2)));
+    assert!(Header::decode(&header).unwrap_err().to_string().contains("version 2"));
+}

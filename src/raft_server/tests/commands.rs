@@ -1,0 +1,180 @@
+//! Commands and reads: when they are answered, and with what.
+
+use std::time::Duration;
+
+use futures_lite::future;
+
+use super::{MILLISECOND, N1, N2, N3, SECOND, clusters, on_clusters, rejection, status};
+use crate::{COMMAND_BYTES_MAX, Error, Lease, Reason};
+
+#[test]
+fn every_member_takes_commands_and_reads_and_keeps_them_through_a_restart() {
+    for voters in [1, 3, 5] {
+        on_clusters(voters, async |cluster| {
+            let mut length = 0;
+            for _ in 0..3 {
+                for node in cluster.nodes().repeat(4) {
+                    length += 1;
+                    assert_eq!(cluster.server(node).await.submit("kx").await.unwrap(), length);
+                    let list = cluster.any_server().await.read(|it| it.get(b'k')).await.unwrap();
+                    assert_eq!(list.unwrap().len(), length);
+                }
+                cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
+            }
+        });
+    }
+}
+
+#[test]
+fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
+    on_clusters(3, async |cluster| {
+        let (servers, mut early) = (cluster.settle().await, 0);
+        for (key, server) in (0..60).zip(servers.iter().cycle()) {
+            server.enqueue([key, 7]).await.unwrap();
+            early += u32::from(server.read_stale(|it| it.get(key)).is_none());
+            let read = cluster.any_server().await.read(move |it| it.get(key)).await;
+            assert_eq!(read.unwrap(), Some(vec![7]));
+        }
+        // A frame that arrives in the same instant may give the host another turn before the caller has one.
+        assert!(early >= 57, "{early}");
+    });
+}
+
+#[test]
+fn no_call_on_any_member_waits_for_a_heartbeat() {
+    on_clusters(3, async |cluster| {
+        let servers = cluster.settle().await;
+        // Idle or not, and once the leaders are where they stay.
+        for pause in [15 * SECOND, Duration::ZERO, 30 * MILLISECOND] {
+            for server in &servers {
+                cluster.sleep(pause).await;
+                let began = cluster.simulation().elapsed();
+                server.submit("kx").await.unwrap();
+                server.read_barrier().await.unwrap();
+                let taken = cluster.simulation().elapsed().saturating_sub(began);
+                assert!(taken < 25 * MILLISECOND, "{server:?} took {taken:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_followers_commands_outlive_the_leader_and_run_once() {
+    on_clusters(3, async |cluster| {
+        for round in 1..=5 {
+            cluster.settle().await;
+            let leader = status(cluster, N1).await.leader().unwrap();
+            let follower = cluster.server(if leader == N2 { N3 } else { N2 }).await;
+            let mut calls = Vec::new();
+            for count in 0..20 {
+                if count == 10 {
+                    cluster.crash(leader);
+                }
+                calls.push(follower.submit("kx"));
+                cluster.sleep(Duration::from_micros(cluster.random(1000))).await;
+            }
+            for call in calls {
+                call.await.unwrap();
+            }
+            assert_eq!(follower.submit("k").await.unwrap(), 20 * round);
+            cluster.restart(leader);
+        }
+    });
+}
+
+#[test]
+fn a_minority_answers_nothing_and_says_which_commands_may_still_run() {
+    for lease in [None, Some(Lease { drift_percent: 5 })] {
+        for cluster in clusters(3, |host| host.lease = lease) {
+            cluster.block_on(async {
+                cluster.settle().await;
+                let node = status(&cluster, N1).await.leader().unwrap();
+                let leader = cluster.server(node).await;
+                cluster.partition(&[node]);
+                let logged = leader.submit("a1").await;
+                assert!(matches!(logged, Err(Error::Unknown(Reason::TimedOut))), "{logged:?}");
+                assert!(matches!(rejection(leader.submit("b1").await), Reason::TimedOut));
+                assert!(matches!(rejection(leader.read_barrier().await), Reason::TimedOut));
+                assert_eq!(status(&cluster, node).await.unreachable.len(), 2);
+            });
+            assert_eq!(cluster.check().get(b'b'), None);
+        }
+    }
+}
+
+#[test]
+fn a_leader_with_a_lease_reads_without_a_message_and_not_after_a_pause() {
+    for cluster in clusters(3, |host| host.lease = Some(Lease { drift_percent: 5 })) {
+        cluster.block_on(async {
+            cluster.settle().await;
+            cluster.sleep(15 * SECOND).await;
+            let leader = cluster.server(N1).await;
+            // Two rounds show that the clocks run alike.
+            for _ in 0..2 {
+                leader.read_barrier().await.unwrap();
+                cluster.sleep(200 * MILLISECOND).await;
+            }
+            cluster.partition(&[N1]);
+            leader.read_barrier().await.unwrap();
+            cluster.pause(N1);
+            cluster.sleep(5 * SECOND).await;
+            cluster.server(N2).await.submit("kx").await.unwrap();
+            let read = leader.read_barrier();
+            cluster.resume(N1);
+            assert!(matches!(rejection(read.await), Reason::TimedOut));
+        });
+    }
+}
+
+#[test]
+fn a_command_may_be_empty_or_as_large_as_the_limit() {
+    for cluster in clusters(3, |host| host.log_bytes = 1 << 30).take(2) {
+        cluster.block_on(async {
+            let server = cluster.server(N2).await;
+            assert_eq!(server.submit([]).await.unwrap(), 0);
+            assert_eq!(
+                server.submit(vec![1; COMMAND_BYTES_MAX]).await.unwrap(),
+                COMMAND_BYTES_MAX - 1
+            );
+            let reason = rejection(server.enqueue(vec![2; COMMAND_BYTES_MAX + 1]).await);
+            assert!(matches!(reason, Reason::TooLarge { max: COMMAND_BYTES_MAX, .. }), "{reason}");
+            assert_eq!(status(&cluster, N2).await.applied, 2);
+        });
+        cluster.check();
+    }
+}
+
+#[test]
+fn calls_past_the_limit_of_pending_bytes_are_rejected_and_the_rest_go_on() {
+    for cluster in clusters(3, |host| host.pending_bytes_max = 10_000) {
+        cluster.block_on(async {
+            let server = cluster.server(N2).await;
+            let calls: Vec<_> = (0..20).map(|_| server.submit(vec![1; 1001])).collect();
+            let mut taken = 0;
+            for call in calls {
+                match call.await {
+                    Ok(_) => taken += 1,
+                    refused => assert!(matches!(rejection(refused), Reason::Overloaded)),
+                }
+            }
+            assert!((5..10).contains(&taken), "{taken}");
+            assert_eq!(server.submit(vec![1; 20_001]).await.unwrap(), 1000 * taken + 20_000);
+        });
+    }
+}
+
+#[test]
+fn a_call_without_a_timeout_waits_for_the_majority() {
+    for cluster in clusters(3, |host| host.request_timeout = Duration::MAX) {
+        cluster.block_on(async {
+            cluster.settle().await;
+            cluster.partition(&[N2]);
+            cluster.sleep(3 * SECOND).await;
+            let server = cluster.server(N2).await;
+            let calls = future::zip(server.submit("kx"), server.read_barrier());
+            cluster.sleep(30 * SECOND).await;
+            cluster.heal();
+            assert!(matches!(calls.await, (Ok(1), Ok(()))));
+        });
+    }
+}

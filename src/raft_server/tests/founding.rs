@@ -1,0 +1,195 @@
+//! Servers with empty storage: when they found a group, and when they must not.
+
+use futures_lite::future;
+use sunstar_base::NodeId;
+use sunstar_raft::MessageBody;
+
+use super::store::Store;
+use super::{
+    GROUP, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, on_clusters, outsider,
+    reach_phase, rejection, status,
+};
+use crate::protocol::frame::{Note, Word};
+use crate::testing::{Cluster, Disk};
+use crate::{ConfigError, GroupConfig, HostConfig, Phase, Reason};
+
+fn founders(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
+    let members = cluster.members(nodes.iter().copied());
+    GroupConfig::with_lanes(GROUP, members, lanes_of(cluster.simulation().seed()))
+}
+
+/// Grows a group of one founder to three voters, and lets it fall idle.
+async fn grow(cluster: &Cluster<Store>) {
+    let members = cluster.members([N1, cluster.add_host(), cluster.add_host()]);
+    fill(cluster, N1).await;
+    cluster.server(N1).await.change_members(members).await.expect("all run");
+    cluster.settle().await;
+    cluster.sleep(5 * SECOND).await;
+}
+
+#[test]
+fn a_group_is_founded_only_when_all_founders_have_met() {
+    on_clusters(3, async |cluster| {
+        cluster.crash(N3);
+        let reason = rejection(cluster.server(N1).await.submit("kx").await);
+        assert!(matches!(reason, Reason::NotFound), "{reason}");
+        assert!(cluster.disk(N1).is_empty());
+        cluster.restart(N3);
+        assert_eq!(cluster.server(N1).await.submit("kx").await.unwrap(), 1);
+    });
+}
+
+#[test]
+fn two_of_five_founders_that_miss_the_others_answers_still_come_to_vote() {
+    for restarts in [false, true] {
+        on_clusters(5, async |cluster| {
+            drop_notes(cluster, |to, note| {
+                let Note::Member { word: Word::Raft { message, .. }, .. } = note else {
+                    return false;
+                };
+                matches!(message.body, MessageBody::SurveyResponse { .. }) && to >= "host-4"
+            });
+            cluster.sleep(10 * SECOND).await;
+            drop_notes(cluster, |_, _| false);
+            cluster.nodes().into_iter().filter(|_| restarts).for_each(|node| cluster.restart(node));
+            cluster.settle().await;
+            cluster.crash(N1);
+            cluster.crash(N2);
+            cluster.sleep(3 * SECOND).await;
+            cluster.server(N3).await.submit("kx").await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_wiped_first_founder_waits_for_its_group() {
+    on_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        cluster.settle().await;
+        cluster.wipe(N1);
+        cluster.partition(&[N1]);
+        cluster.restart(N1);
+        cluster.sleep(20 * SECOND).await;
+        assert_eq!(status(cluster, N1).await.phase, Phase::Seeking);
+        cluster.heal();
+        reach_phase(cluster, N1, Phase::Serving).await;
+        assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);
+    });
+}
+
+#[test]
+fn a_wiped_only_founder_finds_the_group_that_has_grown() {
+    on_clusters(1, async |cluster| {
+        grow(cluster).await;
+        for downtime in [0, 30] {
+            cluster.wipe(N1);
+            cluster.sleep(downtime * SECOND).await;
+            cluster.restart(N1);
+            reach_phase(cluster, N1, Phase::Serving).await;
+            assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);
+            cluster.settle().await;
+        }
+    });
+}
+
+#[test]
+fn an_only_founder_that_deletes_its_copy_finds_the_idle_group_again() {
+    for cluster in clusters(1, |_| {}) {
+        cluster.block_on(async {
+            grow(&cluster).await;
+            let host = cluster.host(N1).unwrap();
+            cluster.server(N1).await.stop().await.unwrap();
+            cluster.sleep(30 * SECOND).await;
+            host.delete(GROUP).await.unwrap();
+            let server = host.start(founders(&cluster, &[N1]), Store::default).await.unwrap();
+            server.ready().await.unwrap();
+            assert_eq!(server.submit("f").await.unwrap(), 600);
+        });
+    }
+}
+
+#[test]
+fn an_only_founder_that_founded_again_while_cut_off_stops_and_harms_nothing() {
+    for cluster in clusters(1, |_| {}) {
+        cluster.block_on(async {
+            grow(&cluster).await;
+            cluster.wipe(N1);
+            cluster.partition(&[N1]);
+            cluster.restart(N1);
+            cluster.server(N1).await.ready().await.unwrap();
+            cluster.sleep(5 * SECOND).await;
+            cluster.heal();
+            assert!(matches!(rejection(cluster.stopped(N1).await), Reason::RivalGroup(_)));
+            assert_eq!(cluster.server(N2).await.submit("f").await.unwrap(), 600);
+            // The remedy that the error names.
+            cluster.wipe(N1);
+            cluster.restart_with(N1, GroupConfig::join(GROUP, [cluster.address(N2)]));
+        });
+        cluster.check();
+    }
+}
+
+#[test]
+fn founders_that_disagree_found_nothing_and_say_so() {
+    for cluster in clusters(2, |_| {}) {
+        cluster.restart_with(N2, founders(&cluster, &[N1, N2, N3]));
+        cluster.block_on(async {
+            let reason = rejection(future::or(cluster.stopped(N1), cluster.stopped(N2)).await);
+            assert!(
+                matches!(reason, Reason::Config(ConfigError::FoundersDiffer { .. })),
+                "{reason}"
+            );
+            cluster.sleep(10 * SECOND).await;
+            assert!(cluster.disk(N1).is_empty() && cluster.disk(N2).is_empty());
+        });
+    }
+}
+
+#[test]
+fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
+    on_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        for is_owner_down in [false, true] {
+            if is_owner_down {
+                cluster.crash(N3);
+                cluster.sleep(3 * SECOND).await;
+            }
+            let disk = Disk::new(cluster.simulation());
+            let host = outsider(cluster, HostConfig::new(N3, "elsewhere"), &disk);
+            let config = GroupConfig::join(GROUP, [cluster.address(N1)]);
+            let reason =
+                rejection(host.start(config, Store::default).await.unwrap().stopped().await);
+            assert!(matches!(reason, Reason::Config(ConfigError::OtherAddress { .. })), "{reason}");
+            assert!(disk.is_empty());
+            host.stop().await.unwrap();
+            assert_eq!(status(cluster, N1).await.members, cluster.members([N1, N2, N3]));
+        }
+    });
+}
+
+#[test]
+fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
+    for cluster in clusters(1, |_| {}) {
+        cluster.block_on(async {
+            let (server, host) = (cluster.server(N1).await, cluster.host(N1).unwrap());
+            let start = async |config| match rejection(host.start(config, Store::default).await) {
+                Reason::Config(error) => error,
+                other => panic!("{other}"),
+            };
+            server.submit("kx").await.unwrap();
+            assert_eq!(start(founders(&cluster, &[N1])).await, ConfigError::Running(GROUP));
+            server.stop().await.unwrap();
+            let lanes = |lanes| GroupConfig::with_lanes(GROUP, cluster.members([N1]), lanes);
+            assert!(matches!(start(lanes(2)).await, ConfigError::LanesDiffer { asked: 2, .. }));
+            assert!(matches!(start(lanes(0)).await, ConfigError::Lanes { .. }));
+            assert!(matches!(start(lanes(65)).await, ConfigError::Lanes { .. }));
+            host.delete(GROUP).await.unwrap();
+            assert!(matches!(
+                start(founders(&cluster, &[N2])).await,
+                ConfigError::NotAFounder { .. }
+            ));
+            let widest = host.start(lanes(64), Store::default).await.unwrap();
+            assert_eq!(widest.submit("kx").await.unwrap(), 1);
+        });
+    }
+}

@@ -1,0 +1,158 @@
+//! Many groups on a host, and the ends of servers and hosts.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use sunstar_base::GroupId;
+
+use super::store::Store;
+use super::{
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, on_clusters, rejection,
+    status,
+};
+use crate::protocol::frame::Note;
+use crate::testing::Cluster;
+use crate::{ConfigError, Error, GroupConfig, Reason, Server};
+
+/// Starts a further group on all hosts.
+fn start(cluster: &Cluster<Store>, group: u32) -> impl Future<Output = Vec<Server<Store>>> + use<> {
+    let config = GroupConfig::new(GroupId(group), cluster.members(cluster.nodes()));
+    let start = |node| cluster.host(node).expect("it runs").start(config.clone(), Store::default);
+    let starts: Vec<_> = cluster.nodes().into_iter().map(start).collect();
+    async {
+        let mut servers = Vec::new();
+        for start in starts {
+            servers.push(start.await.expect("it starts"));
+        }
+        servers
+    }
+}
+
+#[test]
+fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
+    let cluster = Cluster::new(1, 3, Store::default);
+    cluster.block_on(async {
+        let mut groups = Vec::new();
+        for start in (1..1000).map(|group| start(&cluster, group)).collect::<Vec<_>>() {
+            groups.push(start.await);
+        }
+        for call in groups.iter().map(|it| it[1].submit("kx")).collect::<Vec<_>>() {
+            assert_eq!(call.await.unwrap(), 1);
+        }
+        cluster.sleep(15 * SECOND).await;
+        let mut led = [0; 3];
+        for status in groups.iter().map(|it| it[0].status()).collect::<Vec<_>>() {
+            led[usize::try_from(status.await.unwrap().leader().unwrap().0).unwrap() - 1] += 1;
+        }
+        assert_eq!(led, [333; 3]);
+        let pings = Rc::new(Cell::new(0));
+        let seen = pings.clone();
+        drop_notes(&cluster, move |_, note| {
+            assert!(matches!(note, Note::Ping | Note::Pong), "{note:?}");
+            seen.update(|count| count + 1);
+            false
+        });
+        cluster.sleep(60 * SECOND).await;
+        // Six directions, five pings a second, and their answers.
+        assert!((3500..3700).contains(&pings.get()), "{pings:?}");
+        drop_notes(&cluster, |_, _| false);
+        cluster.crash(N1);
+        for call in groups.iter().map(|it| it[2].submit("kx")).collect::<Vec<_>>() {
+            assert_eq!(call.await.unwrap(), 2);
+        }
+    });
+}
+
+#[test]
+fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
+    for cluster in clusters(3, |_| {}) {
+        cluster.block_on(async {
+            let (group, host) = (GroupId(3), cluster.host(N1).unwrap());
+            let servers = start(&cluster, group.0).await;
+            let (old, handle) = (&servers[0], servers[0].handle());
+            assert_eq!(handle.submit("kx").await.unwrap(), 1);
+            let running = rejection(host.delete(group).await);
+            assert!(matches!(running, Reason::Config(ConfigError::Running(_))));
+            old.stop().await.unwrap();
+            assert_eq!(servers[1].submit("kx").await.unwrap(), 2);
+            let config = GroupConfig::join(group, [cluster.address(N2)]);
+            let new = host.start(config.clone(), Store::default).await.unwrap();
+            assert_eq!(new.handle().submit("kx").await.unwrap(), 3);
+            assert!(matches!(rejection(old.submit("kx").await), Reason::Stopped));
+            assert!(matches!(rejection(handle.submit("kx").await), Reason::Stopped));
+            new.stop().await.unwrap();
+            host.delete(group).await.unwrap();
+            let empty = host.start(config, Store::default).await.unwrap();
+            assert_eq!(empty.read_stale(Store::clone), Store::default());
+            assert_eq!(empty.handle().read(|it| it.get(b'k')).await.unwrap().unwrap(), b"xxx");
+            fill(&cluster, N1).await;
+            empty.stop().await.unwrap();
+            cluster.server(N1).await.stop().await.unwrap();
+            for group in [group, GROUP] {
+                assert!(!cluster.disk(N1).is_empty());
+                host.delete(group).await.unwrap();
+            }
+            assert!(cluster.disk(N1).is_empty());
+        });
+    }
+}
+
+#[test]
+fn a_host_that_stops_finishes_its_calls_and_hands_over_without_a_timeout() {
+    on_clusters(3, async |cluster| {
+        cluster.settle().await;
+        cluster.sleep(15 * SECOND).await;
+        let (leader, began) = (cluster.server(N1).await, cluster.simulation().elapsed());
+        assert_eq!(status(cluster, N2).await.leader(), Some(N1));
+        let (before, stop, after) =
+            (leader.submit("kx"), leader.host().stop(), leader.submit("kx"));
+        assert_eq!(before.await.unwrap(), 1);
+        assert!(matches!(rejection(after.await), Reason::Stopped));
+        stop.await.unwrap();
+        assert_eq!(cluster.server(N3).await.submit("kx").await.unwrap(), 2);
+        let taken = cluster.simulation().elapsed().saturating_sub(began);
+        assert!(taken < 300 * MILLISECOND, "{taken:?}");
+        leader.stopped().await.unwrap();
+    });
+}
+
+#[test]
+fn no_caller_waits_for_a_host_that_has_crashed() {
+    on_clusters(3, async |cluster| {
+        let server = cluster.settle().await.remove(0);
+        let (local, remote) = (server.submit("kx"), server.handle().submit("kx"));
+        cluster.sleep(MILLISECOND / 20).await;
+        let unsent = server.handle().submit("rx");
+        cluster.crash(N1);
+        assert!(matches!(local.await, Err(Error::Unknown(Reason::Stopped))));
+        assert!(matches!(remote.await, Err(Error::Unknown(Reason::Stopped))));
+        assert!(matches!(rejection(unsent.await), Reason::Stopped));
+        assert!(matches!(rejection(server.read_barrier().await), Reason::Stopped));
+    });
+}
+
+#[test]
+fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
+    use crate::parts::Transport;
+    use crate::protocol::frame::{Frame, Sender};
+
+    on_clusters(3, async |cluster| {
+        cluster.settle().await;
+        cluster.network().set_filter(|_, _| true);
+        let mut stranger = cluster.network().bind("stranger");
+        for (from, to) in [(N1, N1), (N2, N3), (N2, N1)] {
+            let mut frame = Vec::new();
+            Frame::encode_head(
+                &Sender { node: from, life: 1, address: "stranger" },
+                Some(to),
+                &mut frame,
+            );
+            Note::Ping.encode(GROUP, &mut frame);
+            Note::Absent.encode(GROUP, &mut frame);
+            (0..=frame.len())
+                .for_each(|end| stranger.send(&cluster.address(N1), frame[..end].to_vec()));
+        }
+        cluster.sleep(SECOND).await;
+        assert_eq!(status(cluster, N1).await.unreachable, []);
+    });
+}

@@ -1,0 +1,113 @@
+//! The server on the parts of `testing`.
+//!
+//! `SUNSTAR_RAFT_SERVER_SEEDS=from..to` selects other seeds, and `SUNSTAR_RAFT_SERVER_TRACE=1` prints what the hosts send.
+
+mod commands;
+mod founding;
+mod hosts;
+mod members;
+mod snapshots;
+mod store;
+mod storms;
+mod verdicts;
+
+use std::time::Duration;
+
+use sunstar_base::{GroupId, NodeId};
+
+use self::store::Store;
+use crate::parts::{Parts, TimeoutDetector};
+use crate::protocol::frame::{Frame, Note};
+use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
+use crate::{Error, Host, HostConfig, Phase, Reason, StateMachine, Status};
+
+const N1: NodeId = NodeId(1);
+const N2: NodeId = NodeId(2);
+const N3: NodeId = NodeId(3);
+const GROUP: GroupId = GroupId(0);
+const MILLISECOND: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Runs a test on new clusters of `voters`, with one lane and with three, for a few seeds. Checks each at the end.
+fn on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
+    for cluster in clusters(voters, |_| {}) {
+        cluster.block_on(test(&cluster));
+        cluster.check();
+    }
+}
+
+fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {
+    seeds(0..4).map(move |seed| {
+        let mut config =
+            ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, voters) };
+        adjust(&mut config.host);
+        let cluster = Cluster::with_config(config, Store::default);
+        cluster.simulation().set_time_limit(600 * SECOND);
+        drop_notes(&cluster, |_, _| false);
+        cluster
+    })
+}
+
+fn lanes_of(seed: u64) -> u16 {
+    if seed.is_multiple_of(2) { 1 } else { 3 }
+}
+
+/// Starts a host that is on the cluster's network, and not under its control.
+fn outsider(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
+    let (transport, detector) =
+        (cluster.network().bind(&config.address), TimeoutDetector::new(SECOND));
+    let parts =
+        Parts::new(disk.open(), transport, detector, VirtualClock::new(cluster.simulation()));
+    let (host, work) = Host::new(config, parts).expect("valid settings");
+    cluster.spawn(work);
+    host
+}
+
+async fn status<M: StateMachine>(cluster: &Cluster<M>, node: NodeId) -> Status {
+    cluster.server(node).await.status().await.expect("it runs")
+}
+
+async fn reach_phase(cluster: &Cluster<Store>, node: NodeId, phase: Phase) {
+    while status(cluster, node).await.phase != phase {
+        cluster.sleep(50 * MILLISECOND).await;
+    }
+}
+
+/// Submits enough commands, one by one, that the logs are cut several times.
+async fn fill(cluster: &Cluster<Store>, node: NodeId) {
+    for _ in 0..60 {
+        cluster.server(node).await.submit("f0123456789").await.expect("the group works");
+    }
+}
+
+/// Drops the frames that have a note which `is_dropped`. It is also told the frame's destination.
+fn drop_notes<M: StateMachine>(
+    cluster: &Cluster<M>,
+    mut is_dropped: impl FnMut(&str, &Note<'_>) -> bool + 'static,
+) {
+    let trace = std::env::var("SUNSTAR_RAFT_SERVER_TRACE").map(|_| cluster.simulation().clone());
+    cluster.network().set_filter(move |to, frame| {
+        let Frame { sender, notes, .. } = Frame::decode(frame).expect("a host's own frame");
+        if let Ok(simulation) = &trace {
+            for (_, note) in notes.iter().filter(|it| !matches!(it.1, Note::Ping | Note::Pong)) {
+                eprintln!("{:?} {} to {to}: {note:?}", simulation.elapsed(), sender.node);
+            }
+        }
+        !notes.iter().any(|(_, note)| is_dropped(to.as_str(), note))
+    });
+}
+
+/// The reason for which a call was rejected.
+#[track_caller]
+fn rejection<T: std::fmt::Debug>(result: Result<T, Error>) -> Reason {
+    match result {
+        Err(Error::Rejected(reason)) => reason,
+        other => panic!("{other:?} is no rejection"),
+    }
+}
+
+fn seeds(usual: std::ops::Range<u64>) -> std::ops::Range<u64> {
+    let Ok(range) = std::env::var("SUNSTAR_RAFT_SERVER_SEEDS") else { return usual };
+    let (from, to) = range.split_once("..").expect("SUNSTAR_RAFT_SERVER_SEEDS=from..to");
+    from.parse().expect("a seed")..to.parse().expect("a seed")
+}

@@ -1,0 +1,177 @@
+//! Snapshots of any shape, and storage that fails.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::{
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_notes, fill, lanes_of, on_clusters, rejection,
+    seeds, status,
+};
+use crate::parts::{CHUNK_BYTES_MAX, StorageError};
+use crate::protocol::frame::{Note, Word};
+use crate::testing::{Cluster, ClusterConfig, Conditions};
+use crate::{BoxError, Error, Position, Reason, StateMachine};
+
+/// Each command is a length, and adds a record of that many bytes.
+#[derive(Default)]
+struct Records {
+    records: Vec<Rc<[u8]>>,
+    is_unreadable: Rc<Cell<bool>>,
+}
+
+impl StateMachine for Records {
+    type Output = ();
+
+    fn apply(&mut self, command: &[u8], position: Position) {
+        let length = usize::from_le_bytes(command.try_into().expect("a length"));
+        let mut record =
+            [&position.index.to_le_bytes()[..], b"odd"].concat().repeat(length / 11 + 1);
+        record.truncate(length);
+        self.records.push(record.into());
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
+        self.records.clone().into_iter().map(|record| record.to_vec())
+    }
+
+    fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.records.push(record.into());
+        if self.is_unreadable.get() { Err("a record from the future".into()) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
+    const CHUNK: usize = CHUNK_BYTES_MAX;
+    for seed in seeds(0..2) {
+        let config = ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) };
+        let cluster = Cluster::with_config(config, Records::default);
+        let last_chunk = Rc::new(Cell::new(0));
+        let seen = last_chunk.clone();
+        drop_notes(&cluster, move |_, note| {
+            if let Note::Member { word: Word::Chunk { sequence, .. }, .. } = note {
+                seen.update(|last| last.max(*sequence));
+            }
+            false
+        });
+        let lengths = [0, CHUNK - 12, 0, 0, CHUNK - 4, 3 * CHUNK + 1, 1, CHUNK, 0];
+        cluster.block_on(async {
+            let servers = cluster.settle().await;
+            cluster.wipe(N3);
+            for length in lengths.into_iter().chain([0; 20]) {
+                servers[0].submit(length.to_le_bytes()).await.unwrap();
+            }
+            for server in &servers[..2] {
+                server.snapshot().await.unwrap();
+            }
+            let lossy = Conditions {
+                drop_percent: 10,
+                duplicate_percent: 10,
+                late_percent: 10,
+                ..Conditions::default()
+            };
+            cluster.network().set_conditions(lossy);
+            cluster.restart(N3);
+            while status(&cluster, N3).await.applied == 0 {
+                drop(servers[1].enqueue(5_usize.to_le_bytes()));
+                cluster.sleep(50 * MILLISECOND).await;
+            }
+            cluster.restart(N3);
+        });
+        cluster.end_faults();
+        let states = cluster.block_on(cluster.settle());
+        let states: Vec<_> =
+            states.iter().map(|it| it.read_stale(|it| it.records.clone())).collect();
+        assert!(states[2] == states[0], "seed {seed}");
+        assert!(states[2].iter().map(|it| it.len()).take(lengths.len()).eq(lengths));
+        assert!(last_chunk.get() > 6, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
+    let is_unreadable = Rc::new(Cell::new(false));
+    let flag = is_unreadable.clone();
+    let cluster =
+        Cluster::new(1, 3, move || Records { records: Vec::new(), is_unreadable: flag.clone() });
+    cluster.block_on(async {
+        let servers = cluster.settle().await;
+        cluster.partition(&[N3]);
+        cluster.sleep(3 * SECOND).await;
+        for _ in 0..50 {
+            servers[0].submit(1_usize.to_le_bytes()).await.unwrap();
+        }
+        is_unreadable.set(true);
+        cluster.heal();
+        let reason = rejection(servers[2].stopped().await);
+        assert!(matches!(&reason, Reason::Restore(text) if text.contains("future")), "{reason}");
+        assert_eq!(servers[2].read_stale(|it| it.records.len()), 0);
+        cluster.restart(N2);
+        assert!(matches!(rejection(cluster.stopped(N2).await), Reason::Restore(_)));
+        is_unreadable.set(false);
+        for node in [N2, N3] {
+            cluster.restart(node);
+            cluster.sleep(SECOND).await;
+            assert_eq!(cluster.server(node).await.read(|it| it.records.len()).await.unwrap(), 50);
+        }
+    });
+}
+
+#[test]
+fn a_damaged_snapshot_refuses_the_start_and_an_empty_disk_mends_it() {
+    on_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        cluster.settle().await;
+        cluster.crash(N2);
+        cluster.disk(N2).damage_snapshot(GROUP);
+        cluster.restart(N2);
+        let reason = rejection(cluster.stopped(N2).await);
+        assert!(matches!(reason, Reason::Storage(StorageError::Damaged { .. })), "{reason}");
+        cluster.wipe(N2);
+    });
+}
+
+#[test]
+fn a_leader_replaces_a_damaged_snapshot_that_it_cannot_send() {
+    on_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        cluster.settle().await;
+        cluster.wipe(N3);
+        cluster.sleep(5 * SECOND).await;
+        for node in [N1, N2] {
+            cluster.server(node).await.snapshot().await.unwrap();
+            cluster.disk(node).damage_snapshot(GROUP);
+        }
+    });
+}
+
+#[test]
+fn a_server_goes_on_without_snapshots_while_they_cannot_be_written() {
+    on_clusters(3, async |cluster| {
+        cluster.settle().await;
+        let server = cluster.server(N1).await;
+        cluster.disk(N1).fail_snapshots(true);
+        fill(cluster, N1).await;
+        assert!(matches!(server.snapshot().await.unwrap_err().reason(), Reason::Storage(_)));
+        assert_eq!(status(cluster, N1).await.snapshot, 0);
+        cluster.disk(N1).fail_snapshots(false);
+        cluster.sleep(15 * SECOND).await;
+        assert_eq!(status(cluster, N1).await.snapshot, 60);
+    });
+}
+
+#[test]
+fn a_failed_write_is_not_acknowledged_and_stops_the_host() {
+    on_clusters(1, async |cluster| {
+        let server = cluster.server(N1).await;
+        fill(cluster, N1).await;
+        cluster.disk(N1).fail_logs(true);
+        assert!(matches!(server.submit("kx").await, Err(Error::Unknown(Reason::Storage(_)))));
+        assert!(matches!(rejection(server.submit("rx").await), Reason::Storage(_)));
+        assert!(matches!(rejection(server.host().stop().await), Reason::Storage(_)));
+        assert!(matches!(rejection(server.handle().status().await), Reason::Storage(_)));
+        cluster.end_faults();
+        cluster.restart(N1);
+        assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);
+    });
+}

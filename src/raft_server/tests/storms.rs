@@ -1,0 +1,220 @@
+//! Random clients under random faults. Their history must be linearizable, and the group must come to rest afterwards.
+
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_lite::future;
+use sunstar_base::{Sequence, SessionId};
+use sunstar_history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
+
+use super::store::Store;
+use super::{SECOND, drop_notes, seeds, status};
+use crate::protocol::frame::Note;
+use crate::testing::{Cluster, ClusterConfig, Faults};
+use crate::{Error, GroupConfig, GroupId, Lease, NodeId, Phase};
+
+const CLIENTS: u64 = 5;
+const KEYS: u8 = 3;
+
+/// What the clients saw.
+#[derive(Default)]
+struct History {
+    records: Vec<Record>,
+    /// The records of answered `enqueue`s, which were told no length.
+    enqueued: Vec<usize>,
+}
+
+#[test]
+fn histories_are_linearizable_and_groups_come_to_rest() {
+    let (mut answered, mut runs, mut failed) = (0, 0, Vec::new());
+    for seed in seeds(0..SEEDS) {
+        match catch_unwind(AssertUnwindSafe(|| storm(seed))) {
+            Ok(records) => answered += records.iter().filter_map(Record::answer).count(),
+            Err(_) => failed.push(seed),
+        }
+        runs += 1;
+    }
+    assert!(failed.is_empty(), "seeds {failed:?} fail: select one by SUNSTAR_RAFT_SERVER_SEEDS");
+    assert!(runs < 20 || answered > 100 * runs, "{answered} answers in {runs} runs");
+}
+
+const SEEDS: u64 = 40;
+
+#[test]
+fn a_seed_gives_the_same_run_again() {
+    let [one, other] = [3, 4].map(storm);
+    assert!(one != other && one == storm(3) && other == storm(4));
+}
+
+fn storm(seed: u64) -> Vec<Record> {
+    let mut random = fastrand::Rng::with_seed(!seed);
+    let mut config = ClusterConfig::new(seed, [1, 3, 3, 3, 5, 5][random.usize(..6)]);
+    config.lanes = if random.bool() { 1 } else { 3 };
+    config.group = GroupId(random.u32(..5));
+    config.host.lease = random.bool().then_some(Lease { drift_percent: 5 });
+    config.host.log_bytes = [200, 1000, 20_000][random.usize(..3)];
+    config.host.request_timeout = [1, 3, 10][random.usize(..3)] * SECOND;
+    let (group, cluster) = (config.group, Cluster::with_config(config, Store::default));
+    drop_notes(&cluster, |_, _| false);
+    // A run with few kinds of faults goes deeper into each.
+    let mut is_on = || random.u8(..3) > 0;
+    let faults = Faults {
+        crashes: is_on(),
+        stops: is_on(),
+        pauses: is_on(),
+        cuts: is_on(),
+        bad_network: is_on(),
+        bad_disks: is_on(),
+        lost_disks: is_on(),
+        clock_jumps: is_on(),
+        transfers: is_on(),
+        member_changes: is_on(),
+    };
+    if random.u8(..4) == 0 {
+        cluster.add_host_with(GroupConfig::join(group, [cluster.address(NodeId(1))]));
+    }
+    for _ in 0..random.u8(1..=2) {
+        cluster.start_faults(faults.clone());
+    }
+    let history = Rc::new(RefCell::new(History::default()));
+    let clients =
+        (0..CLIENTS).map(|id| cluster.spawn(client(cluster.clone(), id, history.clone())));
+    for client in clients.collect::<Vec<_>>() {
+        cluster.block_on(client);
+    }
+    cluster.end_faults();
+    cluster.block_on(come_to_rest(&cluster));
+    let state = cluster.check();
+    let records = complete(history.take(), &state, &cluster);
+    for finding in sunstar_history::check(&records) {
+        assert!(finding.is_clean(), "seed {seed}: {finding}");
+    }
+    records
+}
+
+/// Makes calls for half a minute, in bursts. It does not wait long for an answer before its next call.
+async fn client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>) {
+    let mut calls = Vec::new();
+    while cluster.simulation().elapsed() < 30 * SECOND {
+        let pause = if cluster.random(12) == 0 { 3000 } else { 40 };
+        cluster.sleep(Duration::from_millis(cluster.random(pause))).await;
+        let number = id * 1_000_000 + calls.len() as u64;
+        let mut call = cluster.spawn(call(cluster.clone(), number, history.clone()));
+        let answered = async {
+            (&mut call).await;
+            true
+        };
+        let patience = async {
+            cluster.sleep(SECOND / 2).await;
+            false
+        };
+        let is_answered = future::or(answered, patience).await;
+        calls.push((!is_answered).then_some(call));
+    }
+    for call in calls.into_iter().flatten() {
+        call.await;
+    }
+}
+
+async fn call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<History>>) {
+    let server = cluster.any_server().await;
+    let key = u8::try_from(cluster.random(KEYS.into())).expect("below KEYS");
+    let (value, invoked) = (format!("{number};").into_bytes(), cluster.simulation().now());
+    let (command, kind) = ([&[key], &value[..]].concat(), cluster.random(5));
+    let (operation, result) = match kind {
+        0 | 1 => (Operation::Get, server.read(move |it| it.get(key)).await.map(found)),
+        2 => (Operation::Append { value }, server.enqueue(command).await.map(|()| appended(0))),
+        _ => (Operation::Append { value }, server.submit(command).await.map(appended)),
+    };
+    let History { records, enqueued } = &mut *history.borrow_mut();
+    enqueued.extend((kind == 2 && result.is_ok()).then_some(records.len()));
+    let begun = Begun { client: number, key: vec![key], operation, invoked };
+    records.push(ended(begun, result, &cluster));
+}
+
+fn ended(begun: Begun, result: Result<Answer, Error>, cluster: &Cluster<Store>) -> Record {
+    let outcome = match result {
+        Ok(answer) => Outcome::Applied(answer),
+        Err(Error::Rejected(reason)) => Outcome::Rejected { reason: reason.to_string() },
+        Err(Error::Unknown(reason)) => Outcome::Unknown { reason: reason.to_string() },
+    };
+    begun.ended(SessionId::default(), Sequence::default(), cluster.simulation().now(), outcome)
+}
+
+fn found(value: Option<Vec<u8>>) -> Answer {
+    let status = if value.is_some() { Status::Done } else { Status::NotFound };
+    Answer { status, number: 0, value, place: Place::default() }
+}
+
+fn appended(length: usize) -> Answer {
+    let number = length.try_into().expect("a short list");
+    Answer { status: Status::Done, number, value: None, place: Place::default() }
+}
+
+/// Adds reads of the final state, and gives each `enqueue` the length that its token has there. The checker then tests
+/// whether that place fits the times of the call.
+fn complete(history: History, state: &Store, cluster: &Cluster<Store>) -> Vec<Record> {
+    let History { mut records, enqueued } = history;
+    for at in enqueued {
+        let Record { key, operation: Operation::Append { value }, outcome, .. } = &mut records[at]
+        else {
+            unreachable!("only appends are enqueued");
+        };
+        let (list, mut length) = (state.get(key[0]).unwrap_or_default(), 0);
+        let is_there = list.split_inclusive(|&byte| byte == b';').any(|token| {
+            length += token.len();
+            token == value
+        });
+        assert!(is_there, "seed {}: an enqueued command is lost", cluster.simulation().seed());
+        *outcome = Outcome::Applied(appended(length));
+    }
+    for key in 0..KEYS {
+        let invoked = cluster.simulation().now();
+        let begun = Begun { client: u64::MAX, key: vec![key], operation: Operation::Get, invoked };
+        records.push(ended(begun, Ok(found(state.get(key))), cluster));
+    }
+    records
+}
+
+/// Every member must take a command. Then the members must send each other nothing but pings.
+async fn come_to_rest(cluster: &Cluster<Store>) {
+    cluster.settle().await;
+    // Late frames arrive, and leaders go back to where they are preferred.
+    cluster.sleep(15 * SECOND).await;
+    let servers = cluster.settle().await;
+    for server in &servers {
+        server.submit([KEYS]).await.expect("a group without faults takes commands");
+    }
+    // A joiner that the group dropped before it had enrolled goes on asking.
+    let mut seekers = Vec::new();
+    for node in cluster.nodes() {
+        let status = future::or(async { Some(status(cluster, node).await) }, async {
+            cluster.sleep(SECOND).await;
+            None
+        });
+        seekers.extend(
+            status.await.filter(|it| it.phase == Phase::Seeking).map(|_| cluster.address(node)),
+        );
+    }
+    let last = Rc::new(RefCell::new(None));
+    let seen = last.clone();
+    drop_notes(cluster, move |to, note| {
+        if matches!(note, Note::Member { .. } | Note::Description(_))
+            && !seekers.contains(&to.into())
+        {
+            seen.replace(Some(format!("{to} is told {note:?}")));
+        }
+        false
+    });
+    // Each removed member says something once a minute.
+    for _ in 0..12 {
+        last.take();
+        cluster.sleep(3 * SECOND).await;
+        if last.borrow().is_none() {
+            return;
+        }
+    }
+    panic!("the group does not come to rest: {:?}", last.take());
+}
