@@ -27,7 +27,7 @@ use crate::commands::transactions::once;
 use crate::planted::{Mistake, makes};
 
 /// More than any node holds, and too little to make a sum of sizes overflow.
-const BEYOND_ANY_MEMORY: u64 = 1 << 56;
+const ANNOUNCED_MAX: u64 = 1 << 56;
 
 /// What a rehearsal has done in one slot, or in one run.
 #[derive(Default)]
@@ -160,7 +160,7 @@ fn stage(
     }
     // A value that cannot fit is refused at its first part, before keys are evicted for each of the others.
     if let Some(cost) = take_word(&mut head).filter(|_| space.rules().separates_working_memory()) {
-        space.room.check(space.tables().bytes() + cost.min(BEYOND_ANY_MEMORY), false)?;
+        space.room.check(space.tables().bytes() + cost.min(ANNOUNCED_MAX), false)?;
     }
     let meta = Meta { version: space.tables().moment().version, expiry: 0 };
     space.record_cursor(&staged_value_name(nonce, number)).load(form, part, meta);
