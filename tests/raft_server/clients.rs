@@ -19,7 +19,7 @@ const AMOUNTS: std::ops::Range<i64> = 1000..1008;
 pub(crate) struct Clients {
     pub cluster: Cluster,
     pub history: Vec<Record>,
-    clients: BTreeMap<u64, Client>,
+    by_node: BTreeMap<u64, Client>,
     /// The nodes whose clients type a command whenever they have an answer.
     busy: BTreeSet<u64>,
     events: u64,
@@ -40,7 +40,7 @@ impl Clients {
         Self {
             cluster,
             history: Vec::new(),
-            clients: (1..=5).map(|node| (node, Client::default())).collect(),
+            by_node: (1..=5).map(|node| (node, Client::default())).collect(),
             busy: BTreeSet::new(),
             events: 0,
             random: fastrand::Rng::with_seed(seed),
@@ -51,9 +51,9 @@ impl Clients {
     pub(crate) fn work(&mut self, nodes: &[u64], count: u64) {
         self.busy.extend(nodes);
         let goals: Vec<_> =
-            nodes.iter().map(|it| (it, self.clients[it].successes + count)).collect();
+            nodes.iter().map(|it| (it, self.by_node[it].successes + count)).collect();
         self.run_until(&format!("{count} commands succeed on each of {nodes:?}"), |this| {
-            goals.iter().all(|(node, goal)| this.clients[node].successes >= *goal)
+            goals.iter().all(|(node, goal)| this.by_node[node].successes >= *goal)
         });
     }
 
@@ -61,7 +61,7 @@ impl Clients {
     pub(crate) fn rest(&mut self, node: u64) {
         self.busy.remove(&node);
         self.run_until(&format!("node {node} answers"), |this| {
-            this.clients[&node].unanswered.is_empty()
+            this.by_node[&node].unanswered.is_empty()
         });
     }
 
@@ -99,7 +99,7 @@ impl Clients {
     }
 
     pub(crate) fn await_reply(&mut self, node: u64) -> String {
-        self.run_until(&format!("node {node} replies"), |this| this.clients[&node].reply.is_some());
+        self.run_until(&format!("node {node} replies"), |this| this.by_node[&node].reply.is_some());
         self.client(node).reply.take().expect("it has come")
     }
 
@@ -136,7 +136,7 @@ impl Clients {
 
     fn type_commands(&mut self) {
         for node in self.busy.clone() {
-            if self.clients[&node].unanswered.is_empty() {
+            if self.by_node[&node].unanswered.is_empty() {
                 let add = Operation::Increment { delta: self.random.i64(AMOUNTS) };
                 let operation = if self.random.bool() { add } else { Operation::Get };
                 self.begin(node, operation);
@@ -158,7 +158,7 @@ impl Clients {
     }
 
     fn client(&mut self, node: u64) -> &mut Client {
-        self.clients.get_mut(&node).expect("nodes are 1 to 5")
+        self.by_node.get_mut(&node).expect("nodes are 1 to 5")
     }
 
     fn now(&mut self) -> Time {

@@ -89,6 +89,26 @@ mod calls {
         });
     }
 
+    #[test]
+    fn the_table_of_settings_has_every_field_with_its_default() {
+        let page = include_str!("../../docs/raft.md");
+        let (host, io) = (HostConfig::new(NodeId(1), "a"), IoConfig::new("d"));
+        let text = format!("{host:#?}\n{io:#?}");
+        let fields =
+            text.lines().filter_map(|line| line.trim().strip_suffix(',')?.split_once(": "));
+        let mut count = 0;
+        for (field, value) in fields.filter(|(field, _)| *field != "directory") {
+            let shown = match (field, value.parse::<u64>()) {
+                ("listen", _) => value.replace("None", "the host's address"),
+                (_, Ok(bytes)) => format!("{} MiB", bytes >> 20),
+                _ => value.to_lowercase().replace('s', " s").replace("m s", " ms"),
+            };
+            assert!(page.contains(&format!("Config::{field}` | {shown} |")), "{field}: {shown}");
+            count += 1;
+        }
+        assert_eq!(count, 8);
+    }
+
     fn new_members(count: u64) -> Members {
         Members::new((1..=count).map(|node| (NodeId(node), free_address())))
     }
