@@ -115,7 +115,8 @@ impl<M: StateMachine> Server<M> {
         query(&self.0.state.borrow())
     }
 
-    /// Waits, without a timeout, until the group has a leader and this member has caught up.
+    /// Waits, without a timeout, until the group has a leader and this member has caught up. One that has lost its storage
+    /// votes again only when its [`Status::phase`] says so, which needs an answer from every other voter.
     ///
     /// # Errors
     /// If the server stops first, or is no member.

@@ -83,12 +83,12 @@ impl<M: StateMachine> Cluster<M> {
     /// Causes a random fault about once in an election timeout, until [`end_faults`](Self::end_faults). Each lasts up to
     /// four election timeouts, so they overlap. A host whose server has stopped is restarted.
     pub fn start_faults(&self, faults: Faults) {
-        let (cluster, strikes) = (self.clone(), faults.strikes::<M>());
+        let cluster = self.clone();
         self.spawn_fault(async move {
             loop {
                 cluster.sleep(cluster.up_to_timeouts(2)).await;
                 cluster.restart_stopped();
-                let strike = cluster.simulation.choose(strikes.clone());
+                let strike = cluster.simulation.choose(faults.strikes());
                 if let (Some(strike), Some(node)) =
                     (strike, cluster.simulation.choose(cluster.nodes()))
                 {

@@ -10,7 +10,7 @@ use super::{
     reach_phase, rejection, status,
 };
 use crate::protocol::frame::{Note, Word};
-use crate::testing::{Cluster, Disk};
+use crate::testing::{Cluster, ClusterConfig, Disk};
 use crate::{ConfigError, GroupConfig, HostConfig, Phase, Reason};
 
 fn founders(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
@@ -59,6 +59,23 @@ fn two_of_five_founders_that_miss_the_others_answers_still_come_to_vote() {
             cluster.server(N3).await.submit("kx").await.unwrap();
         });
     }
+}
+
+#[test]
+fn a_founder_that_loses_its_disk_before_the_last_lane_has_begun_holds_nobody_up() {
+    let config = ClusterConfig { lanes: 2, ..ClusterConfig::new(1, 3) };
+    let cluster = Cluster::with_config(config, Store::default);
+    drop_notes(&cluster, |_, note| {
+        let Note::Member { word: Word::Raft { lane, message }, .. } = note else { return false };
+        *lane == 1 && matches!(message.body, MessageBody::PreVote { .. })
+    });
+    cluster.block_on(cluster.sleep(10 * SECOND));
+    let lanes = cluster.block_on(status(&cluster, N1)).lanes;
+    assert!(lanes[0].term > 0 && lanes[1].term == 0, "{lanes:?}");
+    cluster.wipe(N3);
+    cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
+    drop_notes(&cluster, |_, _| false);
+    cluster.check();
 }
 
 #[test]

@@ -10,8 +10,9 @@ use super::{
     GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, on_clusters, rejection,
     status,
 };
-use crate::protocol::frame::Note;
-use crate::testing::Cluster;
+use crate::parts::Transport;
+use crate::protocol::frame::{Frame, Note, Sender};
+use crate::testing::{Cluster, ClusterConfig};
 use crate::{ConfigError, Error, GroupConfig, Reason, Server};
 
 /// Starts a further group on all hosts.
@@ -60,6 +61,35 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
         for call in groups.iter().map(|it| it[2].submit("kx")).collect::<Vec<_>>() {
             assert_eq!(call.await.unwrap(), 2);
         }
+    });
+}
+
+#[test]
+fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
+    let mut config = ClusterConfig::new(1, 3);
+    config.host.log_bytes = 1;
+    let cluster = Cluster::with_config(config, Store::default);
+    cluster.block_on(async {
+        let starts: Vec<_> = (1..=100).map(|group| start(&cluster, group)).collect();
+        let mut groups = Vec::new();
+        for start in starts {
+            groups.push(start.await);
+        }
+        for call in groups.iter().map(|it| it[0].submit([1; 1000])).collect::<Vec<_>>() {
+            call.await.unwrap();
+        }
+        cluster.sleep(5 * SECOND).await;
+        cluster.wipe(N3);
+        cluster.restart(N3);
+        let (host, began) = (cluster.host(N3).unwrap(), cluster.simulation().elapsed());
+        let join = |group| GroupConfig::join(GroupId(group), [cluster.address(N1)]);
+        for start in (1..=100).map(|it| host.start(join(it), Store::default)).collect::<Vec<_>>() {
+            let server = start.await.unwrap();
+            server.ready().await.unwrap();
+            assert_eq!(server.status().await.unwrap().snapshot, 1);
+        }
+        let taken = cluster.simulation().elapsed().saturating_sub(began);
+        assert!(taken < 5 * SECOND, "{taken:?}");
     });
 }
 
@@ -133,9 +163,6 @@ fn no_caller_waits_for_a_host_that_has_crashed() {
 
 #[test]
 fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
-    use crate::parts::Transport;
-    use crate::protocol::frame::{Frame, Sender};
-
     on_clusters(3, async |cluster| {
         cluster.settle().await;
         cluster.network().set_filter(|_, _| true);

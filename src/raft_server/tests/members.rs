@@ -208,6 +208,44 @@ fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
 }
 
 #[test]
+fn a_former_member_leads_a_seeker_to_the_group_and_cannot_turn_it_away() {
+    on_clusters(3, async |cluster| {
+        fill(cluster, N1).await;
+        let [fourth, fifth] = [cluster.add_host(), cluster.add_host()];
+        let server = cluster.server(N3).await;
+        server.change_members(cluster.members([N3, fourth, fifth])).await.unwrap();
+        reach_phase(cluster, N2, Phase::Removed).await;
+        cluster.sleep(5 * SECOND).await;
+        server.add_voter(N1, cluster.address(N1)).await.unwrap();
+        cluster.settle().await;
+        cluster.wipe(N1);
+        cluster.restart(N1);
+        [N3, fourth, fifth].into_iter().for_each(|node| cluster.cut(node, N1));
+        cluster.sleep(3 * SECOND).await;
+        cluster.heal();
+        reach_phase(cluster, N1, Phase::Serving).await;
+        let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N2)]));
+        cluster.server(joiner).await.read_barrier().await.unwrap();
+    });
+}
+
+#[test]
+fn two_of_five_that_lose_their_disks_together_vote_again_after_a_demotion() {
+    on_clusters(5, async |cluster| {
+        fill(cluster, N1).await;
+        let (server, all) = (cluster.settle().await.remove(2), cluster.members(cluster.nodes()));
+        for node in [N1, N2] {
+            cluster.wipe(node);
+            cluster.restart(node);
+        }
+        cluster.sleep(10 * SECOND).await;
+        assert_eq!(status(cluster, N1).await.phase, Phase::CatchingUp);
+        server.add_learner(N1, cluster.address(N1)).await.unwrap();
+        server.change_members(all).await.unwrap();
+    });
+}
+
+#[test]
 fn a_chosen_leader_takes_over_and_again_after_its_restart() {
     on_clusters(3, async |cluster| {
         cluster.settle().await;

@@ -5,14 +5,14 @@
 //! two such would wait for each other for ever. So nobody stands in term 0 before all have said that they are certain.
 
 use sunstar_base::{Micros, Term, Time};
-use sunstar_raft::{Message, MessageBody};
+use sunstar_raft::{Doubt, Message, MessageBody};
 
 use super::lane::Lane;
 use crate::protocol::NEVER;
 use crate::protocol::context::Context;
 
 impl Lane {
-    /// Notes a founder that says that it is certain. It says so only once that is durable.
+    /// Notes a founder that need not be waited for. It says so only once that is durable.
     pub(super) fn note_founder(&mut self, message: &Message) {
         if matches!(message.body, MessageBody::SurveyResponse { standing, .. } if standing.certain)
         {
@@ -26,7 +26,10 @@ impl Lane {
         self.raft.bar(self.is_leaving || awaits_founders);
     }
 
-    /// Repeats that this founder is certain, since the others may have missed it, or have restarted.
+    /// Repeats that nobody need wait for this founder, since the others may have missed it, or have restarted.
+    ///
+    /// One that lost its disk after another lane had begun says so too: only a leader can end its doubt. Raft counts no
+    /// such word that it has not asked for.
     pub(super) fn announce(&mut self, context: &Context) {
         if self.announcement_due() <= context.now {
             self.announce_at = context.now + Micros(2 * context.heartbeat_interval.0);
@@ -35,7 +38,7 @@ impl Lane {
     }
 
     pub(super) fn announcement_due(&self) -> Time {
-        let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt().is_none();
+        let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt() != Some(Doubt::Blank);
         if is_ready { self.announce_at } else { NEVER }
     }
 }

@@ -119,9 +119,11 @@ impl Replica {
             Note::Member { .. } => return self.meet_rival(context, sender),
             Note::Ask { joins } => {
                 if is_member(self) {
-                    // It may have lost its log, and may know nobody to tell. A leader finds out by probing it.
+                    // It may have lost its log, and may know nobody to tell. A quiet leader must probe it.
                     self.note_present(context, from);
-                    for lane in self.lanes.iter_mut().filter(|lane| lane.is_leader()) {
+                    let is_quiet =
+                        |lane: &&mut Lane| lane.is_leader() && lane.raft.deadline() == NEVER;
+                    for lane in self.lanes.iter_mut().filter(is_quiet) {
                         lane.step(context, Input::PeerReset { peer: from });
                     }
                 }

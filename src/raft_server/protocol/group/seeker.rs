@@ -29,7 +29,7 @@ use crate::protocol::roster::Charter;
 #[derive(Clone)]
 pub(super) struct Seeker {
     origin: Origin,
-    /// The hosts that took this one for a member, and have not said since that they know no such group.
+    /// The hosts that took this one for a member or were named as members, and have not said since that they know no such group.
     callers: BTreeSet<Address>,
     /// The founders that have answered that they are empty.
     blank: BTreeSet<NodeId>,
@@ -96,13 +96,22 @@ impl Seeker {
                 return Err(Reason::Config(error));
             }
             (Note::Description(description), _) => {
-                if lists_host(context, &description.roster.members).map_err(Reason::Config)? {
-                    self.found = Some(*description);
-                } else if founding.is_some_and(|it| *it == description.charter.founding) {
-                    return Err(Reason::NotAMember);
-                } else {
-                    // It may not have applied this host's admission yet. Either way the group exists.
-                    self.callers.insert(sender.address.into());
+                let members = &description.roster.members;
+                let is_founder = founding.is_some_and(|it| *it == description.charter.founding);
+                match lists_host(context, members) {
+                    Ok(true) => self.found = Some(*description),
+                    Ok(false) if description.is_complete && is_founder => {
+                        return Err(Reason::NotAMember);
+                    }
+                    Err(error) if description.is_complete => return Err(Reason::Config(error)),
+                    // The sender may lag, or be a former member. The group exists, and those it names may know more.
+                    _ => {
+                        let others = members
+                            .all()
+                            .map(|it| it.1)
+                            .filter(|it| **it != context.config.address);
+                        self.callers.extend(others.cloned().chain([sender.address.into()]));
+                    }
                 }
             }
             _ => {}
