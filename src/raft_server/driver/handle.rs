@@ -168,7 +168,7 @@ impl<M: StateMachine> Handle<M> {
             Ok(server) => {
                 let reader = server.clone();
                 let read = move |passed: Result<(), Error>| {
-                    done(passed.map(|()| reader.read_stale(query)))
+                    done(passed.map(|()| reader.read_stale(query)));
                 };
                 server.call(Call::Barrier(Box::new(read)));
             }
@@ -187,7 +187,7 @@ impl<M: StateMachine> Handle<M> {
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Pending<R> {
         self.visit(|server, done| {
-            done(server.map(|it| it.read_stale(query)).map_err(Error::Rejected))
+            done(server.map(|it| it.read_stale(query)).map_err(Error::Rejected));
         })
     }
 

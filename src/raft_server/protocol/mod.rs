@@ -86,7 +86,7 @@ impl Protocol {
             Request::Start(start, done) => match self.check_vacant(start.config.group) {
                 Ok(id) => {
                     let rumour = self.rumours.remove(&id);
-                    self.insert(id, |context| Group::start(context, start, rumour, done));
+                    self.insert(id, |context| Group::start(context, *start, rumour, done));
                 }
                 Err(error) => done(Err(error)),
             },

@@ -35,34 +35,34 @@ impl Outbox {
     }
 
     pub(super) fn send(&mut self, to: NodeId, group: GroupId, note: &Note<'_>) {
-        self.add(Recipient::Node(to), group, note);
+        self.add(&Recipient::Node(to), group, note);
     }
 
     pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, note: &Note<'_>) {
-        self.add(Recipient::Address(to.clone()), group, note);
+        self.add(&Recipient::Address(to.clone()), group, note);
     }
 
     /// Answers at the address that the sender gave, whether or not it is a peer.
     pub(super) fn reply(&mut self, to: &Sender<'_>, group: GroupId, note: &Note<'_>) {
-        self.add(Recipient::Address(to.address.into()), group, note);
+        self.add(&Recipient::Address(to.address.into()), group, note);
     }
 
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (Recipient, Vec<u8>)> {
         self.full.drain(..).chain(std::mem::take(&mut self.open))
     }
 
-    fn add(&mut self, to: Recipient, group: GroupId, note: &Note<'_>) {
+    fn add(&mut self, to: &Recipient, group: GroupId, note: &Note<'_>) {
         let frame = self.open.entry(to.clone()).or_insert_with(|| {
             let sender =
                 Sender { node: self.node, life: self.life, address: self.address.as_str() };
-            let node = if let Recipient::Node(node) = to { Some(node) } else { None };
+            let meant = if let Recipient::Node(id) = to { Some(*id) } else { None };
             let mut frame = Vec::with_capacity(256);
-            Frame::encode_head(&sender, node, &mut frame);
+            Frame::encode_head(&sender, meant, &mut frame);
             frame
         });
         note.encode(group, frame);
         if frame.len() >= FULL_BYTES {
-            self.full.extend(self.open.remove_entry(&to));
+            self.full.extend(self.open.remove_entry(to));
         }
     }
 }

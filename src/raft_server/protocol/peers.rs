@@ -33,7 +33,7 @@ pub(super) struct Peers {
     election_timeout: Micros,
     ping_interval: Micros,
     detector: Box<dyn FailureDetector>,
-    peers: BTreeMap<NodeId, Peer>,
+    known: BTreeMap<NodeId, Peer>,
     events: Vec<PeerEvent>,
     /// Peers to ping before their turn, because they are new or have just restarted.
     urgent: Vec<NodeId>,
@@ -60,7 +60,7 @@ impl Peers {
             election_timeout: config.election_timeout.into(),
             ping_interval: (2 * config.heartbeat_interval).into(),
             detector,
-            peers: BTreeMap::new(),
+            known: BTreeMap::new(),
             events: Vec::new(),
             urgent: Vec::new(),
             ping_at: Time(0),
@@ -69,24 +69,24 @@ impl Peers {
     }
 
     pub(super) fn address(&self, node: NodeId) -> Option<&Address> {
-        self.peers.get(&node).map(|peer| &peer.address)
+        self.known.get(&node).map(|peer| &peer.address)
     }
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.peers.values().map(|peer| &peer.address)
+        self.known.values().map(|peer| &peer.address)
     }
 
     pub(super) fn is_up(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(Peer::is_up)
+        self.known.get(&node).is_some_and(Peer::is_up)
     }
 
     /// What a group that starts now has missed.
     pub(super) fn events_so_far(&self) -> Vec<PeerEvent> {
-        self.peers.values().filter_map(|peer| peer.told).collect()
+        self.known.values().filter_map(|peer| peer.told).collect()
     }
 
     pub(super) fn event_of(&self, node: NodeId) -> Option<PeerEvent> {
-        self.peers.get(&node)?.told
+        self.known.get(&node)?.told
     }
 
     /// A group lists a node at an address. A peer that answers stays where it is: the list may be an old one.
@@ -102,7 +102,7 @@ impl Peers {
 
     /// A group has to do with this node.
     pub(super) fn keep(&mut self, now: Time, node: NodeId) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let Some(peer) = self.known.get_mut(&node) else { return };
         if peer.kept_until <= now {
             peer.excused_until = now + self.election_timeout;
             self.urgent.push(node);
@@ -140,7 +140,7 @@ impl Peers {
     }
 
     pub(super) fn disconnected(&mut self, now: Time, address: &Address) {
-        let there = self.peers.iter().filter(|(_, peer)| peer.address == *address);
+        let there = self.known.iter().filter(|(_, peer)| peer.address == *address);
         for node in there.map(|(&node, _)| node).collect::<Vec<_>>() {
             let was_up = self.is_up(node);
             self.detector.disconnected(now, node);
@@ -171,15 +171,15 @@ impl Peers {
         }
         self.ping_at = now + self.ping_interval;
         let is_over = |peer: &Peer| peer.kept_until.max(peer.remembered_until) <= now;
-        for (node, peer) in self.peers.extract_if(.., |_, peer| is_over(peer)) {
+        for (node, peer) in self.known.extract_if(.., |_, peer| is_over(peer)) {
             self.detector.forget(node);
             self.events.extend(peer.is_up().then_some(PeerEvent::Down(node)));
         }
-        let mut all: Vec<NodeId> = self.peers.keys().copied().collect();
+        let mut all: Vec<NodeId> = self.known.keys().copied().collect();
         for &node in &all {
             self.judge(now, node);
         }
-        all.retain(|node| self.peers[node].kept_until > now);
+        all.retain(|node| self.known[node].kept_until > now);
         all
     }
 
@@ -188,7 +188,7 @@ impl Peers {
     }
 
     pub(super) fn deadline(&self) -> Time {
-        match (self.urgent.is_empty(), self.peers.is_empty()) {
+        match (self.urgent.is_empty(), self.known.is_empty()) {
             (false, _) => Time(0),
             (true, false) => self.ping_at,
             (true, true) => NEVER,
@@ -196,7 +196,7 @@ impl Peers {
     }
 
     fn entry(&mut self, now: Time, node: NodeId, address: &str) -> &mut Peer {
-        self.peers.entry(node).or_insert_with(|| Peer {
+        self.known.entry(node).or_insert_with(|| Peer {
             address: address.into(),
             life: None,
             told: None,
@@ -208,7 +208,7 @@ impl Peers {
 
     /// Asks the detector, and notes the answer if it is news.
     fn judge(&mut self, now: Time, node: NodeId) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
+        let Some(peer) = self.known.get_mut(&node) else { return };
         let event = match peer.life.filter(|_| self.detector.is_alive(now, node)) {
             Some(life) => PeerEvent::Up { node, life },
             None if peer.told.is_none() && (now < peer.excused_until || peer.kept_until <= now) => {

@@ -178,8 +178,8 @@ impl Roster {
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let (generation, members, leavers) =
             (reader.u64()?, reader.members()?, reader.addresses()?);
-        let leaders = (0..reader.u32()?).map(|_| Ok((reader.u16()?, reader.node()?)));
-        Ok(Self { generation, members, leavers, leaders: leaders.collect::<Result<_, _>>()? })
+        let chosen = (0..reader.u32()?).map(|_| Ok((reader.u16()?, reader.node()?)));
+        Ok(Self { generation, members, leavers, leaders: chosen.collect::<Result<_, _>>()? })
     }
 }
 

@@ -30,8 +30,8 @@ fn charter() -> Charter {
 }
 
 fn roster() -> Roster {
-    let (leavers, leaders) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
-    Roster { generation: 4, members: "1=a".parse().expect("a list"), leavers, leaders }
+    let (leavers, chosen) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
+    Roster { generation: 4, members: "1=a".parse().expect("a list"), leavers, leaders: chosen }
 }
 
 fn header() -> Header {

@@ -1,7 +1,7 @@
 //! Tests your state machine on a whole cluster in one thread, in virtual time, under faults that a seed chooses.
 //!
 //! The hosts are the real ones. Only their disks, network and clocks are simulated, so a minute of crashes takes
-//! milliseconds, and the same seed gives the same run.
+//! a fraction of a second, and the same seed gives the same run.
 //!
 //! ```
 //! use sunstar_raft_server::testing::{Cluster, Faults};

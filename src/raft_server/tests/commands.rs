@@ -1,10 +1,17 @@
 //! Commands and reads: when they are answered, and with what.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_lite::future;
 
-use super::{MILLISECOND, N1, N2, N3, SECOND, clusters, on_clusters, rejection, status};
+use super::store::Store;
+use super::{
+    MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, on_clusters, rejection,
+    status,
+};
+use crate::protocol::frame::{Note, Word};
+use crate::testing::{Cluster, ClusterConfig};
 use crate::{COMMAND_BYTES_MAX, Error, Lease, Reason};
 
 #[test]
@@ -37,6 +44,50 @@ fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
         }
         // A frame that arrives in the same instant may give the host another turn before the caller has one.
         assert!(early >= 57, "{early}");
+    });
+}
+
+#[test]
+fn enqueue_waits_until_no_other_lane_can_put_anything_before_it() {
+    let cluster = Cluster::with_config(
+        ClusterConfig { lanes: 3, ..ClusterConfig::new(1, 3) },
+        Store::default,
+    );
+    cluster.block_on(async {
+        let server = cluster.settle().await.remove(0);
+        drop_notes(&cluster, |_, note| {
+            matches!(note, Note::Member { word: Word::Raft { lane: 2, .. }, .. })
+        });
+        let committed = status(&cluster, N1).await.lanes[0].commit_index;
+        let mut call = pin!(server.enqueue("kx"));
+        cluster.sleep(200 * MILLISECOND).await;
+        assert!(status(&cluster, N1).await.lanes[0].commit_index > committed);
+        assert!(future::poll_once(&mut call).await.is_none());
+        drop_notes(&cluster, |_, _| false);
+        call.await.unwrap();
+    });
+}
+
+#[test]
+fn a_command_that_reaches_its_caller_in_a_snapshot_is_unknown_and_not_sent_again() {
+    on_clusters(3, async |cluster| {
+        let server = cluster.settle().await.remove(2);
+        // It leads nothing, so its command goes to a member that can commit without it.
+        for lane in 0..lanes_of(cluster.simulation().seed()) {
+            server.transfer_lane(lane, N1).await.unwrap();
+        }
+        server.read_barrier().await.unwrap();
+        for node in [N1, N2] {
+            cluster.cut(node, N3);
+        }
+        let call = server.submit("kx");
+        cluster.sleep(2 * SECOND).await;
+        fill(cluster, N1).await;
+        cluster.server(N1).await.transfer_leadership(N2).await.unwrap();
+        cluster.heal();
+        assert!(matches!(call.await, Err(Error::Unknown(Reason::SnapshotInstalled))));
+        cluster.sleep(SECOND).await;
+        assert_eq!(server.submit("k").await.unwrap(), 1);
     });
 }
 

@@ -197,7 +197,9 @@ fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
             cluster.settle().await;
             cluster.nodes().into_iter().for_each(|node| cluster.crash(node));
             // Two of four voters elect nobody, so the second replays nothing.
-            [N1, N2, fifth].into_iter().for_each(|node| cluster.restart(node));
+            for node in [N1, N2, fifth] {
+                cluster.restart(node);
+            }
             let ready = cluster.server(fifth).await.ready();
             cluster.sleep(5 * SECOND).await;
             cluster.end_faults();
@@ -220,7 +222,9 @@ fn a_former_member_leads_a_seeker_to_the_group_and_cannot_turn_it_away() {
         cluster.settle().await;
         cluster.wipe(N1);
         cluster.restart(N1);
-        [N3, fourth, fifth].into_iter().for_each(|node| cluster.cut(node, N1));
+        for node in [N3, fourth, fifth] {
+            cluster.cut(node, N1);
+        }
         cluster.sleep(3 * SECOND).await;
         cluster.heal();
         reach_phase(cluster, N1, Phase::Serving).await;

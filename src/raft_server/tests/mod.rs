@@ -30,10 +30,10 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a test on new clusters of `voters`, with one lane and with three, for a few seeds. Checks each at the end.
 fn on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
-    for cluster in clusters(voters, |_| {}) {
+    clusters(voters, |_| {}).for_each(move |cluster| {
         cluster.block_on(test(&cluster));
         cluster.check();
-    }
+    });
 }
 
 fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {

@@ -101,11 +101,11 @@ impl Desk {
 impl Group {
     pub(super) fn start(
         context: &mut Context,
-        start: Box<Start>,
+        start: Start,
         rumour: Option<Address>,
         started: Done<()>,
     ) -> Self {
-        let Start { config, machine, ended } = *start;
+        let Start { config, machine, ended } = start;
         let seeker = Seeker::new(config.origin, rumour);
         let stage = Stage::Loading { machine: machine.clone(), seeker, started };
         let mut group = Self::new(context, config.group, stage, ended);
@@ -236,7 +236,9 @@ impl Group {
                 let description = enrolment.description.take();
                 let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
                 replica.map(|mut replica| {
-                    description.into_iter().for_each(|it| replica.note_description(context, it));
+                    if let Some(description) = description {
+                        replica.note_description(context, description);
+                    }
                     self.stage = Stage::Running(Box::new(replica));
                 })
             }

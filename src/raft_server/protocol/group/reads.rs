@@ -92,7 +92,9 @@ impl Reads {
     pub(super) fn answer(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
         while let Some((.., readers)) = self.confirmed.pop_front_if(|it| is_applied(it.0, it.1)) {
             self.count -= readers.len();
-            readers.into_iter().for_each(|(_, done)| done(Ok(())));
+            for (_, done) in readers {
+                done(Ok(()));
+            }
         }
     }
 

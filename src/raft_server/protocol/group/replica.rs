@@ -405,7 +405,7 @@ impl Replica {
                     let mut replies = desk.commands.take_replies(&bytes).into_iter();
                     match payload {
                         Payload::Change(change) => {
-                            self.apply_change(context, change, replies.next())
+                            self.apply_change(context, change, replies.next());
                         }
                         Payload::Commands(commands) => {
                             for command in commands {

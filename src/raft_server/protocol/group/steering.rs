@@ -33,6 +33,7 @@ const HANDOVER_LAG_MAX: u64 = 64;
 /// Election timeouts between two ticks of a removed server's lane.
 const REST_TIMEOUTS: u64 = 60;
 
+#[expect(clippy::struct_excessive_bools, reason = "they change independently")]
 pub(super) struct Steering {
     /// Whether every lane has the roster's members and no others. Nothing need be looked at until that changes.
     is_settled: bool,
