@@ -49,7 +49,7 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
         match attempt(span.min(until.saturating_duration_since(now()))) {
             Ok(_) => return attempt(timeout).map_err(failed),
             Err(ConnectError::Unreachable { .. }) => {
-                check_ports(targets).map_err(Outcome::Unreachable)?
+                check_ports(targets).map_err(Outcome::Unreachable)?;
             }
             Err(error) => return Err(failed(error)),
         }
