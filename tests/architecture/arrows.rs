@@ -49,7 +49,8 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["glommio"],
         harmless: &[],
-        allowed: &["io", "raft_server/io"],
+        // The crate's root re-exports it, for users who bring their own executor.
+        allowed: &["io", "raft_server/io", "raft_server/mod.rs"],
         reason: "the runtime stays behind `io`, so that another can take its place",
     },
     Restriction {
@@ -85,7 +86,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["unsafe"],
         harmless: &[],
-        allowed: &["io"],
+        allowed: &["io", "raft_server/io/tcp/socket.rs"],
         reason: "only the kernel's interfaces need it",
     },
     Restriction {
@@ -140,7 +141,7 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["rand", "getrandom", "fastrand"],
         harmless: &["fastrand::Rng", "fastrand::Rng::with_seed"],
-        allowed: &["io", "server"],
+        allowed: &["io", "server", "raft_server/io"],
         reason: "everything random comes from one seed: fastrand::Rng::with_seed",
     },
 ];
