@@ -13,7 +13,7 @@ use crate::api::config::HostConfig;
 use crate::api::error::{ConfigError, Error};
 use crate::driver::handle::HostHandle;
 use crate::driver::host::Host;
-use crate::parts::{Parts, TimeoutDetector, Transport};
+use crate::parts::{Clock, FailureDetector, Parts, Storage, TimeoutDetector, Transport};
 
 /// Where a host keeps its data, listens and runs. A path converts into one.
 #[derive(Clone, Debug)]
@@ -65,6 +65,23 @@ impl Host {
     pub async fn open(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
         let (host, work) = assemble(config, io.into()).await?;
         glommio::spawn_local(work).detach();
+        Ok(host)
+    }
+
+    /// Starts a host on your own parts, as a task of the glommio executor that calls it. Unlike a plain task with the
+    /// future of [`Host::new`], it lets the executor poll its I/O however busy the host is.
+    ///
+    /// # Errors
+    /// If a setting is out of range.
+    ///
+    /// # Panics
+    /// Outside a glommio executor.
+    pub fn open_with<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
+        config: HostConfig,
+        parts: Parts<S, T, D, C>,
+    ) -> Result<Self, Error> {
+        let (host, work) = Self::new(config, parts)?;
+        glommio::spawn_local(paced(work)).detach();
         Ok(host)
     }
 }
