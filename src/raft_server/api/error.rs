@@ -54,7 +54,7 @@ pub enum Reason {
     /// `request_timeout` has passed, and this server with empty storage has not found its group.
     #[error(
         "this server has not found its group yet: a new group needs all its founders running, and a joiner \
-         needs a contact that is a member"
+         needs a contact that is a member. The status names the founders that have not answered"
     )]
     NotFound,
     /// The calls that wait take `pending_bytes_max`.

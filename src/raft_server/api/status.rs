@@ -14,7 +14,7 @@ pub struct Status {
     pub group: GroupId,
     /// What this server is doing.
     pub phase: Phase,
-    /// The members that were last asked for; none while the server seeks its group.
+    /// The members that were last asked for; the founders, or none, while the server seeks its group.
     pub members: Members,
     /// Whether the group is still on its way to those members.
     pub is_changing: bool,

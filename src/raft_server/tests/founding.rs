@@ -34,6 +34,7 @@ fn a_group_is_founded_only_when_all_founders_have_met() {
         let reason = rejection(cluster.server(N1).await.submit("kx").await);
         assert!(matches!(reason, Reason::NotFound), "{reason}");
         assert!(cluster.disk(N1).is_empty());
+        assert_eq!(cluster.server(N1).await.status().await.unwrap().unreachable, [N3]);
         cluster.restart(N3);
         assert_eq!(cluster.server(N1).await.submit("kx").await.unwrap(), 1);
     });

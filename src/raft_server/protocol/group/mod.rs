@@ -375,19 +375,21 @@ impl Group {
     }
 
     fn status(&self, context: &Context) -> Status {
-        match &self.stage {
-            Stage::Running(replica) => replica.status(context),
-            _ => Status {
-                node: context.node(),
-                group: self.desk.id,
-                phase: Phase::Seeking,
-                members: Members::default(),
-                is_changing: false,
-                unreachable: Vec::new(),
-                lanes: Vec::new(),
-                applied: 0,
-                snapshot: 0,
-            },
+        let (members, unreachable) = match &self.stage {
+            Stage::Running(replica) => return replica.status(context),
+            Stage::Seeking { seeker, .. } => seeker.founders(context.node()),
+            _ => (Members::default(), Vec::new()),
+        };
+        Status {
+            node: context.node(),
+            group: self.desk.id,
+            phase: Phase::Seeking,
+            members,
+            is_changing: false,
+            unreachable,
+            lanes: Vec::new(),
+            applied: 0,
+            snapshot: 0,
         }
     }
 }

@@ -156,6 +156,15 @@ impl Seeker {
         None
     }
 
+    /// The founders, and those of their voters that have not answered; none for a joiner.
+    pub(super) fn founders(&self, own: NodeId) -> (Members, Vec<NodeId>) {
+        let Origin::Found(Founding { members, .. }) = &self.origin else {
+            return (Members::default(), Vec::new());
+        };
+        let is_missing = |node: &NodeId| *node != own && !self.blank.contains(node);
+        (members.clone(), members.voters.keys().copied().filter(is_missing).collect())
+    }
+
     pub(super) fn deadline(&self) -> Time {
         self.ask_at
     }
