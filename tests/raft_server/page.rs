@@ -48,6 +48,7 @@ mod calls {
         let values = [("dots", ".".repeat(100)), ("greeting", "hello, world".to_owned())];
         let values = BTreeMap::from(values.map(|(key, value)| (key.to_owned(), value)));
         assert_eq!(stores[3].read(|store| store.values.clone()).wait().unwrap(), values);
+        assert_eq!(salvage(&stores[3]).unwrap(), values);
         stop(&stores);
     }
 

@@ -81,8 +81,11 @@ pub enum Reason {
     /// A voter that is to lead does not answer.
     #[error("{0} does not answer")]
     Unreachable(NodeId),
+    /// The storage has nothing of a group that is to be salvaged.
+    #[error("this host's storage has nothing of the group")]
+    NothingStored,
     /// The server or its host was stopped.
-    #[error("the server has stopped")]
+    #[error("the server has stopped, or its thread has panicked")]
     Stopped,
     /// A setting or an argument is wrong.
     #[error(transparent)]

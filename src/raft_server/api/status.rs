@@ -14,8 +14,11 @@ pub struct Status {
     pub group: GroupId,
     /// What this server is doing.
     pub phase: Phase,
-    /// The members that were last asked for; the founders, or none, while the server seeks its group.
+    /// The members that were last asked for; the founders, or none, while the server seeks its group. After a restart they
+    /// may be old ones, until the server has heard a leader: pass a read barrier first.
     pub members: Members,
+    /// The members whose votes count now, in any lane. During a change these are not those of `members`.
+    pub voters: Vec<NodeId>,
     /// Whether the group is still on its way to those members.
     pub is_changing: bool,
     /// The other members that do not answer this host.

@@ -104,6 +104,19 @@ impl HostHandle {
         })
     }
 
+    /// See [`Host::salvage`]. `query` gets the state, on the host's thread.
+    pub fn salvage<M: StateMachine, R: Send + 'static>(
+        &self,
+        group: GroupId,
+        make_empty: impl Fn() -> M + Send + 'static,
+        query: impl FnOnce(M) -> R + Send + 'static,
+    ) -> Pending<R> {
+        self.visit(move |host, done: Done<R>| match host {
+            Ok(host) => host.salvage_then(group, make_empty, Box::new(|it| done(it.map(query)))),
+            Err(reason) => done(Err(Error::Rejected(reason))),
+        })
+    }
+
     /// See [`Host::stop`].
     pub fn stop(&self) -> Pending<()> {
         self.visit(|host, done| match host {

@@ -14,7 +14,7 @@ use super::mailbox::{Mailbox, ask};
 use super::server::Server;
 use super::turns::{self, Attendant};
 use crate::api::config::{GroupConfig, HostConfig};
-use crate::api::error::{ConfigError, Error, Reason};
+use crate::api::error::{Error, Reason};
 use crate::api::machine::StateMachine;
 use crate::parts::{Clock, FailureDetector, Parts, Storage, Transport};
 use crate::protocol::calls::{Done, Request, Start};
@@ -104,6 +104,22 @@ impl Host {
         ask(|done| self.delete_then(group, done))
     }
 
+    /// Returns the state that this host's storage leads to, for a group that has lost its majority. Its server must be
+    /// stopped. The storage does not change.
+    ///
+    /// The state has every command that this host has stored. So it may lack answered ones that did not reach this host,
+    /// and have others that were never committed.
+    ///
+    /// # Errors
+    /// If the group runs here, or its stored data is missing or damaged.
+    pub fn salvage<M: StateMachine, F: Fn() -> M + 'static>(
+        &self,
+        group: GroupId,
+        make_empty: F,
+    ) -> impl Future<Output = Result<M, Error>> + use<M, F> {
+        ask(|done| self.salvage_then(group, make_empty, done))
+    }
+
     /// Stops all servers as [`Server::stop`] does, and releases the storage and the address.
     ///
     /// # Errors
@@ -138,10 +154,20 @@ impl Host {
         self.mailbox().push(Request::Start(start, Box::new(started)));
     }
 
+    pub(super) fn salvage_then<M: StateMachine>(
+        &self,
+        group: GroupId,
+        make_empty: impl Fn() -> M + 'static,
+        done: Done<M>,
+    ) {
+        let (state, stand_in) = (Rc::new(RefCell::new(make_empty())), make_empty());
+        let machine = Rc::new(Hosted { state: state.clone(), make_empty });
+        let salvaged =
+            move |result: Result<(), Error>| done(result.map(|()| state.replace(stand_in)));
+        self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));
+    }
+
     pub(super) fn delete_then(&self, group: GroupId, done: Done<()>) {
-        if group >= GroupId::END {
-            return done(Err(ConfigError::GroupId { id: group.0, end: GroupId::END.0 }.into()));
-        }
         self.mailbox().push(Request::Delete(group, done));
     }
 

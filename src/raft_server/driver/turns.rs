@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use sunstar_base::{GroupId, Time};
@@ -50,11 +51,14 @@ pub(super) async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
 ) -> Result<(), Error> {
     let Parts { storage, mut transport, detector, clock } = parts;
     let node = config.node;
-    let mut protocol = Protocol::new(config, Box::new(detector), clock.seed());
+    let clock = Rc::new(clock);
+    let watched = clock.clone();
+    let stopwatch = Box::new(move || watched.now());
+    let mut protocol = Protocol::new(config, Box::new(detector), clock.seed(), stopwatch);
     let mut turns = Turns {
         storage: &storage,
         transport: &mut transport,
-        clock: &clock,
+        clock: &*clock,
         write: None,
         jobs: Vec::new(),
         waiting_jobs: VecDeque::new(),

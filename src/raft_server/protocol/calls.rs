@@ -23,6 +23,7 @@ pub(crate) enum Request {
     Call(GroupId, Call),
     Start(Box<Start>, Done<()>),
     Delete(GroupId, Done<()>),
+    Salvage(GroupId, Rc<dyn Machine>, Done<()>),
     Stop(Done<()>),
 }
 
@@ -55,7 +56,9 @@ impl Request {
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Call(_, call) => call.fail(error),
-            Self::Start(_, done) | Self::Delete(_, done) => done(Err(error)),
+            Self::Start(_, done) | Self::Delete(_, done) | Self::Salvage(.., done) => {
+                done(Err(error))
+            }
             Self::Stop(done) => done(ending(error.reason())),
         }
     }

@@ -14,6 +14,9 @@ use crate::parts::FailureDetector;
 /// The least time between two warnings about what other hosts send.
 const COMPLAINT_INTERVAL: Micros = Micros::from_secs(5);
 
+/// Reads the host's monotonic clock within a turn. It only says when a slow state machine must pause.
+pub(super) type Stopwatch = Box<dyn Fn() -> Time>;
+
 pub(super) struct Context {
     pub config: HostConfig,
     pub election_timeout: Micros,
@@ -33,10 +36,16 @@ pub(super) struct Context {
     pub group_count: usize,
     /// Until then, no further warning is logged.
     silent_until: Time,
+    stopwatch: Stopwatch,
 }
 
 impl Context {
-    pub(super) fn new(config: HostConfig, detector: Box<dyn FailureDetector>, seed: u64) -> Self {
+    pub(super) fn new(
+        config: HostConfig,
+        detector: Box<dyn FailureDetector>,
+        seed: u64,
+        stopwatch: Stopwatch,
+    ) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         Self {
             election_timeout: config.election_timeout.into(),
@@ -51,6 +60,7 @@ impl Context {
             transfers: Transfers::default(),
             group_count: 0,
             silent_until: Time(0),
+            stopwatch,
             random,
             config,
         }
@@ -58,6 +68,11 @@ impl Context {
 
     pub(super) fn node(&self) -> NodeId {
         self.config.node
+    }
+
+    /// Whether this turn has taken so long that messages should go and come before more is applied.
+    pub(super) fn is_turn_overdue(&self) -> bool {
+        (self.stopwatch)().since(self.now).0 >= self.heartbeat_interval.0 / 4
     }
 
     /// When a call that is made now times out.

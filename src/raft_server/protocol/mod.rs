@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use sunstar_base::{GroupId, Time, WallTime};
 
 use self::calls::{Done, Request};
-use self::context::Context;
+use self::context::{Context, Stopwatch};
 use self::frame::{Frame, Note, Sender, Word};
 use self::group::Group;
 use self::jobs::{Job, Report};
@@ -59,9 +59,14 @@ pub(crate) struct Protocol {
 }
 
 impl Protocol {
-    pub(crate) fn new(config: HostConfig, detector: Box<dyn FailureDetector>, seed: u64) -> Self {
+    pub(crate) fn new(
+        config: HostConfig,
+        detector: Box<dyn FailureDetector>,
+        seed: u64,
+        stopwatch: Stopwatch,
+    ) -> Self {
         Self {
-            context: Context::new(config, detector, seed),
+            context: Context::new(config, detector, seed, stopwatch),
             groups: BTreeMap::new(),
             touched: BTreeSet::new(),
             timers: BinaryHeap::new(),
@@ -92,6 +97,10 @@ impl Protocol {
             },
             Request::Delete(id, done) => match self.check_vacant(id) {
                 Ok(id) => self.insert(id, |context| Group::delete(context, id, done)),
+                Err(error) => done(Err(error)),
+            },
+            Request::Salvage(id, machine, done) => match self.check_vacant(id) {
+                Ok(id) => self.insert(id, |context| Group::salvage(context, id, machine, done)),
                 Err(error) => done(Err(error)),
             },
             Request::Stop(done) => {
@@ -194,6 +203,9 @@ impl Protocol {
     fn check_vacant(&self, id: GroupId) -> Result<GroupId, Error> {
         if self.stopping.is_some() {
             return Err(Error::Rejected(Reason::Stopped));
+        }
+        if id >= GroupId::END {
+            return Err(ConfigError::GroupId { id: id.0, end: GroupId::END.0 }.into());
         }
         if self.groups.contains_key(&id) { Err(ConfigError::Running(id).into()) } else { Ok(id) }
     }

@@ -94,6 +94,18 @@ impl<'a> Payload<'a> {
     }
 }
 
+impl<'a> Commands<'a> {
+    /// The commands in the last `bytes` of a payload that was decoded before.
+    pub(super) fn last_of(payload: &'a [u8], bytes: usize) -> Self {
+        Self(Reader(&payload[payload.len() - bytes..]))
+    }
+
+    /// The bytes of the commands that are left.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.0.len()
+    }
+}
+
 impl<'a> Iterator for Commands<'a> {
     type Item = &'a [u8];
 

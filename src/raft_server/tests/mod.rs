@@ -6,6 +6,8 @@ mod commands;
 mod founding;
 mod hosts;
 mod members;
+mod salvage;
+mod slow_machine;
 mod snapshots;
 mod store;
 mod storms;

@@ -243,6 +243,15 @@ impl Commands {
         batch.map_or_else(Vec::new, |batch| self.release(batch))
     }
 
+    /// The machine is at work. So the batches that are committed do not time out before `until`: their turn will come.
+    pub(super) fn await_machine(&mut self, now: Time, until: Time) {
+        if now >= self.expires_at {
+            for sent in self.sent.values_mut().filter(|sent| sent.index.is_some()) {
+                sent.batch.deadline = sent.batch.deadline.max(until);
+            }
+        }
+    }
+
     /// Fails the batches whose time is over. Returns whether there were any.
     pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
         if now < self.expires_at {

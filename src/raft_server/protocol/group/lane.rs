@@ -143,7 +143,7 @@ pub(super) fn for_merge(entry: Entry) -> merge::Entry {
 
 /// The stored entries that follow a snapshot. A snapshot can be durable before the log's last writes are. A log that
 /// lacks the snapshot's last entry is from before those writes, and nothing of it counts.
-fn entries_after(snapshot: &SnapshotMeta, mut entries: Vec<Entry>) -> Vec<Entry> {
+pub(super) fn entries_after(snapshot: &SnapshotMeta, mut entries: Vec<Entry>) -> Vec<Entry> {
     let covered = entries.partition_point(|entry| entry.index <= snapshot.index);
     let follows = entries[..covered]
         .last()

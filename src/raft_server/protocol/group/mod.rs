@@ -6,11 +6,13 @@
 //! ```
 //! Commands and reads are taken in every stage before the last, and wait for the replica.
 
+mod applying;
 mod commands;
 mod inauguration;
 mod lane;
 mod reads;
 mod replica;
+mod salvage;
 mod seeker;
 mod snapshots;
 mod steering;
@@ -71,6 +73,8 @@ enum Stage {
     Running(Box<Replica>),
     /// No server runs, and the group's data is being removed.
     Deleting,
+    /// No server runs, and the group's data is being read into a machine.
+    Salvaging(Rc<dyn Machine>),
     /// Waits for its jobs and records, so that the group's next server finds the storage at rest.
     Ending(Reason),
 }
@@ -120,6 +124,18 @@ impl Group {
             context.journal.stage(id.with_lane(lane), Record::Remove);
         }
         group.desk.flush(context);
+        group.watchers.push(done);
+        group
+    }
+
+    pub(super) fn salvage(
+        context: &mut Context,
+        id: GroupId,
+        machine: Rc<dyn Machine>,
+        done: Done<()>,
+    ) -> Self {
+        let mut group = Self::new(context, id, Stage::Salvaging(machine.clone()), Rc::default());
+        group.desk.begin_job(context, |wanted| Job::Load(machine, wanted));
         group.watchers.push(done);
         group
     }
@@ -242,6 +258,10 @@ impl Group {
                     self.stage = Stage::Running(Box::new(replica));
                 })
             }
+            (Stage::Salvaging(machine), Report::Load(loaded)) => loaded.and_then(|loaded| {
+                let (image, logs) = loaded.ok_or(Reason::NothingStored)?;
+                salvage::replay(&**machine, &image.header, logs).and(Err(Reason::Stopped))
+            }),
             (Stage::Deleting, Report::Remove(removed)) => removed.and(Err(Reason::Stopped)),
             _ => Ok(()),
         };
@@ -276,6 +296,9 @@ impl Group {
 
     /// Does all that the inputs so far allow. Returns when the group is due again.
     pub(super) fn advance(&mut self, context: &mut Context) -> Time {
+        if matches!(&self.stage, Stage::Running(replica) if replica.applying.has_backlog()) {
+            self.desk.commands.await_machine(context.now, context.after_timeouts(1));
+        }
         let is_running = matches!(self.stage, Stage::Running(_));
         let timeout = if is_running { Reason::TimedOut } else { Reason::NotFound };
         let has_expired = self.desk.commands.expire(context.now, &timeout)
@@ -298,11 +321,13 @@ impl Group {
                 }
                 let result = replica.advance(context, &mut self.desk);
                 due = replica.deadline(context, &self.desk);
-                may_end = replica.has_handed_over() && self.desk.is_idle();
+                may_end = replica.has_handed_over()
+                    && self.desk.is_idle()
+                    && !replica.applying.is_within_entry();
                 self.end_on_failure(context, result);
             }
             Stage::Loading { .. } | Stage::Enrolling { .. } => {}
-            Stage::Deleting | Stage::Ending(_) => return NEVER,
+            Stage::Deleting | Stage::Salvaging(_) | Stage::Ending(_) => return NEVER,
         }
         if let Some(leaves_at) = self.leaves_at {
             if may_end || leaves_at <= context.now {
@@ -385,6 +410,7 @@ impl Group {
             group: self.desk.id,
             phase: Phase::Seeking,
             members,
+            voters: Vec::new(),
             is_changing: false,
             unreachable,
             lanes: Vec::new(),

@@ -2,21 +2,21 @@
 //!
 //! A group with one leader is a merge of one lane, so there is one path for both.
 //!
-//! The members and leaders are in `steering`, and snapshots in `snapshots` and `transfers`.
+//! Commands are executed in `applying`. The members and leaders are in `steering`, and snapshots in `snapshots` and `transfers`.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
-use sunstar_merge::{Content, Merge, MergeConfig, Merged};
-use sunstar_raft::{Configuration, Entry, EntryKind, Input, Message, Outcome, WaitFor};
+use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Term, Time};
+use sunstar_merge::{Merge, MergeConfig};
+use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome, WaitFor};
 
 use super::Desk;
-use super::commands::Reply;
+use super::applying::Applying;
 use super::lane::{Lane, for_merge};
 use super::snapshots::Snapshots;
 use super::steering::Steering;
 use crate::api::error::Reason;
-use crate::api::machine::Position;
 use crate::api::status::{Phase, Status};
 use crate::parts::{Record, StoredLog};
 use crate::protocol::NEVER;
@@ -29,9 +29,6 @@ use crate::protocol::payload::Payload;
 use crate::protocol::peers::PeerEvent;
 use crate::protocol::roster::{Charter, Roster};
 
-/// Bytes of entries that a group applies in one turn, about. The rest waits while the host does its I/O.
-const TURN_BYTES: usize = 1 << 20;
-
 const MERGE: MergeConfig =
     MergeConfig { clock_ahead_max: Micros::from_secs(1), backlog_bytes_max: 32 << 20 };
 
@@ -41,7 +38,7 @@ pub(super) struct Replica {
     /// As of the last entry that is merged.
     pub roster: Roster,
     pub lanes: Vec<Lane>,
-    /// Every entry that it has handed out is applied.
+    /// Every entry that it has handed out is applied, or is the one that `applying` has begun.
     pub merge: Merge,
     pub machine: Rc<dyn Machine>,
     /// The commands applied.
@@ -50,16 +47,7 @@ pub(super) struct Replica {
     pub snapshots: Snapshots,
     /// Peers that are alive, but have said that this group does not run there. The lanes take them for down.
     absent: Vec<NodeId>,
-    budget: Budget,
-}
-
-/// What a group may still apply in a turn, in which it may advance several times.
-struct Budget {
-    turn: u64,
-    /// If none are left, entries may be ready that must wait for the next turn.
-    bytes: usize,
-    /// Whether the turn before had none left.
-    was_spent: bool,
+    pub applying: Applying,
 }
 
 impl Replica {
@@ -89,7 +77,7 @@ impl Replica {
             steering: Steering::new(context),
             snapshots: Snapshots::new(image),
             absent: Vec::new(),
-            budget: Budget { turn: context.turn, bytes: TURN_BYTES, was_spent: false },
+            applying: Applying::default(),
         };
         for event in context.peers.events_so_far() {
             replica.peer_event(context, event);
@@ -253,24 +241,17 @@ impl Replica {
             self.tick(context, at);
             self.lanes[at].announce(context);
         }
-        if self.budget.turn != context.turn {
-            let was_spent = self.budget.bytes == 0;
-            self.budget = Budget { turn: context.turn, bytes: TURN_BYTES, was_spent };
-        }
+        self.applying.begin_turn(context);
         loop {
             self.dispatch(context, desk);
             self.perform(context, desk);
             let fixed_index = |lane| self.merge.fixed_index(self.id.with_lane(lane));
-            if desk.commands.answer_placed(fixed_index) && !self.budget.was_spent {
-                // Those callers run before their commands are executed. Never twice in a row, or nothing might be.
-                self.budget.bytes = 0;
+            if desk.commands.answer_placed(fixed_index) {
+                self.applying.give_way();
             }
             self.apply(context, desk)?;
             desk.commands.give_up_overtaken(|lane| {
                 self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
-            });
-            desk.reads.answer(|lane, index| {
-                matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
             });
             self.steer(context, desk);
             self.dispatch(context, desk);
@@ -393,51 +374,6 @@ impl Replica {
         }
     }
 
-    fn apply(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
-        while self.budget.bytes > 0
-            && let Some(Merged { lane, entry, .. }) = self.merge.take_merged(context.wall)
-        {
-            self.budget.bytes = self.budget.bytes.saturating_sub(entry.cost());
-            self.snapshots.count_applied(entry.cost());
-            match entry.content {
-                Content::Commands(bytes) => {
-                    let payload = Payload::decode(&bytes)?;
-                    let mut replies = desk.commands.take_replies(&bytes).into_iter();
-                    match payload {
-                        Payload::Change(change) => {
-                            self.apply_change(context, change, replies.next());
-                        }
-                        Payload::Commands(commands) => {
-                            for command in commands {
-                                self.execute(command, entry.timestamp, replies.next());
-                            }
-                        }
-                    }
-                }
-                Content::Configuration(bytes) => {
-                    let merged = Configuration::decode(&bytes).expect("Raft has checked it");
-                    self.lanes[lane.lane() as usize].merged = merged;
-                    self.steering.unsettle();
-                }
-                Content::Nothing | Content::AddLane(_) | Content::RemoveLane(_) => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn execute(&mut self, command: &[u8], time: WallTime, reply: Option<Reply>) {
-        self.commands += 1;
-        let done = match reply {
-            Some(Reply::Output(done)) => Some(done),
-            Some(mut other) => {
-                other.answer_place();
-                None
-            }
-            None => None,
-        };
-        self.machine.apply(command, Position { index: self.commands, time }, done);
-    }
-
     /// An entry is merged once all lanes have reached its stamp. So the leader of a lane that is behind appends an
     /// empty entry. It may not hear the lane that is ahead, so the other members remind it after a while.
     fn keep_lanes_abreast(&mut self, context: &mut Context) {
@@ -469,7 +405,7 @@ impl Replica {
     }
 
     pub(super) fn deadline(&self, context: &Context, desk: &Desk) -> Time {
-        if self.budget.bytes == 0 {
+        if self.applying.has_backlog() {
             return context.now;
         }
         // What is queued and not held waits for a leader or for room, which some input announces.
@@ -502,7 +438,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn close(self, reason: &Reason) {
+    pub(super) fn close(mut self, reason: &Reason) {
+        self.applying.close(reason);
         self.steering.close(reason);
         self.snapshots.close(reason);
     }
@@ -510,6 +447,9 @@ impl Replica {
     pub(super) fn status(&self, context: &Context) -> Status {
         let is_in_doubt = self.lanes.iter().any(|lane| lane.raft.doubt().is_some());
         let members = self.newest_roster().members.clone();
+        let configurations = self.lanes.iter().map(|lane| lane.raft.configuration());
+        let voters: BTreeSet<NodeId> =
+            configurations.flat_map(|it| it.voters.iter().chain(&it.outgoing)).copied().collect();
         let nodes = members.all().map(|(node, _)| node);
         Status {
             node: context.node(),
@@ -519,6 +459,7 @@ impl Replica {
                 (false, true) => Phase::CatchingUp,
                 (false, false) => Phase::Serving,
             },
+            voters: voters.into_iter().collect(),
             is_changing: !self.is_complete(),
             unreachable: nodes.filter(|&node| !self.reaches(context, node)).collect(),
             members,

@@ -111,6 +111,7 @@ impl Replica {
         let is_due = snapshots.is_due(context) && context.now >= snapshots.retry_at;
         if matches!(snapshots.writing, Writing::Nothing)
             && (is_due || !snapshots.waiters.is_empty())
+            && !self.applying.is_within_entry()
         {
             snapshots.writing = Writing::Saving(snapshots.log_bytes);
             let (charter, roster) = (self.charter.clone(), self.roster.clone());
@@ -172,6 +173,7 @@ impl Replica {
         {
             tracing::info!(node = %context.node(), group = %self.id, bytes = image.bytes, "installed a snapshot");
             machine.install();
+            self.applying.close(&Reason::SnapshotInstalled);
             (self.commands, self.roster) = (header.commands, header.roster.clone());
             self.snapshots.log_bytes = 0;
             for lane in &mut self.lanes {

@@ -1,0 +1,93 @@
+//! A state machine that takes half a second for each command.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use sunstar_base::{Micros, NodeId, Time, WallTime};
+
+use super::store::Store;
+use super::{GROUP, SECOND, clusters};
+use crate::parts::{Clock, Parts, TimeoutDetector};
+use crate::testing::{Disk, VirtualClock};
+use crate::{BoxError, GroupConfig, Host, HostConfig, Members, Position, StateMachine};
+
+/// The simulation's time, and what the machine has spent. Nothing else makes time pass within a turn.
+struct SlowedClock(VirtualClock, Rc<Cell<Micros>>);
+
+impl Clock for SlowedClock {
+    fn now(&self) -> Time {
+        self.0.now() + self.1.get()
+    }
+
+    fn wall(&self) -> WallTime {
+        self.0.wall()
+    }
+
+    fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()> {
+        self.0.sleep_until(Time(deadline.0.saturating_sub(self.1.get().0)))
+    }
+
+    fn seed(&self) -> u64 {
+        self.0.seed()
+    }
+}
+
+struct Slow(Store, Rc<Cell<Micros>>);
+
+impl StateMachine for Slow {
+    type Output = usize;
+
+    fn apply(&mut self, command: &[u8], position: Position) -> usize {
+        self.1.update(|spent| Micros(spent.0 + 500_000));
+        self.0.apply(command, position)
+    }
+
+    fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
+        self.0.restore(record)
+    }
+}
+
+#[test]
+fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
+    const COMMANDS: usize = 40;
+    for cluster in clusters(1, |_| {}) {
+        let (node, spent, disk) =
+            (NodeId(9), Rc::<Cell<Micros>>::default(), Disk::new(cluster.simulation()));
+        let config = HostConfig::new(node, "slow");
+        let transport = cluster.network().bind(&config.address);
+        let clock = SlowedClock(VirtualClock::new(cluster.simulation()), spent.clone());
+        let parts = Parts::new(disk.open(), transport, TimeoutDetector::new(SECOND), clock);
+        let (host, work) = Host::new(config, parts).unwrap();
+        cluster.spawn(work);
+        cluster.block_on(async {
+            let group = GroupConfig::new(GROUP, Members::new([(node, "slow")]));
+            let server =
+                host.start(group, move || Slow(Store::default(), spent.clone())).await.unwrap();
+            server.ready().await.unwrap();
+
+            // Together they take twice the timeout of a call.
+            let mut calls: Vec<_> = (0..COMMANDS).map(|_| server.submit("kx")).collect();
+            assert_eq!(calls.remove(0).await.unwrap(), 1);
+            let applied = server.status().await.unwrap().applied;
+            assert!(applied < 10, "the host heard nothing during {applied} commands");
+            let (snapshot, ready) = (server.snapshot(), server.ready());
+            ready.await.unwrap();
+            assert_eq!(server.read_stale(|slow| slow.0.get(b'k').unwrap().len()), COMMANDS);
+            for (call, length) in calls.into_iter().zip(2..) {
+                assert_eq!(call.await.unwrap(), length);
+            }
+            snapshot.await.unwrap();
+            assert_eq!(server.status().await.unwrap().snapshot, COMMANDS as u64);
+
+            // These are entries of their own, which are committed long before the machine gets to them.
+            let calls: Vec<_> = (0..COMMANDS).map(|_| server.submit(vec![b'l'; 200_000])).collect();
+            for call in calls {
+                call.await.unwrap();
+            }
+        });
+    }
+}
