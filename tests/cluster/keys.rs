@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Stdio};
 
@@ -142,4 +143,19 @@ fn a_wrong_port_a_wrong_type_and_a_wrong_password_are_named() {
         "--password-file",
     );
     done(at(&cluster, b"put k v --user ann").env("SUNSTAR_PASSWORD", "secret"));
+}
+
+#[test]
+fn targets_that_hang_do_not_use_up_the_time_of_one_that_answers() {
+    let (cluster, _) = resp::start(ONE, true);
+    done(&mut at(&cluster, b"put k v"));
+    let silent: Vec<_> = (0..60).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    let addresses = silent.iter().map(|listener| listener.local_addr().unwrap());
+    let targets: Vec<_> =
+        addresses.chain([cluster.all()[0].config().client]).map(|it| it.to_string()).collect();
+    let mut command = testbed().command();
+    assert_eq!(
+        done(command.args(["get", "k", "--target", &targets.join(","), "--timeout", "30s"])),
+        b"v"
+    );
 }

@@ -7,6 +7,8 @@ mod arguments;
 mod outcome;
 
 use std::process::ExitCode;
+use std::sync::mpsc;
+use std::thread;
 use std::time::Duration;
 
 use clap::ArgMatches;
@@ -34,9 +36,6 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
 
 /// Waits for a node that listens and does not answer yet, as one does that starts. Does not wait at other ports.
 fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
-    let attempt = |timeout| {
-        Client::connect_with(targets, Options::default().with_operation_timeout(timeout), access())
-    };
     let failed = |error: ConnectError| match error {
         ConnectError::Refused(_) => {
             Outcome::Rejected(format!("{error}; check --user, --password-file and --cacert"))
@@ -46,8 +45,8 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
     // A client has one timeout for connecting and for its commands, so the short attempts need clients of their own.
     let (until, mut span) = (now() + timeout, Duration::from_micros(ports::DOUBT_AFTER.0));
     loop {
-        match attempt(span.min(until.saturating_duration_since(now()))) {
-            Ok(_) => return attempt(timeout).map_err(failed),
+        match first_to_answer(targets, span.min(until.saturating_duration_since(now()))) {
+            Ok(target) => return attempt(&target, timeout).map_err(failed),
             Err(ConnectError::Unreachable { .. }) => {
                 check_ports(targets).map_err(Outcome::Unreachable)?;
             }
@@ -59,6 +58,31 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
         }
         span *= 2;
     }
+}
+
+/// Tries all targets at once. A client tries them in turn, so a node that hangs would use up the time of the others.
+fn first_to_answer(targets: &[String], timeout: Duration) -> Result<String, ConnectError> {
+    let (sender, answers) = mpsc::channel();
+    for target in targets {
+        let (sender, target) = (sender.clone(), target.clone());
+        thread::Builder::new()
+            .spawn(move || _ = sender.send(attempt(&target, timeout).map(|_| target)))?;
+    }
+    drop(sender);
+    let mut failure = ConnectError::NoAddress;
+    for answer in answers {
+        match answer {
+            Ok(target) => return Ok(target),
+            // A refusal says more than silence does.
+            Err(_) if matches!(failure, ConnectError::Refused(_)) => {}
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+fn attempt(target: &str, timeout: Duration) -> Result<Client, ConnectError> {
+    Client::connect_with(&[target], Options::default().with_operation_timeout(timeout), access())
 }
 
 /// Fails if nobody listens at `targets`, or all speak another protocol.
