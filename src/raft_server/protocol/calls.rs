@@ -57,7 +57,7 @@ impl Request {
         match self {
             Self::Call(_, call) => call.fail(error),
             Self::Start(_, done) | Self::Delete(_, done) | Self::Salvage(.., done) => {
-                done(Err(error))
+                done(Err(error));
             }
             Self::Stop(done) => done(ending(error.reason())),
         }
