@@ -13,8 +13,7 @@ use crate::servers::{Servers, Trouble};
 
 /// What is left out, and why: `command`, `command|subcommand` or `command:OPTION`. `docs/redis.md` tells users.
 const LEFT_OUT: &[(&str, &str)] = &[
-    ("bgrewriteaof bgsave save waitaof", "every write is durable before its reply"),
-    ("failover psync replconf replicaof slaveof sync", "Raft replicates, and elects leaders"),
+    ("failover psync replicaof slaveof", "Raft replicates, and elects leaders"),
     (
         "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange \
          cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|reset \
