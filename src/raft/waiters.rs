@@ -65,7 +65,7 @@ pub(super) struct Waiter {
     /// As given to `submit`.
     pub(super) context: u64,
     pub(super) wait_for: WaitFor,
-    /// Of a forwarded command whose answer may be one to an earlier life (`life`): the payload's CRC32C.
+    /// The CRC32C of a forwarded command, kept if its answer may be one to an earlier life (`life`).
     pub(super) checksum: Option<u32>,
 }
 

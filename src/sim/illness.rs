@@ -23,7 +23,7 @@ const ROUND: Micros = Micros::from_millis(500);
 const CORES_MAX: u16 = 3;
 /// How long it takes to put another disk in.
 const ABSENCE: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(6));
-/// Of so many nodes that lose their disks, one is told nothing before it starts.
+/// The odds that a member which has lost its disk starts without being told the shard map.
 const UNTOLD_ONE_IN: u32 = 4;
 
 /// Who is ill, and what is done about it.

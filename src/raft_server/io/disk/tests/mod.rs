@@ -117,7 +117,7 @@ fn count_segments(path: &Path) -> usize {
     names(path).iter().filter(|name| name.starts_with("segment-")).count()
 }
 
-/// Of a directory whose storage is closed.
+/// Returns the files of a directory whose storage is closed.
 fn image(path: &Path) -> Image {
     let file = |name: String| (name.clone(), fs::read(path.join(name)).expect("a file"));
     names(path).into_iter().map(file).collect()
