@@ -44,10 +44,7 @@ impl Clock for SystemClock {
     }
 
     fn seed(&self) -> u64 {
-        let mut seed = [0; 8];
-        rustix::io::retry_on_intr(|| getrandom(&mut seed, GetRandomFlags::empty()))
-            .expect("a kernel with io_uring has getrandom");
-        u64::from_le_bytes(seed)
+        random().expect("a kernel with io_uring has getrandom")
     }
 }
 
@@ -91,6 +88,13 @@ pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
         poll
     })
     .await
+}
+
+/// A random number from the kernel.
+pub(super) fn random() -> std::io::Result<u64> {
+    let mut bytes = [0; 8];
+    rustix::io::retry_on_intr(|| getrandom(&mut bytes, GetRandomFlags::empty()))?;
+    Ok(u64::from_le_bytes(bytes))
 }
 
 /// A clock's microseconds, or 0 for a date before 1970.

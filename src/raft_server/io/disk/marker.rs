@@ -8,12 +8,12 @@ use std::fs::File;
 use std::io::Read;
 use std::str::{FromStr, Lines};
 
-use rustix::rand::{GetRandomFlags, getrandom};
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Incarnation, NodeId};
 use sunstar_wal::{BLOCK, BatchNumber, Identity, LogConfig, SegmentId};
 
 use super::directory::{Directory, damaged, failed, unusable};
+use crate::io::clock;
 use crate::parts::StorageError;
 
 const VERSION: u32 = 1;
@@ -138,8 +138,5 @@ fn number<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
 }
 
 fn random() -> Result<u64, StorageError> {
-    let mut bytes = [0; 8];
-    rustix::io::retry_on_intr(|| getrandom(&mut bytes, GetRandomFlags::empty()))
-        .map_err(|error| StorageError::io("draw a random number", error.into()))?;
-    Ok(u64::from_le_bytes(bytes))
+    clock::random().map_err(|error| StorageError::io("draw a random number", error))
 }

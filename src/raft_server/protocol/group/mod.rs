@@ -314,7 +314,7 @@ impl Group {
             },
             Stage::Running(replica) => {
                 if has_expired {
-                    replica.doubt_membership();
+                    replica.steering.doubt_membership();
                 }
                 if self.leaves_at.is_some() {
                     replica.leave();

@@ -87,6 +87,11 @@ impl Steering {
         self.is_removed
     }
 
+    /// Whether another member has said that the change to the newest roster is complete.
+    fn is_told_complete(&self) -> bool {
+        self.told.as_ref().is_some_and(|told| told.is_complete)
+    }
+
     pub(super) fn close(self, reason: &Reason) {
         for waiter in self.waiters {
             (waiter.done)(Err(Error::Unknown(reason.clone())));
@@ -138,7 +143,6 @@ impl Replica {
 
     /// Whether the newest roster's voters decide in every lane, and all its members get every log.
     pub(super) fn is_complete(&self) -> bool {
-        let told = self.steering.told.as_ref();
         let Members { voters, learners } = &self.roster.members;
         let has_them = |Lane { merged, .. }: &Lane| {
             merged.voters.iter().eq(voters.keys())
@@ -146,7 +150,7 @@ impl Replica {
                 && !merged.is_joint()
                 && !merged.is_staged()
         };
-        told.is_some_and(|told| told.is_complete)
+        self.steering.is_told_complete()
             || self.newest_roster().generation == self.roster.generation
                 && self.lanes.iter().all(has_them)
     }
@@ -158,10 +162,6 @@ impl Replica {
         if is_voter && is_down { Err(Reason::Unreachable(node)) } else { Ok(()) }
     }
 
-    pub(super) fn doubt_membership(&mut self) {
-        self.steering.doubt_membership();
-    }
-
     pub(super) fn steer(&mut self, context: &mut Context, desk: &mut Desk) {
         let own = context.node();
         if !self.steering.is_settled {
@@ -169,8 +169,7 @@ impl Replica {
             self.steering.was_listed |= self.roster.lists(own);
             // Unless another member says so, a roster without this host may be one that its log has since replaced.
             let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
-            let is_told = self.steering.told.as_ref().is_some_and(|told| told.is_complete);
-            let knows = is_told || self.steering.was_listed && !votes;
+            let knows = self.steering.is_told_complete() || self.steering.was_listed && !votes;
             self.steering.is_removed =
                 knows && !self.newest_roster().lists(own) && self.is_complete();
         }
@@ -354,8 +353,7 @@ impl Replica {
     }
 
     pub(super) fn note_description(&mut self, context: &mut Context, description: Description) {
-        let is_told = self.steering.told.as_ref().is_some_and(|told| told.is_complete);
-        let known = (self.newest_roster().generation, is_told);
+        let known = (self.newest_roster().generation, self.steering.is_told_complete());
         if (description.roster.generation, description.is_complete) > known {
             self.steering.told = Some(description);
             self.roster_changed(context);
