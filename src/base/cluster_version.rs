@@ -192,6 +192,21 @@ impl ClusterVersion {
         self.0 >= Self::SIXTH.0
     }
 
+    /// Whether expiries and large collections count for the memory that they take today, rather than in earlier programs.
+    pub const fn counts_compact_storage(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether new entries of a stream share the names of their fields.
+    pub const fn packs_streams(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether commands on consumer groups search their pending entries and consumers, rather than walk them.
+    pub const fn searches_pending_entries(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
     /// Whether a command pays once for the memory of an argument that it repeats.
     pub const fn bounds_repeated_arguments(self) -> bool {
         self.0 >= Self::SIXTH.0

@@ -97,7 +97,7 @@ impl Keyspace<'_> {
             return Ok(());
         }
         work::check(0)?;
-        self.check_room(size(result.cost()))
+        self.check_room(size(result.cost().by(self.rules())))
     }
 
     /// An empty reply in the storage of `buffer`, for a command whose reply is not sent as it is. It may fill half of the

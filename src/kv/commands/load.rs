@@ -83,6 +83,6 @@ fn describe(space: &Keyspace<'_>, reply: &mut Reply) {
     let (sums, entries) = space.tables().slot_sums(space.slot);
     reply.array(3);
     reply.integer(sums.content.cast_signed());
-    reply.integer((entries as u64 - sums.records).cast_signed());
+    reply.integer((entries as u64 - u64::from(sums.records)).cast_signed());
     reply.integer(space.now());
 }

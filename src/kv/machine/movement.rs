@@ -48,7 +48,8 @@ impl Machine {
             state => return Err(SlotError::WrongState { slot, state }),
         };
         let table = self.tables().share_table(slot);
-        Ok(SlotExport::new(slot, table, (is_final, self.time_of(slot, self.clock()))))
+        let export = SlotExport::new(slot, table, (is_final, self.time_of(slot, self.clock())));
+        Ok(export.counted_by(self.version()))
     }
 
     /// Has a piece of `slot` say that it is sent at log time `now`, however long ago it was read out.

@@ -10,7 +10,7 @@ impl Machine {
     pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.tables_if_here().into_iter().flat_map(|tables| {
             let owned = Slot::all().filter(|&slot| tables.owns(slot));
-            owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes))
+            owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes.by(tables.moment().rules)))
         })
     }
 
@@ -24,14 +24,16 @@ impl Machine {
         self.tables_if_here().into_iter().flat_map(move |tables| {
             let rounds = tables.slot_sums(slot).1.div_ceil(count).max(1);
             let entries = tables.slot_entries(slot, round % rounds * count).take(count);
-            entries
-                .filter(|it| !it.is_record())
-                .map(|it| (it.name().database, it.name().key, cost_of(it)))
+            entries.filter(|it| !it.is_record()).map(|it| {
+                (it.name().database, it.name().key, cost_of(it).by(tables.moment().rules))
+            })
         })
     }
 
     /// The bytes of one key, if it is there.
     pub fn key_bytes(&self, slot: Slot, database: u8, key: &[u8]) -> Option<u64> {
-        self.tables_if_here()?.live(slot, Name { database, ..Name::of_key(key) }).map(cost_of)
+        let tables = self.tables_if_here()?;
+        let entry = tables.live(slot, Name { database, ..Name::of_key(key) })?;
+        Some(cost_of(entry).by(tables.moment().rules))
     }
 }

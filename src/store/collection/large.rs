@@ -23,7 +23,7 @@ use super::deadlines::UNINDEXED_MAX;
 use super::element::{Element, Kind};
 use super::trail::Step;
 use super::{deadlines, score, trail};
-use crate::allocation::STEP_MAX;
+use crate::allocation::{Bytes, STEP_MAX};
 use crate::encoding::content_hash;
 use crate::tree::{Item, Key, LazyFree, Leaf, New, Node, Tree, Unfinished, hash_of_name};
 
@@ -141,8 +141,19 @@ impl Large {
         self.totals.size
     }
 
+    /// Its memory by both counts.
+    #[inline]
+    pub(crate) fn counts(&self) -> Bytes {
+        Bytes { actual: self.cost(), former: self.former_cost() }
+    }
+
     /// Bytes of memory, about. It depends on the content alone.
     pub(crate) fn cost(&self) -> u64 {
+        self.former_cost()
+    }
+
+    /// The same in the programs of cluster versions 4 and 5.
+    fn former_cost(&self) -> u64 {
         let (size, len) = (self.size() as u64, self.len() as u64);
         // What grows at its ends leaves full leaves behind. Other leaves are about two thirds full.
         let (items, bytes) = if self.grows_at_ends() { (31, 1_900) } else { (21, 1_400) };
@@ -289,8 +300,8 @@ impl Large {
         kept.lazy_free = self.lazy_free.clone();
         let mut old = std::mem::replace(self, kept);
         if let Some(mut trail) = old.take_trail() {
-            let old_cost = old.cost();
-            trail.rebuilt((old, old_cost), self.cost());
+            let old_cost = old.counts();
+            trail.rebuilt((old, old_cost), self.counts());
             self.trailing.0 = Some(trail);
         }
     }

@@ -6,9 +6,11 @@
 //! A short command can overwrite one long item any number of times: `HEXPIRE` that repeats a field. Undoing needs only the
 //! oldest value, so a call that has recorded much remembers which items it has a copy of, and copies those no more.
 
+use sunstar_base::ClusterVersion;
 use sunstar_base::collections::Set;
 use sunstar_meter as meter;
 
+use crate::allocation::Bytes;
 use crate::tree::Item;
 
 /// What a step costs besides an item's bytes, about.
@@ -28,8 +30,8 @@ pub(crate) struct Trail<C> {
     /// What the call's journal counted for when this trail began.
     earlier_bytes: u64,
     copied: Copied,
-    /// Whether a [`Step::Repeated`] counts for the copy that it saves, as it does before cluster version 6.
-    counts_saved: bool,
+    /// Those of the entry that it is part of.
+    rules: ClusterVersion,
 }
 
 /// The keys of items that a trail of the current call puts back, whatever becomes of them later.
@@ -56,8 +58,8 @@ impl Copied {
 
 impl<C> Trail<C> {
     /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
-    pub(crate) const fn after(earlier_bytes: u64, copied: Copied, counts_saved: bool) -> Self {
-        Self { steps: Vec::new(), bytes: 0, earlier_bytes, copied, counts_saved }
+    pub(crate) const fn after(earlier_bytes: u64, copied: Copied, rules: ClusterVersion) -> Self {
+        Self { steps: Vec::new(), bytes: 0, earlier_bytes, copied, rules }
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -89,12 +91,14 @@ impl<C> Trail<C> {
         if !is_searched || self.copied.0.insert((old.order, name_of(old))) {
             return self.dropped(old);
         }
-        self.bytes += STEP_BYTES + if self.counts_saved { size as u64 } else { 0 };
+        let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };
+        self.bytes += STEP_BYTES + saved;
         self.steps.push(Step::Repeated { size });
     }
 
     /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
-    pub(super) fn rebuilt(&mut self, (old, old_cost): (C, u64), new_cost: u64) {
+    pub(super) fn rebuilt(&mut self, (old, old_cost): (C, Bytes), new_cost: Bytes) {
+        let (old_cost, new_cost) = (old_cost.by(self.rules), new_cost.by(self.rules));
         let went = old_cost.saturating_sub(new_cost);
         self.bytes += STEP_BYTES + went + new_cost.saturating_sub(went / 7);
         self.steps.push(Step::Rebuilt(Box::new(old)));

@@ -9,6 +9,7 @@ use super::element::{Element, Kind};
 use super::large::{self, Held, LOOKUP_WORK, Large};
 use super::timed::Fields;
 use super::{digits, packed, score};
+use crate::allocation::Bytes;
 use crate::tree::{Items, Key};
 
 /// Instructions to go on to the next element.
@@ -115,10 +116,10 @@ impl<'a> Collection<'a> {
     }
 
     /// Bytes of memory, about.
-    pub fn cost(&self) -> u64 {
+    pub fn cost(&self) -> Bytes {
         match &self.storage {
-            Storage::Packed(bytes) => bytes.len() as u64,
-            Storage::Large(large) => large.cost(),
+            Storage::Packed(bytes) => Bytes::alike(bytes.len() as u64),
+            Storage::Large(large) => large.counts(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! What is kept beside the tables so that nothing has to search them: expiries, sizes of databases, prepared
 //! transactions and locks. All but the time offsets of slots follows from the entries, and is in no snapshot.
 
+mod by_slot;
 mod claims;
 mod databases;
 mod expiries;
@@ -9,10 +10,11 @@ mod locks;
 mod offsets;
 mod prepared;
 
+pub(crate) use self::by_slot::BySlot;
 pub(crate) use self::claims::{Claim, ClaimIndex};
 pub(crate) use self::databases::{Databases, Sizes};
 pub use self::databases::{ORDER, Order, Size};
-pub(crate) use self::expiries::{Expiries, Soonest};
+pub(crate) use self::expiries::{Expiries, SlotExpiries};
 pub use self::key_lock::{KeyLock, LockMode};
 pub(crate) use self::locks::LockIndex;
 pub use self::locks::{Lock, LockKind};

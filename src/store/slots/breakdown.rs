@@ -4,15 +4,14 @@
 
 use sunstar_base::Slot;
 
-use super::page::{PAGE_SLOTS, PAGES};
+use crate::indexes::BySlot;
 use crate::table::{Entry, cost_of};
 
 /// The bytes of records and of expiring keys, by slot. It follows from the entries, and is in no snapshot.
 #[derive(Default)]
 pub(super) struct Breakdown {
     total: Parts,
-    /// Empty until there is something to count.
-    pages: Vec<Option<Box<[Parts; PAGE_SLOTS]>>>,
+    slots: BySlot<Parts>,
     /// Tables that only serve to try commands on count nothing.
     is_off: bool,
 }
@@ -36,7 +35,7 @@ impl Parts {
     }
 
     pub(super) fn of(entry: &Entry) -> Self {
-        Self::new(entry.is_record(), cost_of(entry), entry.expiry())
+        Self::new(entry.is_record(), cost_of(entry).actual, entry.expiry())
     }
 
     const fn replace(&mut self, old: Self, new: Self) {
@@ -63,10 +62,7 @@ impl Breakdown {
         if self.is_off {
             return;
         }
-        self.pages.resize(PAGES, None);
-        let page = &mut self.pages[slot.position() / PAGE_SLOTS];
-        let page = page.get_or_insert_with(|| Box::new([Parts::default(); PAGE_SLOTS]));
-        page[slot.position() % PAGE_SLOTS].replace(old, new);
+        self.slots.get_mut(slot).replace(old, new);
         self.total.replace(old, new);
     }
 
@@ -83,7 +79,6 @@ impl Breakdown {
     }
 
     pub(super) fn of(&self, slot: Slot) -> Parts {
-        let page = self.pages.get(slot.position() / PAGE_SLOTS).and_then(Option::as_ref);
-        page.map_or_else(Parts::default, |page| page[slot.position() % PAGE_SLOTS])
+        self.slots.get(slot)
     }
 }

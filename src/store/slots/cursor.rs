@@ -10,13 +10,14 @@ use sunstar_meter as meter;
 use super::breakdown::Parts;
 use super::journal::Step;
 use super::page::PAGE_SLOTS;
-use super::tables::{Deadlines, SlotTables};
+use super::tables::SlotTables;
+use crate::allocation::Bytes;
 use crate::collection::{Collection, Form, Kind};
 use crate::effects::{DEL, Label, Touch};
 use crate::encoding::content_hash::{of_value_end, of_value_range};
 use crate::planted::{Mistake, makes};
 use crate::string::{LongString, Text};
-use crate::table::{Entry, Located, Meta, Name, cost_of, nominal_cost_of};
+use crate::table::{Deadlines, Entry, Located, Meta, Name, cost_of, nominal_cost_of};
 
 /// Instructions to add, change or remove an entry, besides hashing its bytes.
 const CHANGE_WORK: u64 = 25;
@@ -198,8 +199,7 @@ impl KeyCursor<'_> {
         let (before, old_version) = (whole(entry, hash), entry.meta().version);
         let now_ms = if before.2.field == 0 { 0 } else { self.tables.logged_ms(self.slot) };
         let place = (self.slot, self.position.expect("it was found"));
-        let rules = self.tables.moment().rules;
-        let trail = is_recorded.then(|| self.tables.journal.begin_trail(place, rules));
+        let trail = is_recorded.then(|| self.tables.journal.begin_trail(place));
         let entry = self.entry_mut();
         if let Some(trail) = trail {
             entry.large_in_place().expect("it is large").begin_trail(trail);
@@ -290,7 +290,7 @@ impl KeyCursor<'_> {
         meter::charge_bytes(CHANGE_WORK, tail.len());
         self.record(|it| Step::Appended { length: held, version: it.meta().version });
         self.change(|entry, hash| {
-            let (old, deadlines) = (entry.value().len(), Deadlines::of(entry));
+            let (old, deadlines) = (entry.value().len(), entry.deadlines());
             let part = |entry: &Entry| {
                 let end = of_value_end(hash, entry.value(), old);
                 (Cost::of(entry), end.wrapping_add(entry.stamp_hash(hash)), deadlines)
@@ -320,7 +320,7 @@ impl KeyCursor<'_> {
         self.change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), (at, end));
-                (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), Deadlines::of(entry))
+                (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.deadlines())
             };
             let before = part(entry);
             entry.overwrite(at, bytes, version);
@@ -405,9 +405,9 @@ impl KeyCursor<'_> {
         let table = self.tables.table_mut(self.slot);
         let (before, removed) = (table.sums(), table.remove(position));
         let sums = table.sums_mut();
-        sums.bytes -= cost;
+        sums.bytes = sums.bytes - cost;
         sums.content = sums.content.wrapping_sub(hash);
-        let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
+        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_mark()));
         sums.records -= records;
         sums.marks -= marks;
         let last = table.len();
@@ -426,13 +426,14 @@ impl KeyCursor<'_> {
             self.tables.page_mut(self.slot).last_removal[place] = self.tables.moment.version;
         }
         self.tables.keys -= 1;
-        self.tables.records -= records;
-        self.tables.marks -= marks;
-        self.tables.bytes -= cost;
-        self.recount((cost, deadlines.key), (0, 0));
+        self.tables.records -= u64::from(records);
+        self.tables.marks -= u64::from(marks);
+        self.tables.bytes = self.tables.bytes - cost;
+        self.recount((cost.actual, deadlines.key), (0, 0));
         self.tables.nominal_bytes -= nominal;
         self.tables.replace_hash(hash, 0);
-        self.tables.reindex(self.slot, (self.name, self.hash), [Some(deadlines), None]);
+        self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
+        self.tables.refile(self.slot, self.name.is_record, [deadlines, Deadlines::default()]);
     }
 
     /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
@@ -491,15 +492,18 @@ impl KeyCursor<'_> {
     #[inline]
     fn change(&mut self, change: impl FnOnce(&mut Entry, u64) -> (Part, Part)) {
         let position = self.position.expect("there is an entry to change");
-        let (entry, sums) = self.tables.table_mut(self.slot).entry_mut(position);
+        let table = self.tables.table_mut(self.slot);
+        let (entry, sums) = table.entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
         sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
+        table.refile((position, self.hash), (old.first(), new.first()));
         self.note_change(false);
         self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
-        self.recount((old_cost.bytes, old.key), (cost.bytes, new.key));
+        self.recount((old_cost.bytes.actual, old.key), (cost.bytes.actual, new.key));
         self.tables.nominal_bytes += cost.nominal - old_cost.nominal;
         self.tables.replace_hash(old_hash, hash);
-        self.tables.reindex(self.slot, (self.name, self.hash), [Some(old), Some(new)]);
+        self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
+        self.tables.refile(self.slot, self.name.is_record, [old, new]);
     }
 
     /// Keeps the bytes of records and expiring keys up to date. `old`, `new`: the entry's cost and expiry.
@@ -521,10 +525,10 @@ impl KeyCursor<'_> {
         let entry = table.entry(position).expect("pushed just now");
         meter::charge_bytes(CHANGE_WORK, entry.len());
         let (Cost { bytes: cost, nominal }, hash, deadlines) = whole(entry, self.hash);
-        let (records, marks) = (u64::from(self.name.is_record), u64::from(self.name.is_mark()));
+        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_mark()));
         self.position = Some(position);
         let sums = table.sums_mut();
-        sums.bytes += cost;
+        sums.bytes = sums.bytes + cost;
         sums.content = sums.content.wrapping_add(hash);
         sums.records += records;
         sums.marks += marks;
@@ -536,13 +540,14 @@ impl KeyCursor<'_> {
         }
         self.note_change(true);
         self.tables.keys += 1;
-        self.tables.records += records;
-        self.tables.marks += marks;
-        self.tables.bytes += cost;
-        self.recount((0, 0), (cost, deadlines.key));
+        self.tables.records += u64::from(records);
+        self.tables.marks += u64::from(marks);
+        self.tables.bytes = self.tables.bytes + cost;
+        self.recount((0, 0), (cost.actual, deadlines.key));
         self.tables.nominal_bytes += nominal;
         self.tables.replace_hash(0, hash);
-        self.tables.reindex(self.slot, (self.name, self.hash), [None, Some(deadlines)]);
+        self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
+        self.tables.refile(self.slot, self.name.is_record, [Deadlines::default(), deadlines]);
     }
 }
 
@@ -551,7 +556,7 @@ type Part = (Cost, u64, Deadlines);
 
 #[derive(Clone, Copy)]
 struct Cost {
-    bytes: u64,
+    bytes: Bytes,
     nominal: i64,
 }
 
@@ -564,7 +569,7 @@ impl Cost {
 
 #[inline]
 fn whole(entry: &Entry, hash: u64) -> Part {
-    (Cost::of(entry), entry.content_hash_under(hash), Deadlines::of(entry))
+    (Cost::of(entry), entry.content_hash_under(hash), entry.deadlines())
 }
 
 #[inline]

@@ -62,7 +62,7 @@ impl SlotTables {
         let mut data = self.all_data();
         for (slot, _) in self.ownership.moving_from(Slot::default()) {
             let Parts { records, expiring } = self.breakdown.of(slot);
-            data.bytes -= self.slot_sums(slot).0.bytes - records;
+            data.bytes -= self.slot_sums(slot).0.bytes.actual - records;
             data.expiring -= expiring;
         }
         data
@@ -72,7 +72,7 @@ impl SlotTables {
     #[inline]
     pub const fn all_data(&self) -> Data {
         let Parts { records, expiring } = self.breakdown.total();
-        Data { bytes: self.bytes - records, expiring }
+        Data { bytes: self.bytes.actual - records, expiring }
     }
 
     /// [`Self::data`] by looking at every entry.
@@ -80,7 +80,7 @@ impl SlotTables {
         let tables = self.ownership.served().iter().filter_map(|slot| self.table(slot));
         let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_record());
         keys.fold(Data::default(), |sum, entry| Data {
-            bytes: sum.bytes + cost_of(entry),
+            bytes: sum.bytes + cost_of(entry).actual,
             expiring: sum.expiring + Parts::of(entry).expiring,
         })
     }

@@ -47,7 +47,7 @@ impl SlotTables {
         let Some(table) = self.table(slot) else { return 0 };
         let sizes = self.databases.sizes.get(&slot).map_or(&[][..], |sizes| sizes);
         match usize::from(self.order(slot).stored(database)) {
-            0 => table.len() as u64 - table.sums().records - sum(sizes).0,
+            0 => table.len() as u64 - u64::from(table.sums().records) - sum(sizes).0,
             stored => sizes.get(stored).map_or(0, |size| size.0),
         }
     }
@@ -59,7 +59,8 @@ impl SlotTables {
         }
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
             let mut sizes = self.databases.sizes.get(&slot).copied().unwrap_or_default();
-            let (order, others, records) = (self.order(slot), sum(&sizes), table.sums().records);
+            let (order, others, records) =
+                (self.order(slot), sum(&sizes), u64::from(table.sums().records));
             let expiring = self.expiries.count_in(slot).saturating_sub(others.1);
             sizes[0] = (table.len() as u64 - records - others.0, expiring);
             for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {

@@ -12,7 +12,7 @@ use sunstar_base::{Slot, Term};
 use super::tables::SlotTables;
 use super::uses::{Use, Uses};
 use crate::encoding::content_hash;
-use crate::table::{Entry, Located, Name, Table, cost_of};
+use crate::table::{Entry, Located, Name, cost_of};
 
 /// Even for one victim so many keys are compared. Redis has a pool of earlier samples to the same end.
 const SAMPLES_MIN: usize = 16;
@@ -140,7 +140,7 @@ impl SlotTables {
             (0..count * PERSISTENCE).filter_map(|_| self.sample(&mut uses, now_ms, is_open));
         let mut samples: Vec<_> = drawn.take(count).collect();
         sort(&mut samples);
-        samples.iter().map(|it| (it.rank, cost_of(it.entry))).collect()
+        samples.iter().map(|it| (it.rank, cost_of(it.entry).actual)).collect()
     }
 
     /// The coldest keys of a random sample, each with its cost. `now_ms`: the log time.
@@ -170,11 +170,11 @@ impl SlotTables {
             };
             // A spared key must not end the search for others.
             if sample.rank >= LEAST_RANK || rank_min < LEAST_RANK {
-                met_bytes += cost_of(sample.entry);
+                met_bytes += cost_of(sample.entry).actual;
             }
             met += 1;
             if sample.rank >> TIE_BITS >= rank_min >> TIE_BITS {
-                cold_bytes += cost_of(sample.entry);
+                cold_bytes += cost_of(sample.entry).actual;
                 samples.push(sample);
             }
         }
@@ -187,9 +187,9 @@ impl SlotTables {
             if freed >= bytes {
                 break;
             }
-            freed += cost_of(entry);
+            freed += cost_of(entry).actual;
             let victim = Victim { name: entry.name(), version: entry.meta().version };
-            victims.push((victim, cost_of(entry)));
+            victims.push((victim, cost_of(entry).actual));
         }
         victims
     }
@@ -244,7 +244,7 @@ impl SlotTables {
                     Some((slot, position, table.entry(position).filter(|it| is_fit(it))?))
                 };
                 let tried = (0..TRIES).find_map(|_| at(uses.draw() as usize % table.len()));
-                tried.or_else(|| at(self.any_expiring(table, slot, uses.draw())?))
+                tried.or_else(|| at(table.any_expiring(uses.draw())?))
             },
         );
         // A miss shows that the counts are old.
@@ -252,16 +252,11 @@ impl SlotTables {
         found
     }
 
-    fn any_expiring(&self, table: &Table, slot: Slot, draw: u64) -> Option<usize> {
-        let (expiry, hash) = self.expiries.any(slot, draw)?;
-        table.find(hash, table.find_expiring(hash, expiry)?.name())
-    }
-
     fn weights(&self, is_volatile: bool) -> Vec<(u64, Slot)> {
         let mut total = 0;
         let weigh = |slot| {
             let table = self.table(slot).filter(|_| self.owns(slot))?;
-            let keys = table.len() as u64 - table.sums().records;
+            let keys = table.len() as u64 - u64::from(table.sums().records);
             let keys = if is_volatile { keys.min(self.expiries.count_in(slot)) } else { keys };
             total += keys;
             (keys > 0).then_some((total, slot))

@@ -6,13 +6,10 @@ use super::tables::SlotTables;
 use crate::collection::Collection;
 use crate::indexes::{KeyLock, LockKind, LockMode};
 use crate::planted::{Mistake, makes};
-use crate::table::{Entry, Located, Name};
+use crate::table::{Due, Entry, Located, Name};
 
 /// So many fields of one hash count as one key where the work of freeing is bounded.
 const FIELDS_PER_KEY: usize = 4;
-
-/// A deadline in the time of its slot, and the hash of the name that has it.
-type ExpiryRow = (u64, u64);
 
 /// Hiding.
 impl SlotTables {
@@ -85,8 +82,8 @@ impl SlotTables {
 
     /// What is stored under a client's key, be it due, if anything in its slot has a deadline.
     pub fn expiring(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
-        self.expiries.first(slot)?;
-        self.stored_at(Located { slot, hash: name.hash() }, name)
+        let stored = || self.stored_at(Located { slot, hash: name.hash() }, name);
+        self.expiries.has_any_in(slot).then(stored).flatten()
     }
 
     /// The time of `slot` by the log alone.
@@ -107,7 +104,7 @@ impl SlotTables {
     /// What is frozen or arriving stays as it is: it must be what the other group has.
     #[inline]
     pub fn remove_due(&mut self, keys_max: usize) {
-        if !self.expiries.is_empty() {
+        if self.expiries.is_any_due(self.moment.now_ms) {
             self.remove_first_due(keys_max);
         }
     }
@@ -116,16 +113,16 @@ impl SlotTables {
         while keys_max > 0 {
             let first = self.first_to_expire().filter(|&(due, ..)| due <= self.moment.now_ms);
             let Some((_, slot, row)) = first else { return };
-            let row = row.or_else(|| self.expiries.first(slot)).expect("it has a first one");
+            let row = row.or_else(|| self.table(slot)?.first_due()).expect("it has a first one");
             let fields = self.remove_expiring(slot, row, keys_max.saturating_mul(FIELDS_PER_KEY));
             keys_max -= fields.div_ceil(FIELDS_PER_KEY).max(1);
         }
     }
 
-    /// The log time and the slot of the next entry that is to go, and its row of expiries unless that is the slot's first.
+    /// The log time and the slot of the next entry that is to go, and its place there unless it is the slot's first.
     /// A prepared transaction must find its keys as it has left them, so these stay.
-    fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryRow>)> {
-        let mut first: Option<(u64, Slot, Option<ExpiryRow>)> = None;
+    fn first_to_expire(&self) -> Option<(u64, Slot, Option<Due>)> {
+        let mut first: Option<(u64, Slot, Option<Due>)> = None;
         for (due, slot) in self.served_firsts() {
             if first.is_some_and(|(earlier, ..)| earlier <= due.max(self.moment.now_ms)) {
                 break;
@@ -136,15 +133,15 @@ impl SlotTables {
             {
                 return Some((due, slot, None));
             }
-            let free = self.expiries.of_slot(slot).find(|&row| !self.is_prepared(slot, row));
-            let own = free.map(|row| (self.offsets().log_time(slot, row.0), slot, free));
+            let free = self.table(slot)?.first_fitting(&|row| !self.is_prepared(slot, row));
+            let own = free.map(|row| (self.offsets().log_time(slot, row.deadline), slot, free));
             first = first.into_iter().chain(own).min();
         }
         first
     }
 
-    fn is_prepared(&self, slot: Slot, (expiry, hash): ExpiryRow) -> bool {
-        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, expiry));
+    fn is_prepared(&self, slot: Slot, Due { deadline, hash }: Due) -> bool {
+        let entry = self.table(slot).and_then(|table| table.find_expiring(hash, deadline));
         entry.filter(|it| !it.is_record()).is_some_and(|entry| {
             let key = KeyLock::of_key(Located::of_key(entry.key()), LockMode::Shared);
             self.locks
@@ -160,8 +157,9 @@ impl SlotTables {
         self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
     }
 
-    /// Removes all entries of a row. Of a hash that stays it removes up to `fields_max` fields, and returns how many.
-    fn remove_expiring(&mut self, slot: Slot, (due, hash): ExpiryRow, fields_max: usize) -> usize {
+    /// Removes all entries of this deadline and hash. Of a hash that stays it removes up to `fields_max` fields, and returns how many.
+    fn remove_expiring(&mut self, slot: Slot, row: Due, fields_max: usize) -> usize {
+        let Due { deadline: due, hash } = row;
         while let Some(entry) = self.table(slot).and_then(|table| table.find_expiring(hash, due)) {
             let (Name { key, is_record, database }, is_gone) =
                 (entry.name(), self.is_gone(slot, entry));

@@ -18,9 +18,10 @@ use sunstar_base::collections::{Map, Set};
 use sunstar_base::{ClusterVersion, Slot};
 
 use super::breakdown::Parts;
+use crate::allocation::Bytes;
 use crate::collection::{Copied, Trail};
 use crate::effects::RecorderMark;
-use crate::indexes::{Sizes, Soonest};
+use crate::indexes::{Sizes, SlotExpiries};
 use crate::table::{Entry, Meta, Sums, Table, cost_of};
 
 /// What a record costs besides what it holds, about.
@@ -41,12 +42,15 @@ pub(super) struct Journal {
     copied: Map<(Slot, usize), Copied>,
     /// The memory that the records hold, by content alone.
     pub(super) bytes: u64,
+    /// Those of the current call, which say how memory is counted.
+    pub(super) rules: ClusterVersion,
 }
 
 /// What the tables came to when the call began.
 pub(super) struct Start {
-    /// Keys, bytes, content hash, records, marks and expired keys.
-    pub(super) totals: [u64; 6],
+    /// Keys, content hash, records, marks and expired keys.
+    pub(super) totals: [u64; 5],
+    pub(super) bytes: Bytes,
     pub(super) changes: usize,
     pub(super) events: RecorderMark,
 }
@@ -86,7 +90,7 @@ pub(super) enum Step {
 /// All that a slot held.
 pub(super) struct Cleared {
     pub(super) table: Table,
-    pub(super) expiries: Option<Soonest>,
+    pub(super) expiries: SlotExpiries,
     pub(super) sizes: Option<Box<Sizes>>,
     pub(super) parts: Parts,
 }
@@ -105,9 +109,9 @@ impl Journal {
 
     /// An empty trail for an edit of the large collection at this place.
     #[inline]
-    pub(super) fn begin_trail(&mut self, place: (Slot, usize), rules: ClusterVersion) -> Trail {
+    pub(super) fn begin_trail(&mut self, place: (Slot, usize)) -> Trail {
         let copied = if self.copied.is_empty() { None } else { self.copied.remove(&place) };
-        Trail::after(self.bytes, copied.unwrap_or_default(), !rules.bounds_repeated_arguments())
+        Trail::after(self.bytes, copied.unwrap_or_default(), self.rules)
     }
 
     /// Keeps what `trail` has copied for the next edit at this place.
@@ -131,10 +135,10 @@ impl Journal {
     /// Records a step that is about to be taken in a table of these `sums`.
     pub(super) fn add(&mut self, (slot, position): (Slot, usize), sums: Sums, step: Step) {
         let held = match &step {
-            Step::Replaced(entry) | Step::Removed(entry) => cost_of(entry),
+            Step::Replaced(entry) | Step::Removed(entry) => cost_of(entry).by(self.rules),
             Step::Overwritten { bytes, .. } => bytes.len() as u64,
             Step::Edited { trail, .. } => trail.bytes(),
-            Step::Cleared(_) => sums.bytes,
+            Step::Cleared(_) => sums.bytes.by(self.rules),
             Step::Inserted | Step::Restamped(_) | Step::Appended { .. } | Step::Offset(_) => 0,
         };
         self.bytes += RECORD_BYTES + held;

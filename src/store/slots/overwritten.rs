@@ -68,7 +68,7 @@ fn of_page(old: &Page, new: Option<&Page>) -> u64 {
 
 /// Bytes of `old` that `new` does not share.
 pub(crate) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
-    let Some(new) = new else { return old.sums().bytes };
+    let Some(new) = new else { return old.sums().bytes.actual };
     let is_same = match (old, new) {
         (Table::Few(old), Table::Few(new)) => Rc::ptr_eq(old, new),
         (Table::Many(old), Table::Many(new)) => Rc::ptr_eq(old, new),
@@ -77,7 +77,7 @@ pub(crate) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
     if is_same || old.len() == 0 {
         return 0;
     }
-    let (blocks, bytes) = (old.blocks(), old.sums().bytes);
+    let (blocks, bytes) = (old.blocks(), old.sums().bytes.actual);
     let by_size = usize::try_from(bytes >> 18).unwrap_or(usize::MAX);
     let samples = by_size.max(blocks / 16).clamp(SAMPLES_RANGE.0, SAMPLES_RANGE.1).min(blocks);
     let chosen = (0..samples).map(|sample| (2 * sample + 1) * blocks / (2 * samples));

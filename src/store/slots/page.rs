@@ -34,6 +34,7 @@ impl Page {
     }
 
     /// The table of the slot at `place` in this page.
+    #[inline]
     pub const fn table(&self, place: usize) -> Option<&Table> {
         self.tables[place].as_ref()
     }

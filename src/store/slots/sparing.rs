@@ -55,7 +55,7 @@ impl SlotTables {
         let is_volatile = uses.rule.policy.is_volatile;
         uses.spared.bytes(now_ms, |slot, hash| {
             let entry = self.table(slot).filter(|_| self.owns(slot))?.with_hash(hash)?;
-            (!is_volatile || entry.expiry() != 0).then(|| cost_of(entry))
+            (!is_volatile || entry.expiry() != 0).then(|| cost_of(entry).actual)
         })
     }
 }

@@ -19,26 +19,13 @@ use super::moment::Moment;
 use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use super::uses::Uses;
+use crate::allocation::Bytes;
 use crate::effects::{Changes, Recorder};
 use crate::indexes::{ClaimIndex, Databases, Expiries, LockIndex, Offsets, PreparedIndex};
-use crate::table::{Entry, Located, Name, Sums, Table, scan_rank};
+use crate::table::{Deadlines, Entry, Located, Name, Sums, Table, scan_rank};
 
 /// Slots, and keys of each, that an average goes by, at most.
 const SAMPLES_MAX: usize = 16;
-
-/// When an entry goes, and when the first of its fields does; 0 for never.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Deadlines {
-    pub(super) key: u64,
-    pub(super) field: u64,
-}
-
-impl Deadlines {
-    #[inline]
-    pub(super) fn of(entry: &Entry) -> Self {
-        Self { key: entry.expiry(), field: entry.first_field_deadline() }
-    }
-}
 
 /// What time a read has it. The log may be behind: nobody may have written for a while.
 #[derive(Debug, Default)]
@@ -58,7 +45,7 @@ pub struct SlotTables {
     /// Keys in all tables.
     pub(super) keys: u64,
     /// What all entries count for (`footprint`): a function of content alone.
-    pub(super) bytes: u64,
+    pub(super) bytes: Bytes,
     /// Follows their nominal cost as single keys change. Only its differences within a call mean anything.
     pub(super) nominal_bytes: i64,
     /// The sum of the hashes of all entries, each under its name: equal content, equal sum, whatever the
@@ -110,7 +97,7 @@ impl SlotTables {
             pages: vec![None; PAGES],
             ownership: Rc::new(ownership),
             keys: 0,
-            bytes: 0,
+            bytes: Bytes::default(),
             nominal_bytes: 0,
             content: 0,
             records: 0,
@@ -308,27 +295,34 @@ impl SlotTables {
         self.upheaval = self.moment.version;
     }
 
-    /// The entry of this name and hash had the first deadlines and now has the second. `None`: it is not there.
+    /// The entry of this name had the first deadlines and now has the second. `None`: it is not there.
     #[inline]
-    pub(super) fn reindex(
-        &mut self,
-        slot: Slot,
-        (name, hash): (Name<'_>, u64),
-        [old, new]: [Option<Deadlines>; 2],
-    ) {
-        let expiries = [old.map(|it| it.key), new.map(|it| it.key)];
-        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
-        if name.is_record {
-            self.expiries.replace_uncounted(slot, hash, (old.key, new.key));
-        } else {
-            self.expiries.replace(slot, hash, (old.key, new.key));
-        }
-        self.expiries.replace_uncounted(slot, hash, (old.field, new.field));
+    pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
+        let expiries = change.map(|it| it.map(|it| it.key));
         self.databases.replace(slot, name, expiries);
         if name.is_record {
             self.prepared.note(slot, name, expiries[1].is_some());
             self.locks.note(slot, name, expiries[1]);
             self.claims.note(slot, name, expiries[1]);
+        }
+    }
+
+    /// The same for the index of expiries, once the slot's table knows of the change.
+    #[inline]
+    pub(super) fn refile(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
+        if old.key | old.field | new.key | new.field != 0 {
+            self.refile_expiring(slot, is_record, [old, new]);
+        }
+    }
+
+    #[inline(never)]
+    fn refile_expiring(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
+        if (old.key == 0) != (new.key == 0) && !is_record {
+            self.expiries.count_key(slot, new.key != 0);
+        }
+        if old.first() != new.first() {
+            let first_left = || table_in(&self.pages, slot).map_or(0, Table::first_deadline);
+            self.expiries.replace(slot, (old.first(), new.first()), first_left);
         }
     }
 
@@ -371,7 +365,7 @@ impl SlotTables {
     /// Keys that are to go by themselves.
     #[inline]
     pub const fn expiring_keys(&self) -> u64 {
-        self.expiries.count() as u64
+        self.expiries.count()
     }
 
     /// How long keys that expire have on average, in milliseconds, going by some of them: the same number of
@@ -396,10 +390,10 @@ impl SlotTables {
         u64::try_from(sum.checked_div(count)?).ok()
     }
 
-    /// Bytes held, about.
+    /// Bytes held, about, by the count of the present rules.
     #[inline]
     pub const fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes.by(self.moment.rules)
     }
 
     /// A count that has grown by the nominal cost of what single keys gained, since any earlier reading.
@@ -508,10 +502,10 @@ impl SlotTables {
         let table = self.table_place(slot).take().expect("looked at above");
         let sums @ Sums { bytes, content, records, marks } = table.sums();
         self.keys -= table.len() as u64;
-        self.records -= records;
-        self.marks -= marks;
+        self.records -= u64::from(records);
+        self.marks -= u64::from(marks);
         let (expiries, sizes) = (self.expiries.clear(slot), self.databases.clear(slot, &table));
-        self.bytes -= bytes;
+        self.bytes = self.bytes - bytes;
         self.replace_hash(content, 0);
         let cleared = Cleared { table, expiries, sizes, parts: self.breakdown.clear(slot) };
         if self.journal.is_open() {
@@ -521,9 +515,8 @@ impl SlotTables {
         }
     }
 
-    pub(super) fn discard(&mut self, Cleared { table, expiries, .. }: Cleared) {
+    pub(super) fn discard(&mut self, Cleared { table, .. }: Cleared) {
         meter::pace(10 * table.len().min(AT_ONCE) as u64);
-        self.expiries.discard(expiries);
         self.discarded.push(table);
     }
 
@@ -538,8 +531,7 @@ impl SlotTables {
 
     /// Frees about `keys_max` keys of dropped slots. Returns whether more can be freed now.
     pub fn reclaim(&mut self, keys_max: usize) -> bool {
-        let expiries_left = self.expiries.reclaim(keys_max);
-        self.discarded.free(keys_max) || expiries_left
+        self.discarded.free(keys_max)
     }
 
     /// Frees discarded values in proportion to the work of the current call. To be called after each command.
@@ -585,8 +577,7 @@ impl SlotTables {
     /// The keys of a slot, if there ever were any.
     #[inline]
     pub(crate) fn table(&self, slot: Slot) -> Option<&Table> {
-        self.pages[slot.position() / PAGE_SLOTS].as_ref()?.tables[slot.position() % PAGE_SLOTS]
-            .as_ref()
+        table_in(&self.pages, slot)
     }
 
     /// The slot's place for a table in a page that no snapshot holds.
@@ -612,4 +603,9 @@ impl SlotTables {
     pub(super) fn table_mut(&mut self, slot: Slot) -> &mut Table {
         self.table_place(slot).get_or_insert_with(Table::new)
     }
+}
+
+#[inline]
+fn table_in(pages: &Pages, slot: Slot) -> Option<&Table> {
+    pages[slot.position() / PAGE_SLOTS].as_ref()?.table(slot.position() % PAGE_SLOTS)
 }

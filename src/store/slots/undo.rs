@@ -2,14 +2,13 @@
 
 use std::mem;
 
-use sunstar_base::Slot;
 use sunstar_meter as meter;
 
 use super::breakdown::Parts;
 use super::journal::{Cleared, Record, Start, Step};
-use super::tables::{Deadlines, SlotTables};
+use super::tables::SlotTables;
 use crate::planted::{Mistake, makes};
-use crate::table::Entry;
+use crate::table::{Deadlines, Entry};
 
 /// A state within a call, to which it can go back.
 pub struct Savepoint {
@@ -24,6 +23,7 @@ impl SlotTables {
     pub fn begin_journal(&mut self) {
         let start = self.start();
         assert!(self.journal.start.replace(start).is_none(), "calls do not nest");
+        self.journal.rules = self.moment.rules;
         if let Some(uses) = &mut self.uses {
             uses.get_mut().spared.begin_call();
         }
@@ -32,7 +32,8 @@ impl SlotTables {
     #[inline]
     fn start(&self) -> Start {
         Start {
-            totals: [self.keys, self.bytes, self.content, self.records, self.marks, self.expired],
+            totals: [self.keys, self.content, self.records, self.marks, self.expired],
+            bytes: self.bytes,
             changes: self.changes.as_ref().map_or(0, |changes| changes.position()),
             events: self.recorder.mark(),
         }
@@ -94,8 +95,8 @@ impl SlotTables {
             meter::pace(80);
             self.undo_record(record);
         }
-        [self.keys, self.bytes, self.content, self.records, self.marks, self.expired] =
-            start.totals;
+        [self.keys, self.content, self.records, self.marks, self.expired] = start.totals;
+        self.bytes = start.bytes;
         if let Some(changes) = &mut self.changes {
             changes.truncate(start.changes);
         }
@@ -118,20 +119,28 @@ impl SlotTables {
             Step::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
                 self.breakdown.replace(slot, Parts::of(&entry), Parts::default());
-                self.refile(slot, &entry, [Some(Deadlines::of(&entry)), None]);
+                self.reindex(slot, entry.name(), [Some(entry.deadlines()), None]);
+                self.refile(slot, entry.is_record(), [entry.deadlines(), Deadlines::default()]);
             }
             Step::Removed(entry) => {
+                let (is_record, deadlines) = (entry.is_record(), entry.deadlines());
                 self.breakdown.replace(slot, Parts::default(), Parts::of(&entry));
-                self.refile(slot, &entry, [None, Some(Deadlines::of(&entry))]);
+                self.reindex(slot, entry.name(), [None, Some(deadlines)]);
                 self.table_mut(slot).put_back(position, entry);
+                self.refile(slot, is_record, [Deadlines::default(), deadlines]);
             }
             step => {
                 let mut entry = mem::take(self.table_mut(slot).entry_mut(position).0);
-                let (later, parts) = (Deadlines::of(&entry), Parts::of(&entry));
+                let (later, parts) = (entry.deadlines(), Parts::of(&entry));
                 undo_change(&mut entry, step);
+                let (is_record, hash, earlier) =
+                    (entry.is_record(), entry.hash(), entry.deadlines());
                 self.breakdown.replace(slot, parts, Parts::of(&entry));
-                self.refile(slot, &entry, [Some(later), Some(Deadlines::of(&entry))]);
-                *self.table_mut(slot).entry_mut(position).0 = entry;
+                self.reindex(slot, entry.name(), [Some(later), Some(earlier)]);
+                let table = self.table_mut(slot);
+                *table.entry_mut(position).0 = entry;
+                table.refile((position, hash), (later.first(), earlier.first()));
+                self.refile(slot, is_record, [later, earlier]);
             }
         }
         let table = self.table_mut(slot);
@@ -139,10 +148,6 @@ impl SlotTables {
         if table.len() == 0 {
             *self.table_place(slot) = None;
         }
-    }
-
-    fn refile(&mut self, slot: Slot, entry: &Entry, deadlines: [Option<Deadlines>; 2]) {
-        self.reindex(slot, (entry.name(), entry.hash()), deadlines);
     }
 }
 

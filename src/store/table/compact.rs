@@ -1,13 +1,18 @@
-//! A key and what it holds in 40 bytes, with storage on the heap only when they are long.
+//! A key, its value and its expiry in 40 bytes, with storage on the heap only when they are long.
 //!
 //! Key and content are one run of bytes. Held in place it costs no allocation, no pointer to follow and no
-//! allocator overhead; otherwise it costs one of each.
+//! allocator overhead; otherwise it costs one of each. The expiry is always held in place, so that a search for
+//! what is due follows no pointer.
+
+use std::mem;
 
 use crate::collection::{Kind, Large};
 use crate::string::LongString;
 
-/// Bytes held in place, at most.
+/// Bytes held in place, at most. An expiry takes the last [`EXPIRY_BYTES`] of them.
 pub(crate) const INLINE_MAX: usize = 35;
+
+pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 
 /// Heap storage comes in multiples of it, as allocators hand it out.
 const GRAIN: usize = 16;
@@ -15,26 +20,16 @@ const GRAIN: usize = 16;
 const _: () = assert!(size_of::<Compact>() == 40, "tag, lengths and bytes share five words");
 
 /// The key is the first `key` bytes, and the content runs from there to `end`. `kind` is `None` for a string.
+///
+/// It has no room to say whether there is an expiry. So its owner knows, and passes the expiry to each change; 0 is none.
 #[derive(Clone)]
 pub(crate) enum Compact {
-    Inline {
-        kind: Option<Kind>,
-        database: u8,
-        key: u8,
-        end: u8,
-        bytes: [u8; INLINE_MAX],
-    },
-    Heap {
-        kind: Option<Kind>,
-        database: u8,
-        key: u32,
-        end: u32,
-        storage: Box<[u8]>,
-        beside: Option<Box<Beside>>,
-    },
+    Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
+    Heap { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Box<[u8]> },
+    Shared { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<Beside> },
 }
 
-/// A value that clones share, which is held beside the content.
+/// A value that clones share, which is held beside the key. There is no content then.
 #[derive(Clone)]
 pub(crate) enum Beside {
     Collection(Large),
@@ -46,35 +41,50 @@ impl Compact {
     pub(crate) const EMPTY: Self =
         Self::Inline { kind: None, database: 0, key: 0, end: 0, bytes: [0; INLINE_MAX] };
 
-    /// A copy of `key`, with `head` and `value` as its content.
-    pub(crate) fn new(kind: Option<Kind>, key: &[u8], [head, value]: [&[u8]; 2]) -> Self {
-        let end = key.len() + head.len() + value.len();
-        if end > INLINE_MAX {
-            return Self::on_heap(kind, [key, head, value], end);
+    /// A copy of `key` and `content`.
+    pub(crate) fn new(kind: Option<Kind>, key: &[u8], content: &[u8], expiry: u64) -> Self {
+        let end = key.len() + content.len();
+        if !fits_inline(end, expiry) {
+            return Self::on_heap(kind, [key, content, &[]], expiry, end);
         }
         let mut bytes = [0; INLINE_MAX];
+        write_expiry(&mut bytes, expiry);
         bytes[..key.len()].copy_from_slice(key);
-        fill(&mut bytes[key.len()..end], [head, value]);
+        bytes[key.len()..end].copy_from_slice(content);
         Self::Inline { kind, database: 0, key: short(key.len()), end: short(end), bytes }
     }
 
     #[inline]
     pub(crate) const fn kind(&self) -> Option<Kind> {
-        let (Self::Inline { kind, .. } | Self::Heap { kind, .. }) = self;
+        let (Self::Inline { kind, .. } | Self::Heap { kind, .. } | Self::Shared { kind, .. }) =
+            self;
         *kind
     }
 
     #[inline]
     pub(crate) const fn database(&self) -> u8 {
-        let (Self::Inline { database, .. } | Self::Heap { database, .. }) = self;
+        let (Self::Inline { database, .. }
+        | Self::Heap { database, .. }
+        | Self::Shared { database, .. }) = self;
         *database
     }
 
     #[inline]
     pub(crate) const fn in_database(mut self, number: u8) -> Self {
-        let (Self::Inline { database, .. } | Self::Heap { database, .. }) = &mut self;
+        let (Self::Inline { database, .. }
+        | Self::Heap { database, .. }
+        | Self::Shared { database, .. }) = &mut self;
         *database = number;
         self
+    }
+
+    /// The expiry, if the last change had one.
+    #[inline]
+    pub(crate) const fn expiry(&self) -> u64 {
+        match self {
+            Self::Inline { bytes, .. } => u64::from_le_bytes(*bytes.last_chunk().expect(HAS_ROOM)),
+            Self::Heap { expiry, .. } | Self::Shared { expiry, .. } => *expiry,
+        }
     }
 
     #[inline]
@@ -82,6 +92,7 @@ impl Compact {
         match self {
             Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
             Self::Heap { key, storage, .. } => &storage[..*key as usize],
+            Self::Shared { key, .. } => key,
         }
     }
 
@@ -90,6 +101,7 @@ impl Compact {
         match self {
             Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
             Self::Heap { key, end, storage, .. } => &storage[*key as usize..*end as usize],
+            Self::Shared { .. } => &[],
         }
     }
 
@@ -100,6 +112,7 @@ impl Compact {
                 &mut bytes[usize::from(*key)..usize::from(*end)]
             }
             Self::Heap { key, end, storage, .. } => &mut storage[*key as usize..*end as usize],
+            Self::Shared { .. } => &mut [],
         }
     }
 
@@ -109,6 +122,7 @@ impl Compact {
         match self {
             Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
             Self::Heap { end, storage, .. } => &storage[..*end as usize],
+            Self::Shared { key, .. } => key,
         }
     }
 
@@ -118,68 +132,79 @@ impl Compact {
         match self {
             Self::Inline { end, .. } => usize::from(*end),
             Self::Heap { end, .. } => *end as usize,
+            Self::Shared { key, .. } => key.len(),
         }
     }
 
     #[inline]
     pub(crate) fn beside(&self) -> Option<&Beside> {
-        if let Self::Heap { beside, .. } = self { beside.as_deref() } else { None }
+        if let Self::Shared { value, .. } = self { Some(value) } else { None }
     }
 
     #[inline]
     pub(crate) fn beside_mut(&mut self) -> Option<&mut Beside> {
-        if let Self::Heap { beside, .. } = self { beside.as_deref_mut() } else { None }
+        if let Self::Shared { value, .. } = self { Some(value) } else { None }
     }
 
+    /// Takes a shared value out. Only [`Self::set`] or [`Self::set_beside`] may follow.
     pub(crate) fn take_beside(&mut self) -> Option<Beside> {
-        if let Self::Heap { beside, .. } = self { beside.take().map(|it| *it) } else { None }
+        Some(mem::replace(self.beside_mut()?, Beside::String(LongString::new())))
     }
 
-    pub(crate) fn set_beside(&mut self, new: Beside) {
-        if let Self::Heap { beside, .. } = self {
-            *beside = Some(Box::new(new));
+    /// Replaces all but the key by a shared value.
+    pub(crate) fn set_beside(&mut self, new: Beside, new_expiry: u64) {
+        let new_kind = if let Beside::Collection(large) = &new { Some(large.kind()) } else { None };
+        if let Self::Shared { kind, expiry, value, .. } = self {
+            (*kind, *expiry, **value) = (new_kind, new_expiry, new);
         } else {
-            *self = Self::on_heap(self.kind(), [self.key(), self.content(), &[]], self.len())
-                .in_database(self.database());
-            self.set_beside(new);
+            let (database, key, value) = (self.database(), self.key().into(), Box::new(new));
+            *self = Self::Shared { kind: new_kind, database, expiry: new_expiry, key, value };
         }
     }
 
     /// Replaces all but the key, in the storage at hand if that fits closely: only the content is counted.
     #[inline]
-    pub(crate) fn set(&mut self, new_kind: Option<Kind>, content: [&[u8]; 2]) {
-        let new = self.key().len() + content[0].len() + content[1].len();
+    pub(crate) fn set(&mut self, new_kind: Option<Kind>, content: &[u8], new_expiry: u64) {
+        let new = self.key().len() + content.len();
+        let is_inline = fits_inline(new, new_expiry);
         match self {
-            Self::Inline { kind, end, .. } if new <= INLINE_MAX => {
+            Self::Inline { kind, end, bytes, .. } if is_inline => {
                 (*kind, *end) = (new_kind, short(new));
+                write_expiry(bytes, new_expiry);
             }
-            Self::Heap { kind, end, storage, beside, .. }
-                if new > INLINE_MAX && (new..=room_for(new)).contains(&storage.len()) =>
+            Self::Heap { kind, end, expiry, storage, .. }
+                if !is_inline && (new..=room_for(new)).contains(&storage.len()) =>
             {
-                (*kind, *end, *beside) = (new_kind, long(new), None);
+                (*kind, *end, *expiry) = (new_kind, long(new), new_expiry);
             }
             _ => {
-                return *self =
-                    Self::new(new_kind, self.key(), content).in_database(self.database());
+                let new = Self::new(new_kind, self.key(), content, new_expiry);
+                return *self = new.in_database(self.database());
             }
         }
-        fill(self.content_mut(), content);
+        self.content_mut().copy_from_slice(content);
+    }
+
+    /// Replaces the expiry alone.
+    pub(crate) fn set_expiry(&mut self, new: u64) {
+        let is_inline = fits_inline(self.len(), new);
+        match self {
+            Self::Inline { bytes, .. } if is_inline => write_expiry(bytes, new),
+            Self::Heap { expiry, .. } if !is_inline => *expiry = new,
+            Self::Shared { expiry, .. } => *expiry = new,
+            _ => self.rebuild(self.content().len(), new),
+        }
     }
 
     /// Puts `tail` behind the content; storage grows by a fraction, so that many appends cost a few copies each
     /// on average.
-    pub(crate) fn append(&mut self, tail: &[u8]) {
+    pub(crate) fn append(&mut self, tail: &[u8], expiry: u64) {
         let old = self.len();
         let new = old + tail.len();
         match self {
-            Self::Inline { end, bytes, .. } if new <= INLINE_MAX => {
+            Self::Inline { end, bytes, .. } if fits_inline(new, expiry) => {
                 bytes[old..new].copy_from_slice(tail);
                 *end = short(new);
-            }
-            Self::Inline { .. } => {
-                *self =
-                    Self::on_heap(self.kind(), [self.key(), self.content(), tail], room_for(new))
-                        .in_database(self.database());
             }
             Self::Heap { end, storage, .. } => {
                 if new > storage.len() {
@@ -188,25 +213,33 @@ impl Compact {
                 storage[old..new].copy_from_slice(tail);
                 *end = long(new);
             }
-        }
-    }
-
-    /// Keeps the first `length` bytes of the content.
-    pub(crate) fn truncate(&mut self, length: usize) {
-        let new = self.key().len() + length;
-        match self {
-            Self::Heap { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
-                *end = long(new);
-            }
             _ => {
-                *self = Self::new(self.kind(), self.key(), [&self.content()[..length], &[]])
+                let parts = [self.key(), self.content(), tail];
+                *self = Self::on_heap(self.kind(), parts, expiry, room_for(new))
                     .in_database(self.database());
             }
         }
     }
 
+    /// Keeps the first `length` bytes of the content.
+    pub(crate) fn truncate(&mut self, length: usize, expiry: u64) {
+        let new = self.key().len() + length;
+        match self {
+            Self::Heap { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
+                *end = long(new);
+            }
+            _ => self.rebuild(length, expiry),
+        }
+    }
+
+    /// Moves the key and the first `length` bytes of the content to where they fit.
+    fn rebuild(&mut self, length: usize, expiry: u64) {
+        *self = Self::new(self.kind(), self.key(), &self.content()[..length], expiry)
+            .in_database(self.database());
+    }
+
     /// A copy of `parts`, the key first, with room for `room` bytes or a little more.
-    fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], room: usize) -> Self {
+    fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, room: usize) -> Self {
         let room = room.next_multiple_of(GRAIN);
         let mut storage = Vec::with_capacity(room);
         for part in parts {
@@ -214,14 +247,22 @@ impl Compact {
         }
         let (key, end) = (long(parts[0].len()), long(storage.len()));
         storage.resize(room, 0);
-        Self::Heap {
-            kind,
-            database: 0,
-            key,
-            end,
-            storage: storage.into_boxed_slice(),
-            beside: None,
-        }
+        Self::Heap { kind, database: 0, key, end, expiry, storage: storage.into_boxed_slice() }
+    }
+}
+
+const HAS_ROOM: &str = "an expiry is shorter than what is held in place";
+
+#[inline]
+const fn fits_inline(bytes: usize, expiry: u64) -> bool {
+    bytes <= if expiry == 0 { INLINE_MAX } else { INLINE_MAX - EXPIRY_BYTES }
+}
+
+/// Without an expiry the bytes stay, because they may be content.
+#[inline]
+const fn write_expiry(bytes: &mut [u8; INLINE_MAX], expiry: u64) {
+    if expiry != 0 {
+        *bytes.last_chunk_mut().expect(HAS_ROOM) = expiry.to_le_bytes();
     }
 }
 
@@ -231,18 +272,10 @@ const fn room_for(bytes: usize) -> usize {
     bytes + bytes / 8 + GRAIN
 }
 
-#[inline]
-fn fill(content: &mut [u8], [head, value]: [&[u8]; 2]) {
-    if !head.is_empty() {
-        content[..head.len()].copy_from_slice(head);
-    }
-    content[head.len()..].copy_from_slice(value);
-}
-
 /// Gives `storage` room for `room` bytes or a little more.
 fn grow(storage: &mut Box<[u8]>, room: usize) {
     let room = room.next_multiple_of(GRAIN);
-    let mut bytes = std::mem::take(storage).into_vec();
+    let mut bytes = mem::take(storage).into_vec();
     bytes.reserve_exact(room - bytes.len());
     bytes.resize(room, 0);
     *storage = bytes.into_boxed_slice();
@@ -265,38 +298,51 @@ mod tests {
     #[test]
     fn holds_what_a_vector_would() {
         let mut rng = fastrand::Rng::with_seed(7);
-        let (mut compact, mut model) = (Compact::new(None, b"key", [b"", b""]), Vec::new());
+        let (mut compact, mut model) = (Compact::new(None, b"key", b"", 0), Vec::new());
+        let mut expiry = 0;
         for step in 0..20_000 {
-            let content: Vec<u8> = (0..rng.usize(..80)).map(|_| rng.u8(..)).collect();
-            if rng.u8(..4) == 0 {
-                compact.set(None, [b"", &content]);
-                model.clone_from(&content);
-            } else if rng.u8(..8) == 0 {
-                model.truncate(content.len());
-                compact.truncate(model.len());
-            } else {
-                compact.append(&content);
-                model.extend_from_slice(&content);
+            let content: Vec<u8> = (0..rng.usize(..50)).map(|_| rng.u8(..)).collect();
+            let other = if rng.bool() { 0 } else { rng.u64(1..) };
+            match rng.u8(..8) {
+                0..3 => {
+                    compact.set(None, &content, other);
+                    (model, expiry) = (content, other);
+                }
+                3..5 => {
+                    compact.set_expiry(other);
+                    expiry = other;
+                }
+                5 => {
+                    model.truncate(content.len());
+                    compact.truncate(model.len(), expiry);
+                }
+                _ => {
+                    compact.append(&content[..content.len() / 4], expiry);
+                    model.extend_from_slice(&content[..content.len() / 4]);
+                }
             }
-            assert_eq!(compact.content(), model, "step {step}");
-            assert_eq!(compact.clone().content(), model, "step {step}");
+            let copy = compact.clone();
+            assert_eq!((copy.key(), copy.content()), (&b"key"[..], &model[..]), "step {step}");
+            assert!(expiry == 0 || copy.expiry() == expiry, "step {step}");
         }
     }
 
     #[test]
     fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
         let room = |compact: &Compact| match compact {
-            Compact::Inline { .. } => 0,
             Compact::Heap { storage, .. } => storage.len(),
+            _ => 0,
         };
-        let mut compact = Compact::new(None, b"key", [b"", &[1; 1000]]);
+        let mut compact = Compact::new(None, b"key", &[1; 1000], 0);
         let before = compact.content().as_ptr();
-        compact.set(None, [b"", &[2; 900]]);
+        compact.set(None, &[2; 900], 0);
+        compact.set_expiry(5);
         assert_eq!(compact.content().as_ptr(), before, "reused");
-        compact.set(None, [b"", &[3; 100]]);
+        compact.set(None, &[3; 100], 0);
         assert_eq!(room(&compact), 112);
-        compact.set(None, [b"", &[4; 5]]);
-        compact.set(None, [b"", b""]);
-        assert!(room(&compact) <= 112);
+        compact.set(None, &[4; 29], 5);
+        assert_eq!(room(&compact), 32, "an expiry takes none");
+        compact.set_expiry(0);
+        assert_eq!(room(&compact), 0);
     }
 }

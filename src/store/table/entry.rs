@@ -4,8 +4,10 @@ use std::borrow::Cow;
 
 use sunstar_base::limits::{DATABASES, VALUE_MAX};
 
-use super::compact::{Beside, Compact};
+use super::compact::{Beside, Compact, EXPIRY_BYTES};
+use super::deadlines::Deadlines;
 use super::records;
+use crate::allocation::Bytes;
 use crate::collection::{
     Collection, Form, Held, Kind, Large, PART_MAX, Progress, Storage, hash_of_string, hash_under,
     part_of_string,
@@ -23,14 +25,13 @@ const RECORD_SEED: u64 = 0x2545_f491_4f6c_dd1d;
 /// A key and its value, its version and, if it has one, its expiry.
 #[derive(Clone)]
 pub struct Entry {
-    /// The key; the expiry in eight bytes, if there is one; then the newest value. So a key that never expires
-    /// pays nothing for those that do.
+    /// The key, the value and the expiry. A key that never expires pays nothing for those that do.
     bytes: Compact,
     /// The version, with `EXPIRES` and `RECORD`.
     pub(super) stamp: u64,
 }
 
-/// In an entry's stamp: the content begins with an expiry.
+/// In an entry's stamp: it has an expiry.
 const EXPIRES: u64 = 1 << 63;
 
 /// In an entry's stamp: it is no client's key.
@@ -38,9 +39,6 @@ const RECORD: u64 = 1 << 62;
 
 /// Versions lie below it: the log ends before.
 pub const VERSION_END: u64 = RECORD;
-
-/// Bytes of an expiry.
-pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 
 const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 
@@ -68,8 +66,7 @@ impl Entry {
     pub(super) const EMPTY: Self = Self { bytes: Compact::EMPTY, stamp: 0 };
 
     pub(crate) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
-        let bytes = Compact::new(None, name.key, [head_of(&meta.expiry.to_le_bytes()), value]);
-        let bytes = bytes.in_database(name.database);
+        let bytes = Compact::new(None, name.key, value, meta.expiry).in_database(name.database);
         let mut entry = Self { bytes, stamp: if name.is_record { RECORD } else { 0 } };
         entry.set_stamp(meta);
         entry
@@ -91,7 +88,7 @@ impl Entry {
     /// What it holds of its value in its own bytes.
     #[inline]
     fn flat(&self) -> &[u8] {
-        &self.bytes.content()[self.head_bytes()..]
+        self.bytes.content()
     }
 
     /// Key and name.
@@ -108,18 +105,14 @@ impl Entry {
 
     /// Version and expiry.
     #[inline]
-    pub fn meta(&self) -> Meta {
+    pub const fn meta(&self) -> Meta {
         Meta { version: self.stamp & (VERSION_END - 1), expiry: self.expiry() }
     }
 
     /// When it is gone; 0 if it stays.
     #[inline]
-    pub fn expiry(&self) -> u64 {
-        if self.stamp & EXPIRES == 0 {
-            return 0;
-        }
-        let expiry = self.bytes.content().first_chunk().expect("the stamp says it is there");
-        u64::from_le_bytes(*expiry)
+    pub const fn expiry(&self) -> u64 {
+        if self.stamp & EXPIRES == 0 { 0 } else { self.bytes.expiry() }
     }
 
     /// When it is gone, by its own expiry or with its last field; 0 if it stays.
@@ -136,6 +129,12 @@ impl Entry {
     #[inline]
     pub(crate) fn first_field_deadline(&self) -> u64 {
         self.timed_hash().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
+    }
+
+    /// Its own deadline, and that of its first field to go.
+    #[inline]
+    pub(crate) fn deadlines(&self) -> Deadlines {
+        Deadlines { key: self.expiry(), field: self.first_field_deadline() }
     }
 
     /// Its hash, if some field has a deadline. Those in a record go by the clock of the slot that it comes from, and do not count.
@@ -161,10 +160,16 @@ impl Entry {
     /// Bytes of key, value and expiry.
     #[inline]
     pub(crate) fn len(&self) -> usize {
+        self.run_len() + if self.stamp & EXPIRES == 0 { 0 } else { EXPIRY_BYTES }
+    }
+
+    /// Bytes of key and value.
+    #[inline]
+    pub(super) fn run_len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Key, expiry and value in one run.
+    /// Key and value in one run.
     #[inline]
     pub(crate) fn run(&self) -> &[u8] {
         self.bytes.run()
@@ -178,7 +183,7 @@ impl Entry {
 
     #[inline]
     fn set_typed(&mut self, kind: Option<Kind>, value: &[u8], meta: Meta) {
-        self.bytes.set(kind, [head_of(&meta.expiry.to_le_bytes()), value]);
+        self.bytes.set(kind, value, meta.expiry);
         self.set_stamp(meta);
     }
 
@@ -224,11 +229,11 @@ impl Entry {
 
     /// The memory of a value that its clones share: a large collection or a long string.
     #[inline]
-    pub fn shared_cost(&self) -> u64 {
+    pub fn shared_cost(&self) -> Bytes {
         match self.bytes.beside() {
-            None => 0,
-            Some(Beside::Collection(large)) => large.cost(),
-            Some(Beside::String(string)) => string.cost(),
+            None => Bytes::default(),
+            Some(Beside::Collection(large)) => large.counts(),
+            Some(Beside::String(string)) => Bytes::alike(string.cost()),
         }
     }
 
@@ -269,15 +274,15 @@ impl Entry {
 
     fn set_large(&mut self, mut large: Large, meta: Meta, lazy_free: LazyFree) {
         large.discard_into(lazy_free);
-        self.set_typed(Some(large.kind()), &[], meta);
-        self.bytes.set_beside(Beside::Collection(large));
+        self.bytes.set_beside(Beside::Collection(large), meta.expiry);
+        self.set_stamp(meta);
     }
 
     /// Holds a string that is longer than [`Name::flat_max`].
     pub(crate) fn set_long(&mut self, mut string: LongString, meta: Meta, lazy_free: LazyFree) {
         string.discard_into(lazy_free);
-        self.set(&[], meta);
-        self.bytes.set_beside(Beside::String(string));
+        self.bytes.set_beside(Beside::String(string), meta.expiry);
+        self.set_stamp(meta);
     }
 
     /// One without a name that holds a value of one [part](Self::part).
@@ -289,7 +294,7 @@ impl Entry {
 
     /// Takes in the value of a record in a snapshot or a piece.
     pub(crate) fn load(&mut self, form: Form, value: &[u8], meta: Meta, lazy_free: LazyFree) {
-        let held = self.bytes.take_beside().filter(|_| form.is_further());
+        let held = if form.is_further() { self.bytes.take_beside() } else { None };
         match form {
             Form::String => self.set(value, meta),
             Form::Packed(kind) => self.set_typed(Some(kind), value, meta),
@@ -339,7 +344,7 @@ impl Entry {
 
     /// Has bytes behind its value, and another version.
     pub(crate) fn append(&mut self, tail: &[u8], version: u64) {
-        self.bytes.append(tail);
+        self.bytes.append(tail, self.expiry());
         self.set_stamp(Meta { version, ..self.meta() });
     }
 
@@ -347,28 +352,24 @@ impl Entry {
     pub(crate) fn truncate(&mut self, length: usize, version: u64) {
         match self.long_mut() {
             Some(string) => string.resize(length),
-            None => self.bytes.truncate(self.head_bytes() + length),
+            None => self.bytes.truncate(length, self.expiry()),
         }
         self.set_version(version);
     }
 
     /// Has other bytes within its value, and another version.
     pub(crate) fn overwrite(&mut self, at: usize, bytes: &[u8], version: u64) {
-        let head = self.head_bytes();
         match self.long_mut() {
             Some(string) => string.write_at(at, bytes),
-            None => self.bytes.content_mut()[head + at..][..bytes.len()].copy_from_slice(bytes),
+            None => self.bytes.content_mut()[at..][..bytes.len()].copy_from_slice(bytes),
         }
         self.set_version(version);
     }
 
     /// Has another version and expiry.
     pub(crate) fn restamp(&mut self, meta: Meta) {
-        let (value, beside) = (self.flat().to_vec(), self.bytes.take_beside());
-        self.set_typed(self.kind(), &value, meta);
-        if let Some(beside) = beside {
-            self.bytes.set_beside(beside);
-        }
+        self.bytes.set_expiry(meta.expiry);
+        self.set_stamp(meta);
     }
 
     /// Has another version.
@@ -381,11 +382,6 @@ impl Entry {
         assert!(version < VERSION_END, "version {version}");
         let expires = if expiry == 0 { 0 } else { EXPIRES };
         self.stamp = version | expires | self.stamp & RECORD;
-    }
-
-    #[inline]
-    const fn head_bytes(&self) -> usize {
-        if self.stamp & EXPIRES == 0 { 0 } else { EXPIRY_BYTES }
     }
 
     /// The hash of its name.
@@ -438,16 +434,11 @@ impl Entry {
     /// Whether all of it is the same in `other`, which has its name.
     pub(crate) fn is_alike(&self, other: &Self) -> bool {
         let outline = |it: &Self| {
-            (it.stamp, it.kind(), it.large().map(Large::hash), it.long().map(LongString::hash))
+            let shared = (it.large().map(Large::hash), it.long().map(LongString::hash));
+            (it.stamp, it.expiry(), it.kind(), shared)
         };
         outline(self) == outline(other) && self.bytes.content() == other.bytes.content()
     }
-}
-
-/// What content with this expiry begins with.
-#[inline]
-fn head_of(expiry: &[u8; EXPIRY_BYTES]) -> &[u8] {
-    if *expiry == [0; EXPIRY_BYTES] { &[] } else { expiry }
 }
 
 impl<'a> Name<'a> {

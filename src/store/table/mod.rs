@@ -13,6 +13,7 @@
 
 mod chunks;
 mod compact;
+mod deadlines;
 mod entry;
 mod footprint;
 mod hash_index;
@@ -23,9 +24,12 @@ use std::mem;
 use std::rc::Rc;
 
 use self::chunks::Chunks;
+use self::deadlines::Tournament;
 use self::hash_index::HashIndex;
+use crate::allocation::Bytes;
 
 pub use self::chunks::CHUNK;
+pub(crate) use self::deadlines::{Deadlines, Due};
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
 pub use self::footprint::{cost_of, nominal_cost_of};
 pub use self::located::Located;
@@ -47,14 +51,14 @@ pub enum Table {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sums {
     /// Bytes of keys and values, with a fixed overhead for each key.
-    pub bytes: u64,
+    pub bytes: Bytes,
     /// The sum of the hashes of all values, versions and expiries, each under its key: equal content, equal
     /// sum, whatever the order.
     pub content: u64,
     /// Entries that are no client's.
-    pub records: u64,
+    pub records: u32,
     /// Entries of those that mark keys which are not there.
-    pub marks: u64,
+    pub marks: u32,
 }
 
 /// One block of keys. The order of its fields puts the reference count and all but the entries in one cache line.
@@ -77,6 +81,7 @@ pub struct Many {
     entries: Chunks<Entry>,
     /// The position of every entry by its key's hash.
     index: Rc<HashIndex>,
+    deadlines: Tournament,
     sums: Sums,
 }
 
@@ -167,7 +172,7 @@ impl Table {
             Self::Few(_) => {}
             Self::Many(many) => {
                 let many = Rc::make_mut(many);
-                many.index = Rc::default();
+                (many.index, many.deadlines) = Default::default();
                 many.entries.truncate_chunks(len);
             }
         }
@@ -316,10 +321,60 @@ impl Table {
     }
 }
 
+/// Deadlines.
+impl Table {
+    /// The entry at this position, of this hash, had the first deadline `old` and now has `new`; 0 is none. Whoever
+    /// changes an entry in place says so.
+    #[inline]
+    pub(crate) fn refile(&mut self, (position, hash): (usize, u64), (old, new): (u64, u64)) {
+        if let Self::Many(many) = self
+            && old != new
+        {
+            Rc::make_mut(many).refile((position, hash), (old, new));
+        }
+    }
+
+    /// The first deadline of its entries and their fields; 0 if there is none.
+    pub(crate) fn first_deadline(&self) -> u64 {
+        match self {
+            Self::Few(_) => deadlines::first_deadline(self.block(0)),
+            Self::Many(many) => many.deadlines.first().map_or(0, |first| first.deadline),
+        }
+    }
+
+    /// The first entry to go, or to lose a field.
+    pub(crate) fn first_due(&self) -> Option<Due> {
+        match self {
+            Self::Few(_) => deadlines::first_due(self.block(0)),
+            Self::Many(many) => many.deadlines.first(),
+        }
+    }
+
+    /// The same among those that fit.
+    pub(crate) fn first_fitting(&self, fits: &dyn Fn(Due) -> bool) -> Option<Due> {
+        match self {
+            Self::Few(_) => deadlines::first_fitting(self.block(0), fits),
+            Self::Many(many) => many.deadlines.first_fitting(&|block| self.block(block), fits),
+        }
+    }
+
+    /// The position of an entry that has a deadline, chosen by a random number.
+    pub(crate) fn any_expiring(&self, draw: u64) -> Option<usize> {
+        let block = match self {
+            Self::Few(_) => 0,
+            Self::Many(many) => many.deadlines.any_block(draw)?,
+        };
+        let expires = |(_, entry): &(usize, &Entry)| entry.deadlines().first() != 0;
+        let mut expiring = self.block(block).iter().enumerate().filter(expires);
+        let chosen = usize::from(draw.to_be_bytes()[0]).checked_rem(expiring.clone().count())?;
+        Some(block * CHUNK + expiring.nth(chosen)?.0)
+    }
+}
+
 impl Sums {
     /// In the place of so many bytes are now others, and the first hash is now the second.
     #[inline]
-    pub(crate) const fn replace(&mut self, (old, new): (u64, u64), hashes: (u64, u64)) {
+    pub(crate) fn replace(&mut self, (old, new): (Bytes, Bytes), hashes: (u64, u64)) {
         self.bytes = self.bytes - old + new;
         self.content = self.content.wrapping_sub(hashes.0).wrapping_add(hashes.1);
     }
@@ -358,23 +413,45 @@ impl Few {
 
 impl Many {
     fn push(&mut self, entry: Entry) {
-        let hash_at = |position| hash_at(&self.entries, position);
-        Rc::make_mut(&mut self.index).push(found_by(entry.hash()), hash_at);
+        let (position, hash, deadline) =
+            (self.entries.len(), entry.hash(), entry.deadlines().first());
+        let hash_at = |position| found_by(hash_at(&self.entries, position));
+        Rc::make_mut(&mut self.index).push(found_by(hash), hash_at);
         self.entries.push(entry);
+        if deadline != 0 {
+            self.refile((position, hash), (0, deadline));
+        }
     }
 
     /// # Panics
     /// If there is no entry at `position`: a bug of the caller's.
     fn remove(&mut self, position: usize) -> Entry {
         let last = self.entries.len() - 1;
-        let hash_at = |position| hash_at(&self.entries, position);
+        let hash = hash_at(&self.entries, position);
+        let last_hash = (position != last).then(|| hash_at(&self.entries, last));
         let index = Rc::make_mut(&mut self.index);
-        index.remove(hash_at(position), position);
-        if position != last {
-            index.relocate(hash_at(last), last, position);
+        index.remove(found_by(hash), position);
+        if let Some(last_hash) = last_hash {
+            index.relocate(found_by(last_hash), last, position);
         }
         index.maybe_shrink();
-        self.entries.swap_remove(position)
+        let removed = self.entries.swap_remove(position);
+        if !self.deadlines.is_unused() {
+            self.refile((position, hash), (removed.deadlines().first(), 0));
+            if let Some((moved, hash)) = self.entries.get(position).zip(last_hash) {
+                let deadline = moved.deadlines().first();
+                self.refile((last, hash), (deadline, 0));
+                self.refile((position, hash), (0, deadline));
+            }
+            self.deadlines.maybe_shrink(self.entries.chunks());
+        }
+        removed
+    }
+
+    #[inline]
+    fn refile(&mut self, (position, hash): (usize, u64), deadlines: (u64, u64)) {
+        let block = position / CHUNK;
+        self.deadlines.replace((block, hash), deadlines, || self.entries.chunk(block));
     }
 
     fn swap_with_last(&mut self, position: usize) {
@@ -383,8 +460,8 @@ impl Many {
     }
 }
 
-fn hash_at(entries: &Chunks<Entry>, position: usize) -> u32 {
-    found_by(entries.get(position).expect("a position that was found").hash())
+fn hash_at(entries: &Chunks<Entry>, position: usize) -> u64 {
+    entries.get(position).expect("a position that was found").hash()
 }
 
 /// Scans meet entries in this order, however many buckets the index has.

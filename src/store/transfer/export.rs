@@ -19,7 +19,7 @@
 //! While an export is held, the writes beside it copy what they touch; where it is let go, the memory
 //! that it alone still held is freed at once.
 
-use sunstar_base::{Index, Slot, WallTime};
+use sunstar_base::{ClusterVersion, Index, Slot, WallTime};
 
 use super::piece::{Change, Header, mark_last};
 use crate::collection::Progress;
@@ -35,12 +35,20 @@ pub struct SlotExport {
     is_final: bool,
     /// The slot's time then: what was gone by it must not come back where it is earlier.
     time: WallTime,
+    /// Those by which its bytes are counted.
+    rules: ClusterVersion,
 }
 
 impl SlotExport {
     /// `is_final`: whether the slot is frozen. `time`: the slot's own.
     pub const fn new(slot: Slot, table: Table, (is_final, time): (bool, WallTime)) -> Self {
-        Self { slot, table, is_final, time }
+        Self { slot, table, is_final, time, rules: ClusterVersion::NEWEST }
+    }
+
+    /// The same with its bytes counted as a group of these rules counts them.
+    #[must_use]
+    pub fn counted_by(self, rules: ClusterVersion) -> Self {
+        Self { rules, ..self }
     }
 
     /// A table outside any move, for a backup. `None` stands for an empty one.
@@ -65,7 +73,7 @@ impl SlotExport {
 
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub fn bytes(&self) -> u64 {
-        self.table.sums().bytes
+        self.table.sums().bytes.by(self.rules)
     }
 
     /// A hash of the keys and their values, whatever their order.
@@ -116,7 +124,7 @@ enum Next {
 
 impl SlotPieces {
     fn new(arrival: Index, number: u64, (from, to): (Table, &SlotExport)) -> Self {
-        let SlotExport { slot, table: to, is_final, time } = to.clone();
+        let SlotExport { slot, table: to, is_final, time, .. } = to.clone();
         let (before, after) = (from.sums().content, to.sums().content);
         let header = Header {
             slot,

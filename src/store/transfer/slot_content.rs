@@ -193,14 +193,17 @@ impl SlotContent {
         let position = found.unwrap_or_else(|| self.table.push(name, &[], Meta::default()));
         let (entry, sums) = self.table.entry_mut(position);
         let before = found.map_or(0, |_| entry.content_hash());
+        let old = entry.deadlines().first();
         write(entry);
-        sums.replace((0, 0), (before, entry.content_hash()));
+        sums.replace(Default::default(), (before, entry.content_hash()));
+        let new = entry.deadlines().first();
+        self.table.refile((position, name.hash()), (old, new));
     }
 
     fn remove(&mut self, name: Name<'_>) {
         let Some(position) = self.table.find(name.hash(), name) else { return };
         let (entry, sums) = self.table.entry_mut(position);
-        sums.replace((0, 0), (entry.content_hash(), 0));
+        sums.replace(Default::default(), (entry.content_hash(), 0));
         self.table.remove(position);
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn combine(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
         _ => query.filter(space, &mut result)?,
     };
     if query.output == Output::Members {
-        space.check_working_memory(size(result.cost()) + result.size())?;
+        space.check_working_memory(size(result.cost().by(space.rules())) + result.size())?;
     }
     match (query.output, query.kind) {
         (Output::Members, Set) => return elements::members(&result, reply),

@@ -93,7 +93,8 @@ fn value_of(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Optio
             // It stays, or `unstage` would not find those behind it.
             space.put_record(value, &[], 0);
             let kept = space.tables().journal_bytes() - before;
-            space.tables_mut().note_shared(entry.shared_cost().min(kept));
+            let shared = entry.shared_cost().by(space.rules());
+            space.tables_mut().note_shared(shared.min(kept));
             Ok(Some(entry))
         }
         &[flags] => {

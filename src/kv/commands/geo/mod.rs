@@ -101,7 +101,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let mut stored = Collection::new(Kind::SortedSet);
     for Found { name, score, metres } in found {
         stored.set_score(name, if query.stores_distances { metres / query.unit } else { score });
-        space.check_working_memory(size(stored.cost()))?;
+        space.check_working_memory(size(stored.cost().by(space.rules())))?;
     }
     reply.count(stored.len());
     space.store(target, stored);

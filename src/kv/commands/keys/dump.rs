@@ -109,8 +109,9 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
             collection.postpone(-space.date_ahead());
             work::check(collection.elements().len())?;
             let expansion = expansion(collection.size());
-            let check =
-                |it: &Collection<'_>| space.check_working_memory(size(it.cost()) + expansion);
+            let check = |it: &Collection<'_>| {
+                space.check_working_memory(size(it.cost().by(space.rules())) + expansion)
+            };
             Collection::from_rdb(&collection, check)?.map(Decoded::Collection).ok_or(BAD_FORMAT)
         }
         // How much it needs is not known, so the call asks for twice the room.

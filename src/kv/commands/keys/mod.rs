@@ -81,7 +81,7 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], to: (u8, &[u8])) {
-    let shared = space.entry(from).map_or(0, Entry::shared_cost);
+    let shared = space.entry(from).map_or(0, |entry| entry.shared_cost().by(space.rules()));
     copy_value(space, from, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
@@ -224,8 +224,11 @@ pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         [] => return Err(wrong_arity(b"memory|usage")),
         _ => return Err(SYNTAX),
     }
-    let has_allowances = space.tables().moment().rules.has_allowances();
-    match space.entry(args[2]).map(if has_allowances { cost_of } else { nominal_cost_of }) {
+    let rules = space.rules();
+    let cost = |entry: &Entry| {
+        if rules.has_allowances() { cost_of(entry).by(rules) } else { nominal_cost_of(entry) }
+    };
+    match space.entry(args[2]).map(cost) {
         Some(bytes) => reply.integer(bytes.cast_signed()),
         None => reply.null(),
     }

@@ -210,7 +210,7 @@ impl Bench<'_> {
             | Id::ZINTERCARD
             | Id::ZINTERSTORE => sources.iter().copied().min_by_key(|key| {
                 let distant = self.run.distant_cost(key);
-                distant.or_else(|| self.run.entry(self.database, key).as_ref().map(cost_of))
+                distant.or_else(|| Some(cost_of(&self.run.entry(self.database, key)?).actual))
             }),
             _ => None,
         }

@@ -179,7 +179,7 @@ impl Description {
             let [passed, coming] = tables.deadlines_around(slot, entry);
             all.window[0] = all.window[0].max(passed.unwrap_or(0));
             all.window[1] = all.window[1].min(coming.unwrap_or(u64::MAX));
-            all.cost += cost_of(entry);
+            all.cost += cost_of(entry).by(tables.moment().rules);
             all.databases |= 1 << database;
         }
         if all.cost <= bytes_max {

@@ -260,7 +260,7 @@ impl Asking<'_> {
         let (at, mut bytes) = (self.scratch.export.take().unwrap_or_default(), Vec::new());
         let mut entries = self.tables(space).in_databases(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
-        let found = entry.map(|entry| (Part::of(entry, at), cost_of(entry)));
+        let found = entry.map(|entry| (Part::of(entry, at), cost_of(entry).actual));
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);

@@ -45,7 +45,7 @@ pub(super) fn ship(run: &mut Run, source: &Source<'_>, target: &[u8]) -> Result<
             Source::Here(entry, now_ms) => {
                 let found = entry.as_ref().zip(at).map(|(it, at)| carrying(|| Part::of(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
-                (found.map(|it| it.0).zip(entry.as_ref().map(cost_of)), *now_ms)
+                (found.map(|it| it.0).zip(entry.as_ref().map(|it| cost_of(it).actual)), *now_ms)
             }
             Source::There(key, name) => {
                 (run.next_part(key, *name, is_first)?, run.context(key).now_ms())

@@ -223,7 +223,7 @@ fn end_of(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
 /// Refuses one record more than a slot may have.
 fn check_room(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
     let (sums, _) = space.tables().slot_sums(space.slot);
-    if sums.records - sums.marks >= RECORDS_MAX && space.record(token).is_none() {
+    if u64::from(sums.records - sums.marks) >= RECORDS_MAX && space.record(token).is_none() {
         return Err(TOO_MANY);
     }
     Ok(())

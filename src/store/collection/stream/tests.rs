@@ -85,7 +85,7 @@ fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
             Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
         group.update(&mut stream, batch, &mut |_, _, _| Update::Set(delivery));
     }
-    assert!(stream.cost() < 25 * 10_000, "{}", stream.cost());
+    assert!(stream.cost().actual < 25 * 10_000, "{:?}", stream.cost());
     assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
     assert_eq!(stream.len(), 12, "the header, the group and ten counts");
 }
