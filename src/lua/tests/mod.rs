@@ -2,6 +2,7 @@
 
 mod advisories;
 mod anchors;
+mod corpus;
 mod garbage;
 mod limits;
 mod prices;
@@ -121,7 +122,7 @@ impl Case {
         Self { source: source.into(), is_library: false, replies: Vec::new() }
     }
 
-    fn run(&self, interpreter: &mut Interpreter, host: &mut Fixture) -> Vec<u8> {
+    fn run(&self, interpreter: &mut Interpreter, host: &mut dyn Host) -> Vec<u8> {
         if self.is_library
             && let Err(text) = interpreter.describe(self.source.as_bytes())
         {
