@@ -13,7 +13,6 @@
 //! spreads its neighbours out, as in order-maintenance structures.
 
 use std::ops::{Deref, Range};
-use std::rc::Rc;
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
@@ -23,22 +22,10 @@ use super::deadlines::UNINDEXED_MAX;
 use super::element::{Element, Kind};
 use super::trail::Step;
 use super::{deadlines, score, trail};
-use crate::allocation::{Bytes, STEP_MAX};
 use crate::encoding::content_hash;
-use crate::tree::{Item, Key, LazyFree, Leaf, New, Node, Tree, Unfinished, hash_of_name};
+use crate::tree::{Item, Key, LazyFree, Leaf, New, Tree, Unfinished, hash_of_name};
 
 const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
-
-/// Memory of a collection besides its trees, of an item besides its bytes, and of a leaf with its share of the branches.
-const COLLECTION_BYTES: u64 = 100;
-const ITEM_BYTES: u64 = 19;
-const LEAF_BYTES: u64 = 120;
-
-/// The same of a row in a hash's index, with its share of a leaf.
-const ROW_BYTES: u64 = 30;
-
-/// What an item cost beside its bytes by the count of cluster versions 1 to 3.
-const NOMINAL_ITEM_BYTES: u64 = 24;
 
 /// Instructions to find an item in a tree.
 pub(super) const LOOKUP_WORK: u64 = 50;
@@ -111,10 +98,10 @@ impl Large {
         self.items.len()
     }
 
-    /// Where the search for an element begins.
+    /// The bytes of all elements, if they are few.
     #[inline]
-    pub(crate) fn root(&self) -> Option<&Node> {
-        self.items.top()
+    pub(crate) fn only_block(&self) -> Option<&[u8]> {
+        self.items.only_block()
     }
 
     /// How many fields of a hash have deadlines.
@@ -141,46 +128,12 @@ impl Large {
         self.totals.size
     }
 
-    /// Its memory by both counts.
     #[inline]
-    pub(crate) fn counts(&self) -> Bytes {
-        Bytes { actual: self.cost(), former: self.former_cost() }
-    }
-
-    /// Bytes of memory, about. It depends on the content alone.
-    pub(crate) fn cost(&self) -> u64 {
-        self.former_cost()
-    }
-
-    /// The same in the programs of cluster versions 4 and 5.
-    fn former_cost(&self) -> u64 {
-        let (size, len) = (self.size() as u64, self.len() as u64);
-        // What grows at its ends leaves full leaves behind. Other leaves are about two thirds full.
-        let (items, bytes) = if self.grows_at_ends() { (31, 1_900) } else { (21, 1_400) };
-        let leaves = len.div_ceil(items).max(len.min(size / bytes));
-        // Room to grow and the allocator's rounding take a sixth of a leaf, but little of a very large one.
-        let spare = (size / 6).min(len * STEP_MAX);
-        let tree = size + spare + len * ITEM_BYTES + leaves * LEAF_BYTES;
-        let timed = self.timed_len();
-        let rows = if timed > UNINDEXED_MAX { LEAF_BYTES + timed as u64 * ROW_BYTES } else { 0 };
-        COLLECTION_BYTES
-            + rows
-            + self.trees() * tree
-            + self.unfinished.as_deref().map_or(0, Unfinished::cost)
-    }
-
-    /// The same as cluster versions 1 to 3 count it.
-    #[inline]
-    pub(crate) fn nominal_cost(&self) -> u64 {
-        self.trees() * (self.size() as u64 + self.len() as u64 * NOMINAL_ITEM_BYTES)
-    }
-
-    #[inline]
-    fn trees(&self) -> u64 {
+    pub(super) fn trees(&self) -> u64 {
         if self.kind == Kind::SortedSet { 2 } else { 1 }
     }
 
-    const fn grows_at_ends(&self) -> bool {
+    pub(super) const fn grows_at_ends(&self) -> bool {
         matches!(self.kind, Kind::List | Kind::Stream)
     }
 
@@ -231,10 +184,8 @@ impl Large {
     }
 
     /// The same of the only item of a leaf, whose hash is known. Its value is neither read nor copied.
-    pub(super) fn put_leaf(&mut self, leaf: Leaf, hash: u64) {
-        let node = Rc::new(Node::Leaf(leaf));
-        let Node::Leaf(leaf) = &*node else { unreachable!("it was just made") };
-        self.put_hashed(&New { item: leaf.item(0), leaf: Some(&node) }, hash);
+    pub(super) fn put_leaf(&mut self, leaf: &Leaf, hash: u64) {
+        self.put_hashed(&New { item: leaf.item(0), leaf: Some(leaf) }, hash);
     }
 
     #[inline]
@@ -245,6 +196,9 @@ impl Large {
         items.put_new(new, &mut |old| {
             if let Some(trail) = &mut trailing.0 {
                 trail.replaced(old, item);
+            }
+            if *kind == Kind::SortedSet {
+                index.fetch([old, item].map(|it| scored(it).key()));
             }
             forget((*kind, old), totals, index);
         });
@@ -272,7 +226,7 @@ impl Large {
         meter::charge_bytes(LOOKUP_WORK, key.1.len());
         let is_there = self.items.get(key).is_some();
         if is_there {
-            self.remove_item(self.items.rank(key));
+            self.remove_by(|items, removed| items.remove_key(key, removed));
         }
         is_there
     }
@@ -314,8 +268,13 @@ impl Large {
     }
 
     fn remove_item(&mut self, rank: usize) {
+        self.remove_by(|items, removed| items.remove(rank, removed));
+    }
+
+    /// Accounts for the item that `remove` takes out of `items` and shows.
+    fn remove_by(&mut self, remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>))) {
         let (before, Self { kind, items, index, totals, trailing, .. }) = (self.size(), &mut *self);
-        items.remove(rank, &mut |old| {
+        remove(items, &mut |old| {
             if let Some(trail) = &mut trailing.0 {
                 trail.dropped(old);
             }
@@ -411,7 +370,7 @@ fn forget((kind, item): (Kind, Item<'_>), totals: &mut Totals, index: &mut Tree)
     totals.hash = totals.hash.wrapping_sub(hash_of(item));
     totals.size -= item.size();
     if kind == Kind::SortedSet {
-        index.remove(index.rank(scored(item).key()), &mut |_| {});
+        index.remove_key(scored(item).key(), &mut |_| {});
     } else if deadlines::is_timed(kind, item.order) {
         meter::charge(CHANGE_WORK);
         totals.timed -= 1;

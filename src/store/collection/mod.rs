@@ -10,6 +10,7 @@ mod deadlines;
 mod digits;
 mod element;
 mod fields;
+mod footprint;
 mod large;
 mod packed;
 mod parts;

@@ -212,7 +212,7 @@ impl Large {
         if !is_put {
             self.remove(item.key());
         } else if item.order == order && is_valid(self.kind, item) {
-            self.put_leaf(Leaf::holding(order, sizes[0], bytes), hash);
+            self.put_leaf(&Leaf::holding(order, sizes[0], bytes), hash);
         }
     }
 

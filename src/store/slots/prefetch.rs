@@ -12,7 +12,6 @@ use std::hint::black_box;
 use super::tables::SlotTables;
 use crate::collection::Large;
 use crate::table::{Entry, Located};
-use crate::tree::Node;
 
 /// So many keys are looked up together: about as many reads as a processor has under way.
 pub const AHEAD: usize = 16;
@@ -40,11 +39,7 @@ pub fn fetch(tables: &SlotTables, keys: &(impl Iterator<Item = Located> + Clone)
     let large = entries.map(|it| it?.large());
     if large.iter().any(Option::is_some) {
         read(&large, Large::len);
-        let roots = large.map(|it| it?.root());
-        let leaves =
-            roots.map(|it| if let Node::Leaf(leaf) = it? { Some(leaf.outline()) } else { None });
-        read(&leaves, |(_, cell)| cell.map_or(0, |&it| it as usize));
-        read_lines(&leaves.map(|it| Some(it?.0)));
+        read_lines(&large.map(|it| it?.only_block()));
     }
 }
 

@@ -7,45 +7,22 @@ use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::leaf::{Item, Key, Leaf, ranks_of};
-
-/// Children of a branch, at most.
-const FANOUT: usize = 32;
+use super::block::Block;
+use super::branch::{Bound, Branch, Child, Node};
+use super::item::{Item, Key};
+use super::leaf::Leaf;
 
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
-    root: Option<Rc<Node>>,
+    pub(super) root: Option<Node>,
     len: usize,
-}
-
-/// No node is empty, and all leaves have the same depth.
-#[derive(Clone)]
-pub(crate) enum Node {
-    Leaf(Leaf),
-    Branch(Vec<Child>),
-}
-
-#[derive(Clone)]
-pub(crate) struct Child {
-    /// Not above any key in `node`, and above all keys to its left. Meaningless in a branch's first child.
-    bound: Bound,
-    /// Items under `node`.
-    count: usize,
-    pub(super) node: Rc<Node>,
-}
-
-/// A key between two nodes. It needs a name only between items of equal order, and only as much as tells them apart.
-#[derive(Clone, Default)]
-struct Bound {
-    order: u64,
-    name: Option<Rc<[u8]>>,
 }
 
 /// An item to be put.
 pub(crate) struct New<'a> {
     pub(crate) item: Item<'a>,
     /// A leaf that holds it alone, which saves copying it if it is solitary.
-    pub(crate) leaf: Option<&'a Rc<Node>>,
+    pub(crate) leaf: Option<&'a Leaf>,
 }
 
 /// What became of an item that was to be put.
@@ -53,8 +30,15 @@ pub(crate) struct New<'a> {
 enum Put {
     Added,
     Replaced,
-    /// A leaf was split where the item belongs, to make room for a leaf of its own.
+    /// The leaf where the item belongs was split, to make room for it.
     Again,
+}
+
+/// An item to be removed, which exists.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Rank(usize),
+    Key(Key<'a>),
 }
 
 /// The items of a range of ranks.
@@ -66,9 +50,11 @@ pub(crate) struct Items<'a> {
 }
 
 impl Tree {
+    /// The bytes of its only leaf, for [`fetch`](crate::slots::fetch).
     #[inline]
-    pub(crate) fn top(&self) -> Option<&Node> {
-        self.root.as_deref()
+    pub(crate) fn only_block(&self) -> Option<&[u8]> {
+        let Node::Leaf(Leaf::Block(block)) = self.root.as_ref()? else { return None };
+        Some(block.bytes())
     }
 
     #[inline]
@@ -77,26 +63,30 @@ impl Tree {
     }
 
     pub(crate) fn get(&self, key: Key<'_>) -> Option<Item<'_>> {
-        let mut node = self.root.as_deref()?;
-        loop {
-            match node {
-                Node::Leaf(leaf) => return leaf.search(key).ok().map(|at| leaf.item(at)),
-                Node::Branch(children) => node = &children[child_for(children, key)].node,
+        let leaf = self.leaf_for(key)?;
+        leaf.search(key).ok().map(|at| leaf.item(at))
+    }
+
+    /// Has the processor fetch the leaves of two keys together, so that changing both waits for memory once.
+    pub(crate) fn fetch(&self, keys: [Key<'_>; 2]) {
+        for leaf in keys.map(|key| self.leaf_for(key)) {
+            if let Some(Leaf::Block(block)) = leaf {
+                block.fetch();
             }
         }
     }
 
     /// How many items are below `key`.
     pub(crate) fn rank(&self, key: Key<'_>) -> usize {
-        let Some(mut node) = self.root.as_deref() else { return 0 };
+        let Some(mut node) = self.root.as_ref() else { return 0 };
         let mut rank = 0;
         loop {
             match node {
                 Node::Leaf(leaf) => return rank + leaf.search(key).unwrap_or_else(|at| at),
-                Node::Branch(children) => {
-                    let at = child_for(children, key);
-                    rank += count_of(&children[..at]);
-                    node = &children[at].node;
+                Node::Branch(branch) => {
+                    let at = branch.child_for(key);
+                    rank += branch.count_before(at);
+                    node = branch.node(at);
                 }
             }
         }
@@ -122,7 +112,9 @@ impl Tree {
     /// The size of the largest node that begins at `rank` here and at `other_rank` in `other`; 0 if there is none.
     pub(crate) fn shared(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let is_shared = |node: &Node| {
-            other.path(other_rank).any(|(its, offset, _)| offset == 0 && std::ptr::eq(its, node))
+            other
+                .path(other_rank)
+                .any(|(its, offset, _)| offset == 0 && its.address() == node.address())
         };
         let found = self.path(rank).find(|&(node, offset, _)| offset == 0 && is_shared(node));
         found.map_or(0, |(.., count)| count)
@@ -133,18 +125,19 @@ impl Tree {
         self.put_new(&New { item, leaf: None }, replaced);
     }
 
-    /// The same of an item that may bring its leaf.
+    /// As [`Self::put`], for an item that may bring its leaf.
     pub(crate) fn put_new(&mut self, new: &New<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
         let Some(root) = &mut self.root else {
-            *self = Self { root: Some(new.own_leaf()), len: 1 };
+            *self = Self { root: Some(Node::Leaf(new.own_leaf())), len: 1 };
             return;
         };
-        let (put, right) = Node::put(root, new, replaced);
+        let mut right = None;
+        let put = root.put(new, replaced, &mut right);
         self.len += usize::from(put == Put::Added);
         if let Some(right) = right {
             let count = self.len - right.count;
-            let left = Child { bound: Bound::default(), count, node: Rc::clone(root) };
-            *root = Rc::new(Node::Branch(vec![left, right]));
+            let left = Child { bound: Bound::default(), count, node: root.clone() };
+            *root = Node::Branch(Rc::new(Branch::of([left, right].into_iter())));
         }
         if put == Put::Again {
             self.put_new(new, replaced);
@@ -153,21 +146,41 @@ impl Tree {
 
     /// Removes the item of a rank that exists, and shows it to `removed` first.
     pub(crate) fn remove(&mut self, rank: usize, removed: &mut dyn FnMut(Item<'_>)) {
-        let root = self.root.as_mut().expect("the rank exists");
-        Node::remove(root, (rank, self.len), removed);
+        self.remove_target(Target::Rank(rank), removed);
+    }
+
+    /// Removes the item of a key that exists, and shows it to `removed` first.
+    pub(crate) fn remove_key(&mut self, key: Key<'_>, removed: &mut dyn FnMut(Item<'_>)) {
+        self.remove_target(Target::Key(key), removed);
+    }
+
+    fn remove_target(&mut self, target: Target<'_>, removed: &mut dyn FnMut(Item<'_>)) {
+        let root = self.root.as_mut().expect("the item exists");
+        root.remove(target, self.len, removed);
         self.len -= 1;
-        while let Node::Branch(children) = &**root
-            && let [only] = &children[..]
+        while let Node::Branch(branch) = root
+            && branch.len() == 1
         {
-            *root = Rc::clone(&only.node);
+            *root = branch.node(0).clone();
         }
         if self.len == 0 {
             self.root = None;
         }
     }
 
-    pub(super) fn take_root(&mut self) -> Option<Rc<Node>> {
+    pub(super) fn take_root(&mut self) -> Option<Node> {
         mem::take(self).root
+    }
+
+    #[inline]
+    fn leaf_for(&self, key: Key<'_>) -> Option<&Leaf> {
+        let mut node = self.root.as_ref()?;
+        loop {
+            match node {
+                Node::Leaf(leaf) => return Some(leaf),
+                Node::Branch(branch) => node = branch.node(branch.child_for(key)),
+            }
+        }
     }
 
     fn leaf_at(&self, rank: usize) -> (&Leaf, usize) {
@@ -179,200 +192,133 @@ impl Tree {
 
     /// The nodes from the root to an item, each with the item's rank in it and its count.
     fn path(&self, rank: usize) -> impl Iterator<Item = (&Node, usize, usize)> {
-        let root = self.root.as_deref().filter(|_| rank < self.len);
+        let root = self.root.as_ref().filter(|_| rank < self.len);
         std::iter::successors(root.map(|root| (root, rank, self.len)), |&(node, rank, count)| {
-            let Node::Branch(children) = node else { return None };
-            let (at, rank) = child_at(children, (rank, count));
-            Some((&*children[at].node, rank, children[at].count))
+            let Node::Branch(branch) = node else { return None };
+            let (at, rank) = branch.child_at((rank, count));
+            Some((branch.node(at), rank, branch.count(at)))
         })
     }
 }
 
 impl Node {
-    /// Also returns the right part if the node was split.
+    /// Leaves its right part in `right` if it is split.
     fn put(
-        node: &mut Rc<Self>,
+        &mut self,
         new: &New<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
-    ) -> (Put, Option<Child>) {
+        right: &mut Option<Child>,
+    ) -> Put {
         let item = new.item;
-        if matches!(&**node, Self::Leaf(leaf) if leaf.is_solitary() || item.is_solitary()) {
-            return Self::put_apart(node, new, replaced);
-        }
-        match Rc::make_mut(node) {
+        match self {
             Self::Leaf(leaf) => {
                 let found = leaf.search(item.key());
-                let at = found.unwrap_or_else(|at| at);
-                if found.is_ok() {
-                    replaced(leaf.item(at));
-                    leaf.set_value(at, item.value);
-                } else {
-                    leaf.insert(at, item);
+                if let Leaf::Block(block) = leaf {
+                    match found {
+                        Ok(at) if block.can_replace(at, item) => {
+                            replaced(block.item(at));
+                            block.replace(at, item);
+                            return Put::Replaced;
+                        }
+                        Err(at) if block.maybe_insert(at, item) => return Put::Added,
+                        _ => {}
+                    }
                 }
-                let put = if found.is_ok() { Put::Replaced } else { Put::Added };
-                (put, leaf.maybe_split(at).map(|right| Child::after(leaf, right)))
+                let put;
+                (put, *right) = put_without_room(leaf, found, new, replaced);
+                put
             }
-            Self::Branch(children) => {
-                let at = child_for(children, item.key());
-                let (put, right) = Self::put(&mut children[at].node, new, replaced);
-                children[at].count += usize::from(put == Put::Added);
-                if let Some(right) = right {
-                    children[at].count -= right.count;
-                    children.insert(at + 1, right);
+            Self::Branch(branch) => {
+                let branch = Rc::make_mut(branch);
+                let at = branch.child_for(item.key());
+                let (child, count) = branch.child_mut(at);
+                let put = child.put(new, replaced, right);
+                *count += usize::from(put == Put::Added);
+                if right.is_some() {
+                    *right = right.take().and_then(|right| branch.adopt(at, right));
                 }
-                (put, (children.len() > FANOUT).then(|| split(children)))
+                put
             }
         }
     }
 
-    /// Gives the item a leaf of its own, beside the leaf `node` or in its place.
-    #[cold]
-    fn put_apart(
-        node: &mut Rc<Self>,
-        new: &New<'_>,
-        replaced: &mut dyn FnMut(Item<'_>),
-    ) -> (Put, Option<Child>) {
-        let Self::Leaf(leaf) = &**node else { unreachable!("the caller has looked") };
-        let (item, own) = (new.item, || new.own_leaf());
-        match leaf.search(item.key()) {
-            Ok(at) if leaf.len() == 1 => {
-                replaced(leaf.item(at));
-                *node = own();
-                (Put::Replaced, None)
-            }
-            Err(0) => {
-                let (bound, count) = (Bound::between(item, leaf.item(0)), leaf.len());
-                (Put::Added, Some(Child { bound, count, node: mem::replace(node, own()) }))
-            }
-            Err(at) if at == leaf.len() => {
-                let bound = Bound::between(leaf.item(at - 1), item);
-                (Put::Added, Some(Child { bound, count: 1, node: own() }))
-            }
-            Ok(at) | Err(at) => {
-                let Self::Leaf(leaf) = Rc::make_mut(node) else { unreachable!("as above") };
-                let right = leaf.split_off(at.max(1));
-                (Put::Again, Some(Child::after(leaf, right)))
-            }
-        }
-    }
-
-    /// A node that loses its only item is left as it is, for the caller to drop.
-    fn remove(
-        node: &mut Rc<Self>,
-        (rank, count): (usize, usize),
-        removed: &mut dyn FnMut(Item<'_>),
-    ) {
-        if let Self::Leaf(leaf) = &**node
-            && count == 1
-        {
-            return removed(leaf.item(rank));
-        }
-        match Rc::make_mut(node) {
-            Self::Leaf(leaf) => {
-                removed(leaf.item(rank));
-                leaf.remove(rank);
-            }
-            Self::Branch(children) => {
-                let (at, rank) = child_at(children, (rank, count));
-                let child = &mut children[at];
-                Self::remove(&mut child.node, (rank, child.count), removed);
-                child.count -= 1;
-                if child.count == 0 {
-                    children.remove(at);
-                } else if child.node.is_sparse() && !maybe_merge(children, at) && at > 0 {
-                    maybe_merge(children, at - 1);
-                }
-            }
-        }
-    }
-
-    const fn is_sparse(&self) -> bool {
+    /// A leaf that loses the last of its `count` items is left as it is, for the caller to drop.
+    fn remove(&mut self, target: Target<'_>, count: usize, removed: &mut dyn FnMut(Item<'_>)) {
         match self {
-            Self::Leaf(leaf) => leaf.is_sparse(),
-            Self::Branch(children) => children.len() <= FANOUT / 2,
+            Self::Leaf(leaf) => {
+                let at = match target {
+                    Target::Rank(rank) => rank,
+                    Target::Key(key) => leaf.search(key).expect("the item exists"),
+                };
+                removed(leaf.item(at));
+                if let Leaf::Block(block) = leaf
+                    && count > 1
+                {
+                    block.remove(at);
+                }
+            }
+            Self::Branch(branch) => {
+                let branch = Rc::make_mut(branch);
+                let (at, target) = match target {
+                    Target::Rank(rank) => {
+                        let (at, rank) = branch.child_at((rank, count));
+                        (at, Target::Rank(rank))
+                    }
+                    Target::Key(key) => (branch.child_for(key), target),
+                };
+                let (child, count) = branch.child_mut(at);
+                child.remove(target, *count, removed);
+                *count -= 1;
+                branch.tidy(at);
+            }
         }
     }
+}
+
+/// Gives an item that was `found` at an end of `leaf` a leaf of its own, so that lists and sorted input leave full leaves
+/// behind. Otherwise splits the leaf. Returns the new right neighbour too.
+#[cold]
+fn put_without_room(
+    leaf: &mut Leaf,
+    found: Result<usize, usize>,
+    new: &New<'_>,
+    replaced: &mut dyn FnMut(Item<'_>),
+) -> (Put, Option<Child>) {
+    let (item, len) = (new.item, leaf.len());
+    let (put, bound, right) = match found {
+        Ok(at) if len == 1 => {
+            replaced(leaf.item(at));
+            *leaf = new.own_leaf();
+            return (Put::Replaced, None);
+        }
+        // The gap goes to the new leaf, or each further item in it would get a leaf of its own too.
+        Err(0) => {
+            (Put::Added, Bound::below(leaf.item(0), item), mem::replace(leaf, new.own_leaf()))
+        }
+        Err(at) if at == len => (Put::Added, Bound::above(leaf.item(at - 1), item), new.own_leaf()),
+        Ok(at) | Err(at) => {
+            let Leaf::Block(block) = leaf else { unreachable!("it has several items") };
+            let at = if item.is_solitary() { at.max(1) } else { block.split_point(at) };
+            // Further items are likely to come near this one.
+            let (before, behind) = (block.item(at - 1), block.item(at));
+            let upper_half = before.order.midpoint(behind.order)..behind.order;
+            let bound = if upper_half.contains(&item.order) && item.order > before.order {
+                Bound::above(before, behind)
+            } else {
+                Bound::below(behind, before)
+            };
+            let [left, right] = [0..at, at..len].map(|range| Block::of(block.items(range)));
+            *block = left;
+            (Put::Again, bound, Leaf::Block(right))
+        }
+    };
+    (put, Some(Child { bound, count: right.len(), node: Node::Leaf(right) }))
 }
 
 impl New<'_> {
-    fn own_leaf(&self) -> Rc<Node> {
-        self.leaf.cloned().unwrap_or_else(|| Rc::new(Node::Leaf(Leaf::of(self.item))))
+    fn own_leaf(&self) -> Leaf {
+        self.leaf.cloned().unwrap_or_else(|| Leaf::of(self.item))
     }
-}
-
-impl Child {
-    fn after(left: &Leaf, right: Leaf) -> Self {
-        let bound = Bound::between(left.item(left.len() - 1), right.item(0));
-        Self { bound, count: right.len(), node: Rc::new(Node::Leaf(right)) }
-    }
-}
-
-impl Bound {
-    fn between(left: Item<'_>, Item { order, name, .. }: Item<'_>) -> Self {
-        let common = || left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
-        Self { order, name: (left.order == order).then(|| name[..=common()].into()) }
-    }
-}
-
-fn split(children: &mut Vec<Child>) -> Child {
-    let right = children.split_off(children.len() / 2);
-    children.shrink_to_fit();
-    let (bound, count) = (right[0].bound.clone(), count_of(&right));
-    Child { bound, count, node: Rc::new(Node::Branch(right)) }
-}
-
-/// Joins the child at `at` and the next one if both are at most half full.
-fn maybe_merge(children: &mut Vec<Child>, at: usize) -> bool {
-    if !children.get(at..at + 2).is_some_and(|both| both.iter().all(|it| it.node.is_sparse())) {
-        return false;
-    }
-    let Child { bound, count, node } = children.remove(at + 1);
-    children[at].count += count;
-    match (Rc::make_mut(&mut children[at].node), Rc::unwrap_or_clone(node)) {
-        (Node::Leaf(left), Node::Leaf(right)) => left.extend(&right, 0),
-        (Node::Branch(left), Node::Branch(mut right)) => {
-            right[0].bound = bound;
-            left.append(&mut right);
-        }
-        _ => unreachable!("all leaves have the same depth"),
-    }
-    true
-}
-
-fn child_for(children: &[Child], key: Key<'_>) -> usize {
-    // Lists and streams grow at their ends.
-    match &children[1..] {
-        [first, ..] if key.0 < first.bound.order => 0,
-        [.., last] if key.0 > last.bound.order => children.len() - 1,
-        bounded => {
-            let equal = ranks_of(bounded, key.0, |child| child.bound.order);
-            let is_before =
-                |child: &Child| child.bound.name.as_deref().unwrap_or_default() <= key.1;
-            equal.start + bounded[equal].partition_point(is_before)
-        }
-    }
-}
-
-/// The child with the item of `rank` among `count`, and its rank there. Counts from the nearer end.
-fn child_at(children: &[Child], (mut rank, mut count): (usize, usize)) -> (usize, usize) {
-    if rank < count / 2 {
-        let mut at = 0;
-        while rank >= children[at].count {
-            rank -= children[at].count;
-            at += 1;
-        }
-        return (at, rank);
-    }
-    let mut at = children.len();
-    while rank < count {
-        at -= 1;
-        count -= children[at].count;
-    }
-    (at, rank - count)
-}
-
-fn count_of(children: &[Child]) -> usize {
-    children.iter().map(|child| child.count).sum()
 }
 
 impl<'a> Items<'a> {

@@ -7,7 +7,8 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
-use super::btree::{Node, Tree};
+use super::branch::Node;
+use super::btree::Tree;
 
 /// A tree of so many items is freed at once.
 const AT_ONCE: usize = 128;
@@ -15,7 +16,7 @@ const AT_ONCE: usize = 128;
 type Nodes = RefCell<Vec<Waste>>;
 
 enum Waste {
-    Node(Rc<Node>),
+    Node(Node),
     /// It is freed in one go, which takes as long as for so many nodes.
     Lump {
         _held: Rc<dyn Any>,
@@ -58,9 +59,10 @@ impl LazyFreeQueue {
                 Waste::Lump { weight, .. } => left = left.saturating_sub(weight),
                 Waste::Node(node) => {
                     left -= 1;
-                    if let Some(Node::Branch(children)) = Rc::into_inner(node) {
-                        let children = children.into_iter().map(|child| child.node);
-                        let own = children.filter(|child| Rc::strong_count(child) == 1);
+                    if let Node::Branch(branch) = node
+                        && let Some(branch) = Rc::into_inner(branch)
+                    {
+                        let own = branch.into_nodes().filter(|child| !child.is_shared());
                         nodes.extend(own.map(Waste::Node));
                     }
                 }
@@ -75,7 +77,7 @@ impl LazyFree {
         if tree.len() > AT_ONCE
             && let Some(nodes) = self.0.upgrade()
         {
-            let root = tree.take_root().filter(|root| Rc::strong_count(root) == 1);
+            let root = tree.take_root().filter(|root| !root.is_shared());
             nodes.borrow_mut().extend(root.map(Waste::Node));
         }
     }

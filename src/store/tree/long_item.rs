@@ -9,7 +9,7 @@ use std::rc::Rc;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter as meter;
 
-use super::leaf::Item;
+use super::item::Item;
 use crate::encoding::{Reader, content_hash};
 
 /// Bytes of a chunk, but for the last of a name and the last of a value. It belongs to the format.

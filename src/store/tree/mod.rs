@@ -1,11 +1,19 @@
 //! The copy-on-write B+ tree that holds a large collection, and the queue that frees its nodes in steps.
 
+mod block;
+mod branch;
 mod btree;
+mod item;
 mod lazy_free;
 mod leaf;
 mod long_item;
+mod short_bytes;
 
-pub(crate) use self::btree::{Items, New, Node, Tree};
+pub(crate) use self::btree::{Items, New, Tree};
+pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
-pub(crate) use self::leaf::{Item, Key, Leaf};
+pub(crate) use self::leaf::Leaf;
 pub(crate) use self::long_item::{Chunk, Outline, Unfinished, hash_of_name};
+
+#[cfg(test)]
+mod tests;

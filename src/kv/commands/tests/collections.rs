@@ -162,7 +162,7 @@ fn what_is_too_much_is_refused_and_changes_nothing() {
 fn a_large_collection_is_freed_in_steps_whoever_holds_it_last() {
     for command in ["DEL {t}a", "SET {t}a x", "LTRIM {t}a 0 0", "PEXPIRE {t}a 0", "FLUSHSLOT"] {
         let mut host = Host::new();
-        fill(&mut host, "RPUSH {t}a", 0..5_000);
+        fill(&mut host, "RPUSH {t}a", 0..30_000);
         let snapshot = host.machine.snapshot();
         host.say(command);
         assert!(!host.machine.reclaim(10), "{command}");
