@@ -194,6 +194,12 @@ impl RequestParser {
             },
         };
         while missing > 0 {
+            if self.length.is_none() {
+                missing -= self.short_arguments(bytes, limits, missing);
+                if missing == 0 {
+                    break;
+                }
+            }
             self.missing = Some(missing);
             if !self.next_argument(bytes, limits)? {
                 return Ok(false);
@@ -201,6 +207,33 @@ impl RequestParser {
             missing -= 1;
         }
         Ok(true)
+    }
+
+    /// Takes up to `count` whole arguments of under 1,000 bytes, and returns how many. Nearly all are such, and
+    /// need none of the state that [`Self::next_argument`] keeps.
+    #[inline]
+    fn short_arguments(&mut self, bytes: &[u8], limits: &Limits, count: usize) -> usize {
+        let number =
+            |digits: &[u8]| digits.iter().fold(0, |sum, it| 10 * sum + usize::from(it - b'0'));
+        let (mut position, mut taken) = (self.position, 0);
+        while taken < count {
+            let (length, head) = match bytes[position..] {
+                [b'$', a @ b'0'..=b'9', b'\r', ..] => (number(&[a]), 4),
+                [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', ..] => (number(&[a, b]), 5),
+                [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', ..] => {
+                    (number(&[a, b, c]), 6)
+                }
+                _ => break,
+            };
+            let end = position + head + length;
+            if bytes.len() < end + 2 || length > limits.argument_max {
+                break;
+            }
+            self.arguments.push(position + head..end);
+            (position, taken) = (end + 2, taken + 1);
+        }
+        self.position = position;
+        taken
     }
 
     /// Whether the next argument is whole.
