@@ -1,6 +1,5 @@
 //! What commands were, shortly told: for the slow log, and for those who watch.
 
-use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::Id;
 
 use crate::protocol::Args;
@@ -23,6 +22,7 @@ const KEPT_MAX: usize = 512;
 pub(crate) struct Notes {
     /// The place of each command's reply, ascending, and where its note begins.
     starts: Vec<(u64, usize)>,
+    /// Of each argument its length in four bytes, then no more than its first [`BYTES_MAX`].
     bytes: Vec<u8>,
     /// How many commands and bytes there were before: the next ones are likely to be as many.
     before: (usize, usize),
@@ -47,44 +47,58 @@ impl Notes {
         }
         self.starts.push((place, self.bytes.len()));
         let told = if self.bytes.len() < NOTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
-        shorten(id, args, told, |argument| push_argument(&mut self.bytes, argument));
+        choose(id, args, told, |argument| {
+            let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
+            self.bytes.extend_from_slice(&length.to_le_bytes());
+            self.bytes.extend_from_slice(head_of(argument));
+        });
     }
 
     /// The arguments of the command whose reply has this place, if it was noted.
     pub(crate) fn of(&self, place: u64) -> Option<Vec<Vec<u8>>> {
         let at = self.starts.binary_search_by_key(&place, |&(place, _)| place).ok()?;
         let end = self.starts.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
-        let arguments = arguments_of(&self.bytes[self.starts[at].1..end])?;
-        Some(arguments.into_iter().map(<[u8]>::to_vec).collect())
+        let (mut note, mut arguments) = (&self.bytes[self.starts[at].1..end], Vec::new());
+        while let Some((length, rest)) = note.split_first_chunk() {
+            let length = u32::from_le_bytes(*length) as usize;
+            let (head, later) = rest.split_at(length.min(BYTES_MAX));
+            arguments.push(shortened(head, length));
+            note = later;
+        }
+        Some(arguments)
     }
 }
 
 /// The arguments of a command as the slow log tells them.
 pub(crate) fn told(id: Id, args: Args<'_>) -> Vec<Vec<u8>> {
     let mut told = Vec::new();
-    shorten(id, args, ARGUMENTS_MAX, |argument| told.push(argument.to_vec()));
+    choose(id, args, ARGUMENTS_MAX, |it| told.push(shortened(head_of(it), it.len())));
     told
 }
 
-/// Hands over at most `count` arguments, each shortened, the last of them saying how many more there are.
-fn shorten(id: Id, args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
+/// Hands over at most `count` arguments, the last of them saying how many more there are.
+#[inline]
+fn choose(id: Id, args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
     let is_whole = args.len() <= count;
     let shown = if is_whole { args.len() } else { count - 1 };
     let has_secrets = matches!(id, Id::Connection(_) | Id::Server(_));
     for (at, argument) in args.from(0).take(shown).enumerate() {
-        if has_secrets && is_secret(id, args, at) {
-            take(b"(redacted)");
-        } else if argument.len() <= BYTES_MAX {
-            take(argument);
-        } else {
-            let mut text = argument[..BYTES_MAX].to_vec();
-            let more = argument.len() - BYTES_MAX;
-            text.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
-            take(&text);
-        }
+        take(if has_secrets && is_secret(id, args, at) { b"(redacted)" } else { argument });
     }
     if !is_whole {
         take(format!("... ({} more arguments)", args.len() - shown).as_bytes());
+    }
+}
+
+fn head_of(argument: &[u8]) -> &[u8] {
+    &argument[..argument.len().min(BYTES_MAX)]
+}
+
+/// How an argument of this `length` is told, which begins with `head`.
+fn shortened(head: &[u8], length: usize) -> Vec<u8> {
+    match length - head.len() {
+        0 => head.to_vec(),
+        more => [head, format!("... ({more} more bytes)").as_bytes()].concat(),
     }
 }
 
@@ -125,6 +139,9 @@ mod tests {
         let long = format!("SET k {}\n", "x".repeat(130));
         let shown = with_args(&long, |id, args| texts(told(id, args)));
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
+        let mut notes = Notes::default();
+        with_args(&long, |id, args| notes.add(7, id, args));
+        assert_eq!(texts(notes.of(7).expect("it was noted")), shown);
         let many =
             with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| texts(told(id, args)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
