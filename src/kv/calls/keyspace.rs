@@ -15,7 +15,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::effects::Label;
 use sunstar_store::encoding::content_hash;
-use sunstar_store::slots::{AHEAD, KeyCursor, Mark, SlotTables, fetch};
+use sunstar_store::slots::{AHEAD, Intent, KeyCursor, Mark, SlotTables, fetch};
 use sunstar_store::string::{LongString, Text};
 use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::ReadKeys;
@@ -324,7 +324,8 @@ impl<'a> Keyspace<'a> {
         let mut located = [Located::default(); AHEAD];
         let count =
             located.iter_mut().zip(keys).map(|(at, key)| *at = Located::of_key(key)).count();
-        fetch(self.tables(), &located[..count].iter().copied());
+        let intent = if self.is_read() { Intent::Read } else { Intent::Write };
+        fetch(self.tables(), &located[..count], intent);
     }
 
     #[inline]

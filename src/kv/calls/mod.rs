@@ -20,6 +20,7 @@ mod uses;
 pub(crate) mod version4;
 pub(crate) mod wait;
 pub(crate) mod whole;
+pub(crate) mod words;
 pub(crate) mod work;
 
 pub(crate) use self::arguments::Args;

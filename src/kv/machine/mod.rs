@@ -17,7 +17,9 @@ use sunstar_base::{
 };
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{AHEAD, HasTables, Moment, Ownership, SlotState, SlotTables, fetch};
+use sunstar_store::slots::{
+    AHEAD, HasTables, Intent, Moment, Ownership, SlotState, SlotTables, fetch,
+};
 use sunstar_store::table::records::WAITER;
 use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::Unfinished;
@@ -338,14 +340,16 @@ impl Machine {
         keys: impl Iterator<Item = &'k [u8]>,
         mut tell: impl FnMut(Result<&[u8], Status>),
     ) {
-        let (mut keys, mut next) = (keys.fuse(), [(Located::default(), &[][..]); AHEAD]);
+        let (mut keys, mut next) = (keys.fuse(), [&[][..]; AHEAD]);
+        let mut located = [Located::default(); AHEAD];
         loop {
-            let located = next.iter_mut().zip(&mut keys);
-            let count = located.map(|(at, key)| *at = (Located::of_key(key), key)).count();
+            let places = next.iter_mut().zip(&mut located).zip(&mut keys);
+            let count =
+                places.map(|((next, at), key)| (*next, *at) = (key, Located::of_key(key))).count();
             if count > 1 {
-                fetch(self.tables(), &next[..count].iter().map(|(at, _)| *at));
+                fetch(self.tables(), &located[..count], Intent::Read);
             }
-            for (at, key) in &next[..count] {
+            for (key, at) in next[..count].iter().zip(&located) {
                 tell(match self.get_at(*at, key) {
                     Ok(Some(entry)) => entry
                         .text()
@@ -366,7 +370,7 @@ impl Machine {
         let mut located = [Located::default(); AHEAD];
         let places = located.iter_mut().zip(calls);
         let count = places.map(|(at, (slot, call))| *at = Located::in_call(slot, call)).count();
-        fetch(self.tables(), &located[..count].iter().copied());
+        fetch(self.tables(), &located[..count], Intent::Read);
         count
     }
 

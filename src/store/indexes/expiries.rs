@@ -112,6 +112,7 @@ impl Expiries {
         self.earliest.is_some_and(|earliest| earliest <= now_ms)
     }
 
+    #[inline]
     pub(crate) fn has_any_in(&self, slot: Slot) -> bool {
         self.slots.get(slot).first != 0
     }

@@ -567,8 +567,20 @@ impl Cost {
     }
 }
 
+/// Of most entries the compiler can tell that they have no shared value, and leaves out all that concerns one.
 #[inline]
 fn whole(entry: &Entry, hash: u64) -> Part {
+    if entry.is_shared() { whole_of_shared(entry, hash) } else { whole_of_any(entry, hash) }
+}
+
+#[inline(never)]
+fn whole_of_shared(entry: &Entry, hash: u64) -> Part {
+    whole_of_any(entry, hash)
+}
+
+#[inline(always)]
+#[expect(clippy::inline_always, reason = "`whole` is to have a copy that knows the kind of entry")]
+fn whole_of_any(entry: &Entry, hash: u64) -> Part {
     (Cost::of(entry), entry.content_hash_under(hash), entry.deadlines())
 }
 

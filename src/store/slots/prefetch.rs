@@ -8,7 +8,11 @@
 //! Nothing is kept of it but where to look: a command may move what the next one wants. It is in the cache by then.
 
 use std::hint::black_box;
+use std::rc::Rc;
 
+use sunstar_base::Slot;
+
+use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
 use crate::collection::Large;
 use crate::table::{Entry, Located};
@@ -20,26 +24,51 @@ pub const AHEAD: usize = 16;
 const LINE: usize = 64;
 const LINES: usize = 3;
 
+/// What is going to be done to keys that are fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Intent {
+    /// They are only read.
+    Read,
+    /// They may be changed, which also looks at reference counts and at the indexes of deadlines.
+    Write,
+}
+
 /// Has the processor fetch what is there of these keys, which are [`AHEAD`] at most.
 ///
 /// Each level is read in a loop that does nothing else, so that all its reads fit the processor's window.
 #[inline]
-pub fn fetch(tables: &SlotTables, keys: &(impl Iterator<Item = Located> + Clone)) {
+pub fn fetch(tables: &SlotTables, keys: &[Located], intent: Intent) {
     let mut found = [None; AHEAD];
-    for (found, at) in found.iter_mut().zip(keys.clone()) {
+    for (found, at) in found.iter_mut().zip(keys) {
         *found = tables.table(at.slot).map(|table| (table, at.hash));
     }
     read(&found, |(table, _)| table.len() ^ usize::from(table.sums().marks > 0));
+    if intent == Intent::Write {
+        black_box(keys.iter().fold(0, |sum, at| sum ^ tables.beside_table(at.slot)));
+    }
+    read(&found, |(table, _)| table.heads());
     read(&found, |(table, hash)| table.first_place(hash));
-    let found = found.map(|it| it.and_then(|(table, hash)| table.candidate(hash)));
-    read(&found, |(entry, references)| usize::from(entry.is_record()) ^ references);
-    let entries = found.map(|it| Some(it?.0));
+    let places = found.map(|it| it.and_then(|(table, hash)| Some((table, table.candidate(hash)?))));
+    let entries = places.map(|it| it.and_then(|(table, position)| table.entry(position)));
+    read(&entries, Entry::both_ends);
+    if intent == Intent::Write {
+        read(&places, |(table, position)| table.beside_entry(position));
+    }
     read_lines(&entries.map(|it| it.map(Entry::run)));
 
     let large = entries.map(|it| it?.large());
     if large.iter().any(Option::is_some) {
         read(&large, Large::len);
         read_lines(&large.map(|it| it?.only_block()));
+    }
+}
+
+impl SlotTables {
+    /// A word of all else that a write to this slot looks at.
+    #[inline]
+    fn beside_table(&self, slot: Slot) -> usize {
+        let page = self.pages[slot.position() / PAGE_SLOTS].as_ref();
+        page.map_or(0, Rc::strong_count) ^ usize::from(self.expiries.has_any_in(slot))
     }
 }
 

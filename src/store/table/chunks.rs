@@ -68,6 +68,7 @@ impl<T: Clone + Default> Chunks<T> {
     }
 
     /// The items of the piece numbered `number`; none if there is no such piece.
+    #[inline]
     pub(crate) fn chunk(&self, number: usize) -> &[T] {
         let Some(chunk) = self.chunks.get(number) else { return &[] };
         &chunk[..(self.len - number * CHUNK).min(CHUNK)]

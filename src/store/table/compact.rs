@@ -78,6 +78,11 @@ impl Compact {
         self
     }
 
+    #[inline]
+    pub(crate) const fn is_inline(&self) -> bool {
+        matches!(self, Self::Inline { .. })
+    }
+
     /// The expiry, if the last change had one.
     #[inline]
     pub(crate) const fn expiry(&self) -> u64 {

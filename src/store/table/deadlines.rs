@@ -90,6 +90,12 @@ impl Tournament {
         self.nodes.get(1)?.if_any()
     }
 
+    /// The first of a block; behind all others if it has none.
+    #[inline]
+    pub(super) fn of_block(&self, block: usize) -> Due {
+        self.nodes.get(self.width() + block).copied().unwrap_or(Due::NEVER)
+    }
+
     /// The entry of this hash had the first deadline `old` in `block` and now has `new`; 0 is none, also if it has come or
     /// gone. `entries`: those of the block as they are now.
     #[inline]
@@ -99,7 +105,7 @@ impl Tournament {
         (old, new): (u64, u64),
         entries: impl FnOnce() -> &'a [Entry],
     ) {
-        let first = self.nodes.get(self.width() + block).copied().unwrap_or(Due::NEVER);
+        let first = self.of_block(block);
         if Due::of(new, hash) < first {
             self.set(block, Due::of(new, hash));
         } else if old != 0 && Due::of(old, hash) == first {

@@ -140,10 +140,7 @@ impl Entry {
     /// Its hash, if some field has a deadline. Those in a record go by the clock of the slot that it comes from, and do not count.
     #[inline]
     pub(crate) fn timed_hash(&self) -> Option<&Large> {
-        if self.kind() != Some(Kind::Hash) || self.is_record() {
-            return None;
-        }
-        self.large().filter(|hash| hash.has_deadlines())
+        self.large().filter(|it| it.kind() == Kind::Hash && !self.is_record() && it.has_deadlines())
     }
 
     /// Whether it is no client's.
@@ -167,6 +164,18 @@ impl Entry {
     #[inline]
     pub(super) fn run_len(&self) -> usize {
         self.bytes.len()
+    }
+
+    /// A word of both cache lines that it may lie in.
+    #[inline]
+    pub(crate) fn both_ends(&self) -> usize {
+        usize::from(self.is_record()) ^ usize::from(self.bytes.is_inline())
+    }
+
+    /// Whether its value is a large collection or a long string.
+    #[inline]
+    pub(crate) fn is_shared(&self) -> bool {
+        self.bytes.beside().is_some()
     }
 
     /// Key and value in one run.

@@ -166,7 +166,7 @@ impl HashIndex {
     }
 
     #[inline]
-    const fn buckets(&self) -> usize {
+    pub(crate) const fn buckets(&self) -> usize {
         if self.is_narrow() { self.words.len() } else { self.words.len() / 2 }
     }
 

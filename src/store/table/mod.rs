@@ -197,28 +197,6 @@ impl Table {
         }
     }
 
-    /// What stands where the search for a key of this hash begins.
-    #[inline]
-    pub(crate) fn first_place(&self, hash: u64) -> usize {
-        match self {
-            Self::Few(few) => usize::from(few.tags[0]),
-            Self::Many(many) => many.index.first_link(found_by(hash)),
-        }
-    }
-
-    /// The entry that a key of this hash probably has, or would follow, and its block's reference count. Reads no entry.
-    #[inline]
-    pub(crate) fn candidate(&self, hash: u64) -> Option<(&Entry, usize)> {
-        let hash = found_by(hash);
-        match self {
-            Self::Few(few) => Some((few.entries.get(few.first_match(hash))?, 0)),
-            Self::Many(many) => {
-                let position = many.index.find(hash, |_| true).or(self.len().checked_sub(1))?;
-                Some((many.entries.get(position)?, many.entries.references(position)))
-            }
-        }
-    }
-
     /// An entry of this `hash` that has this `expiry`, or whose first field to go has.
     pub(crate) fn find_expiring(&self, hash: u64, expiry: u64) -> Option<&Entry> {
         self.find_by(hash, |it| it.expiry() == expiry || it.first_field_deadline() == expiry)
@@ -318,6 +296,45 @@ impl Table {
             }
             Self::Many(many) => Rc::make_mut(many).swap_with_last(position),
         }
+    }
+}
+
+/// The steps of a lookup, for [`fetch`](crate::slots::fetch). The words that they return mean nothing.
+impl Table {
+    /// A word of the index's head, and of the list of blocks.
+    #[inline]
+    pub(crate) fn heads(&self) -> usize {
+        match self {
+            Self::Few(_) => 0,
+            Self::Many(many) => many.index.buckets() ^ many.entries.chunk(0).as_ptr().addr(),
+        }
+    }
+
+    /// What stands where the search for a key of this hash begins.
+    #[inline]
+    pub(crate) fn first_place(&self, hash: u64) -> usize {
+        match self {
+            Self::Few(few) => usize::from(few.tags[0]),
+            Self::Many(many) => many.index.first_link(found_by(hash)),
+        }
+    }
+
+    /// The position that a key of this hash probably has, or would follow. Reads no entry.
+    #[inline]
+    pub(crate) fn candidate(&self, hash: u64) -> Option<usize> {
+        let hash = found_by(hash);
+        match self {
+            Self::Few(few) => Some(few.first_match(hash).min(self.len().checked_sub(1)?)),
+            Self::Many(many) => many.index.find(hash, |_| true).or(self.len().checked_sub(1)),
+        }
+    }
+
+    /// A word of what a write at this position looks at beside the entry: its block's reference count and first deadline.
+    #[inline]
+    pub(crate) fn beside_entry(&self, position: usize) -> usize {
+        let Self::Many(many) = self else { return 0 };
+        let first = many.deadlines.of_block(position / CHUNK);
+        many.entries.references(position) ^ usize::from(first.hash & 1 == 1)
     }
 }
 

@@ -6,7 +6,6 @@ mod lock_calls;
 mod stage;
 mod staged_rights;
 
-use sunstar_base::call::arguments_of;
 use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_base::{ClusterVersion, Slot};
@@ -26,6 +25,7 @@ use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::{Bounds, Keyspace, Origin};
 use crate::calls::reply::Reply;
+use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole};
 use crate::locks::conflicts::Conflict;
 use crate::planted::{Mistake, makes};
@@ -53,12 +53,12 @@ pub(crate) fn execute(
     }
     let mut reply = begin_reply(&mut space, owner, std::mem::take(buffer));
     space.begin_work();
-    let outcome = match arguments_of(call) {
+    let outcome = match Arguments::new().read(call) {
         None => Err(MALFORMED),
         Some(args) if space.is_whole() => whole::run(&mut space, &mut reply, |space, reply| {
-            carry_out(space, &args, reply).and_then(|()| stage::keep_reply(space, reply))
+            carry_out(space, args, reply).and_then(|()| stage::keep_reply(space, reply))
         }),
-        Some(args) => carry_out(&mut space, &args, &mut reply),
+        Some(args) => carry_out(&mut space, args, &mut reply),
     };
     space.tables().leave_claim();
     if let Err(Failure::NoRoom(shortage)) = outcome {
@@ -91,9 +91,10 @@ fn answer_read(
 ) -> (Status, Vec<u8>) {
     let mut space = Keyspace::read(state, run_command, slot, bounds);
     let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
-    let Some(args) = arguments_of(call) else { return conclude(&space, Err(MALFORMED), reply) };
+    let mut arguments = Arguments::new();
+    let Some(args) = arguments.read(call) else { return conclude(&space, Err(MALFORMED), reply) };
     if args[0] == STAGE
-        && let Some(piece) = stage::fetch(&space, &args)
+        && let Some(piece) = stage::fetch(&space, args)
     {
         return (Status::Ok, piece);
     }
@@ -109,7 +110,7 @@ fn answer_read(
     }
     let rest = args.strip_prefix(&[UNTOUCHED]);
     space.touches = rest.is_none_or(<[_]>::is_empty);
-    let args = rest.filter(|_| !space.touches).unwrap_or(&args);
+    let args = rest.filter(|_| !space.touches).unwrap_or(args);
     let args = named::enter(&mut space, args).and_then(|args| pipelines::enter(&mut space, args));
     let (step, args) = match args.and_then(|args| step_of(&space, args)) {
         _ if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) => {

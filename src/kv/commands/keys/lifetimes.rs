@@ -7,6 +7,7 @@ use sunstar_commands::Id;
 use crate::calls::failure::{Failure, NOT_AN_INTEGER, fixed, invalid_expiry, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
+use crate::calls::words::Keyword;
 use crate::calls::{Args, Outcome, number};
 
 /// How a time is given.
@@ -75,7 +76,7 @@ pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let number = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
     let moment = until.moment(number, space).ok_or_else(|| invalid_expiry(args[0]))?;
     let key = args[1];
-    if !space.has(key) || !conditions.allow(space.expiry(key).cast_signed(), moment) {
+    if space.entry(key).is_none_or(|it| !conditions.allow(it.expiry().cast_signed(), moment)) {
         reply.integer(0);
         return Ok(());
     }
@@ -107,7 +108,7 @@ impl Conditions {
     fn read(words: &[&[u8]]) -> Result<Self, Failure> {
         let mut conditions = Self::default();
         for word in words {
-            match &word.to_ascii_uppercase()[..] {
+            match &*Keyword::of(word) {
                 b"NX" => conditions.only_without = true,
                 b"XX" => conditions.only_with = true,
                 b"GT" => conditions.only_later = true,

@@ -6,6 +6,7 @@ use super::comparison::Comparison;
 use crate::calls::Args;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
+use crate::calls::words::Keyword;
 use crate::commands::keys::lifetimes::{Until, expiry_of};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +39,7 @@ impl<'a> Options<'a> {
         let (mut options, mut words) = (Self::default(), args.all[first..].iter().copied());
         let (is_set, stores) = (args.id() == Id::SET, args.id() != Id::GETEX);
         while let Some(word) = words.next() {
-            match &word.to_ascii_uppercase()[..] {
+            match &*Keyword::of(word) {
                 b"NX" if stores => options.require(Condition::Absent)?,
                 b"XX" if stores => options.require(Condition::Present)?,
                 b"GET" if is_set => options.get = true,
