@@ -124,9 +124,10 @@ impl Comparison<'_> {
         let categories = self.redis.ask(&[words("ACL CAT")])?.concat();
         for category in String::from_utf8_lossy(&categories).lines().skip(2).step_by(2) {
             self.ask(&words(&format!("ACL CAT {category}")), "", |reply| {
-                // Redis 7.4 added `WAIT` to this category. Here that would change the rights of stored users.
+                // Redis 7.4 added `WAIT` and `WAITAOF` to this category. Here that would change the rights of stored users.
                 let counts = |&name: &&str| {
-                    common.contains(name) && (category, name) != ("blocking", "wait")
+                    common.contains(name)
+                        && !matches!((category, name), ("blocking", "wait" | "waitaof"))
                 };
                 let names: BTreeSet<_> = reply.lines().filter(counts).collect();
                 Vec::from_iter(names).join(" ")

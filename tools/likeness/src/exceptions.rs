@@ -30,6 +30,7 @@ exceptions! {
     NotInTransaction, OutsideTransaction, Lifetime, LastDate, DueKeys, Order, ScanCursor,
     ScanCount, RandomChoice, Decimal, NegativeZero, ScoreDigits, StoredDistance, CachedCardinality,
     DumpVersion, StreamInfo, Object, Hello, Help, CommandList, CommandInfo, CommandKeys,
+    ConfigRewrite,
 }
 
 impl Exception {
@@ -110,6 +111,10 @@ fn exception(case: &Case<'_>) -> Option<Exception> {
         ("client", "reply") => {
             let is_refused = ours == NOT_IN_TRANSACTION && lower(line, 2) != "on";
             (is_refused && theirs == b"+QUEUED\r\n", Exception::NotInTransaction)
+        }
+        ("config", "rewrite") => {
+            let lacks_file = theirs == b"-ERR The server is running without a config file\r\n";
+            (ours == b"+OK\r\n" && lacks_file, Exception::ConfigRewrite)
         }
         ("dbsize" | "keys" | "scan", _) => return of_all_keys(&name, case),
         ("expiretime", _) if lifetimes::is_last_date(case) => (true, Exception::LastDate),

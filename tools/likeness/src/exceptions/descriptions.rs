@@ -8,6 +8,17 @@ use crate::reply::{are_permutations, bulk, elements, head, integer};
 /// Users belong to the whole cluster, so a client must not repeat these on every node.
 const WITHOUT_TIPS: [&[u8]; 3] = [b"acl|deluser", b"acl|save", b"acl|setuser"];
 
+/// The flags of Redis that a command lacks here.
+fn flags_left_out(name: &[u8]) -> &'static [&'static [u8]] {
+    match name {
+        b"wait" | b"waitaof" => &[b"+blocking\r\n"],
+        b"hexpire" | b"hexpireat" | b"hpexpire" | b"hpexpireat" => &[b"+denyoom\r\n"],
+        b"bgrewriteaof" | b"bgsave" => &[b"+no_async_loading\r\n"],
+        b"save" | b"sync" => &[b"+no_async_loading\r\n", b"+no_multi\r\n"],
+        _ => &[],
+    }
+}
+
 pub(super) fn exception(name: &str, word: &str, case: &Case<'_>) -> Option<Exception> {
     let Case { line, ours, theirs, catalogue, .. } = *case;
     if ours[0] != theirs[0] && !word.starts_with("getkeys") {
@@ -152,13 +163,12 @@ impl Catalogue {
         let is_alike = |(position, (ours, theirs)): (usize, (&[u8], &[u8]))| match position {
             _ if ours == theirs => true,
             _ if ours[0] != theirs[0] => false,
-            // Flags. A script cannot call `WAIT` here.
             2 => {
-                name == b"wait"
-                    && elements(ours) == [b"+noscript\r\n"]
-                    && elements(theirs) == [b"+blocking\r\n"]
+                let mut expected = elements(theirs);
+                expected.retain(|flag| !flags_left_out(name).contains(flag));
+                elements(ours) == expected
             }
-            6 if name == b"wait" => {
+            6 if matches!(name, b"wait" | b"waitaof") => {
                 let mut categories = BTreeSet::from_iter(elements(ours));
                 categories.insert(b"+@blocking\r\n")
                     && categories == BTreeSet::from_iter(elements(theirs))

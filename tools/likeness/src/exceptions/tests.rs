@@ -165,11 +165,7 @@ fn a_description_differs_only_in_the_named_fields() {
     let one = |name, flags, tips| format!("*1 {}", row(name, flags, tips, "*0"));
     let (wait, save) = (one("wait", "*1 +blocking", "*0"), one("acl|save", "*0", "*1 tip"));
     info("COMMAND INFO nosuch", "*1 $-1", &["*1 *-1", "*0"]);
-    info(
-        "COMMAND INFO wait",
-        &wait,
-        &[&one("wait", "*1 +noscript", "*0"), &one("wait", "*1 +fast", "*0")],
-    );
+    info("COMMAND INFO wait", &wait, &[&one("wait", "*0", "*0"), &one("wait", "*1 +fast", "*0")]);
     info(
         "COMMAND INFO acl|save",
         &save,
@@ -227,4 +223,11 @@ fn a_payload_differs_only_in_its_version_and_checksum() {
     let theirs = ["\0\x05v1045\x0c\0checksum", "v1045"];
     let planted = [ours, &ours.replace('v', "w"), &ours.replace('j', "k"), "$-1"];
     excuses_only(Exception::DumpVersion, "DUMP k", theirs, &planted);
+}
+
+#[test]
+fn settings_are_stored_without_a_file() {
+    let no_file = error(b"-ERR The server is running without a config file");
+    excuses_only(Exception::ConfigRewrite, "CONFIG REWRITE", [&no_file, ""], &["+OK", "-ERR·no"]);
+    fails("CONFIG REWRITE now", ["-ERR·wrong·number·of·arguments", ""], "+OK");
 }
