@@ -79,16 +79,18 @@ impl Block {
         &self.0
     }
 
+    #[inline]
     pub(super) fn is_shared(&self) -> bool {
         Rc::strong_count(&self.0) > 1
     }
 
+    #[inline]
     pub(super) fn is_sparse(&self) -> bool {
-        let (len, size) = (self.len(), self.size());
-        SPARSE.iter().any(|&(len_max, size_max)| len <= len_max && size <= size_max)
+        SPARSE.iter().any(|&(len_max, size_max)| self.len() <= len_max && self.size() <= size_max)
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "most callers need only a part of the item")]
     pub(super) fn item(&self, at: usize) -> Item<'_> {
         let (name, value) = self.name_and_value(at);
         Item { order: self.header().order(&self.0, at), name, value }
@@ -110,7 +112,6 @@ impl Block {
 
     /// Where the key is, or else where it belongs.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
-        self.fetch();
         let Range { mut start, mut end } = self.positions_of(order);
         while start < end {
             let middle = start + (end - start) / 2;
@@ -146,7 +147,11 @@ impl Block {
         if order > last {
             return len..len;
         }
-        let start = if order <= first { 0 } else { partition(0..len, |at| order_at(at) < order) };
+        if order < first {
+            return 0..0;
+        }
+        self.fetch();
+        let start = if order == first { 0 } else { partition(0..len, |at| order_at(at) < order) };
         if order == last {
             start..len
         } else if order_at(start) != order {
@@ -158,11 +163,18 @@ impl Block {
         }
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "a few instructions, whose result a call would return in memory"
+    )]
     fn name_and_value(&self, at: usize) -> (&[u8], &[u8]) {
-        let (bytes, end) = (&*self.0, self.0.len());
-        let ((before, _), (reach, name_size)) = (span(bytes, at), span(bytes, at + 1));
-        bytes[end - reach..end - before].split_at(name_size)
+        let (bytes, start) = (&*self.0, span_start(at));
+        let spans: [u8; 2 * SPAN_BYTES] =
+            bytes[start..start + 2 * SPAN_BYTES].try_into().expect("these are two spans");
+        let [before, reach, name_size] =
+            [0, 4, 6].map(|at| usize::from(u16::from_le_bytes([spans[at], spans[at + 1]])));
+        bytes[bytes.len().wrapping_sub(reach)..bytes.len().wrapping_sub(before)].split_at(name_size)
     }
 
     #[inline]
@@ -184,7 +196,7 @@ impl Block {
     pub(super) fn of<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
         let (header, size) = Header::of(items.clone());
         let mut block = Self::zeroed(size);
-        let bytes = Rc::make_mut(&mut block.0);
+        let bytes = block.bytes_mut();
         header.write(bytes);
         let mut reach = 0;
         for (at, item) in items.enumerate() {
@@ -209,7 +221,9 @@ impl Block {
             return false;
         }
         let (bytes, new) = (self.reserve(size), Header { code, len: len + 1, next: at + 1 });
-        bytes.copy_within(old.order_start(at)..old.order_start(len), new.order_start(at + 1));
+        if at < len {
+            bytes.copy_within(old.order_start(at)..old.order_start(len), new.order_start(at + 1));
+        }
         bytes.copy_within(span_start(at + 1)..old.order_start(at), span_start(at + 2));
         new.write(bytes);
         new.set_order(bytes, at, item.order);
@@ -246,10 +260,12 @@ impl Block {
     pub(super) fn remove(&mut self, at: usize) {
         let old @ Header { len, next, .. } = self.header();
         let new = Header { len: len - 1, next: next - usize::from(at < next), ..old };
-        let bytes = Rc::make_mut(&mut self.0);
+        let bytes = self.bytes_mut();
         resize_item(bytes, (at, len), 0);
         bytes.copy_within(span_start(at + 2)..old.order_start(at), span_start(at + 1));
-        bytes.copy_within(old.order_start(at + 1)..old.order_start(len), new.order_start(at));
+        if at < new.len {
+            bytes.copy_within(old.order_start(at + 1)..old.order_start(len), new.order_start(at));
+        }
         new.write(bytes);
         self.maybe_shrink();
     }
@@ -273,7 +289,16 @@ impl Block {
         if size > self.0.len() {
             self.reallocate(size);
         }
-        Rc::make_mut(&mut self.0)
+        self.bytes_mut()
+    }
+
+    /// Its bytes, which are copied first if a clone shares them.
+    #[inline]
+    fn bytes_mut(&mut self) -> &mut [u8] {
+        if self.is_shared() {
+            self.reallocate(self.0.len());
+        }
+        Rc::get_mut(&mut self.0).expect("no clone shares it")
     }
 
     /// Only the items are counted as memory, so a block must not keep much more than they need. Shrinking in smaller steps
@@ -286,11 +311,12 @@ impl Block {
         }
     }
 
+    #[inline(never)]
     fn reallocate(&mut self, size: usize) {
         let header = self.header();
         let (front, back) = (header.order_start(header.len), span(&self.0, header.len).0);
         let mut block = Self::zeroed(size);
-        let bytes = Rc::make_mut(&mut block.0);
+        let bytes = block.bytes_mut();
         let start = bytes.len() - back;
         bytes[..front].copy_from_slice(&self.0[..front]);
         bytes[start..].copy_from_slice(&self.0[self.0.len() - back..]);
@@ -422,7 +448,9 @@ fn resize_item(bytes: &mut [u8], (at, len): (usize, usize), size: usize) -> &mut
     let [end, old_start, last] = [at, at + 1, len].map(|it| bytes.len() - span(bytes, it).0);
     let start = end - size;
     if start != old_start {
-        bytes.copy_within(last..old_start, last + start - old_start);
+        if last != old_start {
+            bytes.copy_within(last..old_start, last + start - old_start);
+        }
         // Wraps, so that the loop has no overflow check and handles several spans at a time.
         let growth = narrow(old_start).wrapping_sub(narrow(start));
         for span in bytes[span_start(at + 1)..span_start(len + 1)].as_chunks_mut().0 {

@@ -123,12 +123,20 @@ impl Branch {
     }
 
     /// The child where the key is or belongs.
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the step of each search, and shorter than a call")]
     pub(super) fn child_for(&self, (order, name): Key<'_>) -> usize {
         let at = self.last_child(|bound| bound < order);
-        if self.orders.get(at + 1) != Some(&order) {
-            return at;
+        if self.orders.get(at + 1) == Some(&order) {
+            self.child_by_name(at, (order, name))
+        } else {
+            at
         }
+    }
+
+    /// The child for a key whose order is that of the bounds behind child `at`.
+    #[inline(never)]
+    fn child_by_name(&self, at: usize, (order, name): Key<'_>) -> usize {
         let last = self.last_child(|bound| bound <= order).min(self.len() - 1);
         at + self.children[at + 1..last + 1].partition_point(|(bound, _)| **bound <= *name)
     }

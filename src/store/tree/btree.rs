@@ -45,8 +45,8 @@ enum Target<'a> {
 pub(crate) struct Items<'a> {
     tree: &'a Tree,
     ranks: Range<usize>,
-    /// The leaf that was read last, and the rank of its first item.
-    current: Option<(&'a Leaf, usize)>,
+    /// The leaf that was read last, and the ranks of its items.
+    current: Option<(&'a Leaf, Range<usize>)>,
 }
 
 impl Tree {
@@ -62,6 +62,7 @@ impl Tree {
         self.len
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: Key<'_>) -> Option<Item<'_>> {
         let leaf = self.leaf_for(key)?;
         leaf.search(key).ok().map(|at| leaf.item(at))
@@ -93,9 +94,10 @@ impl Tree {
     }
 
     /// The item of a rank that exists.
+    #[inline]
     pub(crate) fn at(&self, rank: usize) -> Item<'_> {
-        let (leaf, first) = self.leaf_at(rank);
-        leaf.item(rank - first)
+        let (leaf, ranks) = self.leaf_at(rank);
+        leaf.item(rank - ranks.start)
     }
 
     pub(crate) fn items(&self, ranks: Range<usize>) -> Items<'_> {
@@ -105,7 +107,7 @@ impl Tree {
     /// The items from `rank` to the end of their leaf.
     pub(crate) fn rest_of_leaf(&self, rank: usize) -> Items<'_> {
         let current = (rank < self.len).then(|| self.leaf_at(rank));
-        let end = current.map_or(rank, |(leaf, first)| first + leaf.len());
+        let end = current.as_ref().map_or(rank, |(_, ranks)| ranks.end);
         Items { tree: self, ranks: rank..end, current }
     }
 
@@ -183,10 +185,20 @@ impl Tree {
         }
     }
 
-    fn leaf_at(&self, rank: usize) -> (&Leaf, usize) {
-        match self.path(rank).last() {
-            Some((Node::Leaf(leaf), offset, _)) => (leaf, rank - offset),
-            _ => panic!("rank {rank} of {}", self.len),
+    /// The leaf with the item of a rank that exists, and the ranks of its items.
+    fn leaf_at(&self, rank: usize) -> (&Leaf, Range<usize>) {
+        assert!(rank < self.len, "rank {rank} of {}", self.len);
+        let mut node = self.root.as_ref().expect("it has items");
+        let (mut offset, mut count) = (rank, self.len);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return (leaf, rank - offset..rank - offset + count),
+                Node::Branch(branch) => {
+                    let at;
+                    (at, offset) = branch.child_at((offset, count));
+                    (node, count) = (branch.node(at), branch.count(at));
+                }
+            }
         }
     }
 
@@ -324,11 +336,11 @@ impl New<'_> {
 impl<'a> Items<'a> {
     #[inline]
     fn read(&mut self, rank: usize) -> Item<'a> {
-        let (leaf, first) = match self.current {
-            Some((leaf, first)) if rank.wrapping_sub(first) < leaf.len() => (leaf, first),
-            _ => *self.current.insert(self.tree.leaf_at(rank)),
+        let (leaf, ranks) = match &self.current {
+            Some(current) if current.1.contains(&rank) => current,
+            _ => self.current.insert(self.tree.leaf_at(rank)),
         };
-        leaf.item(rank - first)
+        leaf.item(rank - ranks.start)
     }
 }
 

@@ -51,7 +51,8 @@ impl Leaf {
         }
     }
 
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "most callers need only a part of the item")]
     pub(crate) fn item(&self, at: usize) -> Item<'_> {
         match self {
             Self::Block(block) => block.item(at),
