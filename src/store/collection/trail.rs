@@ -11,7 +11,7 @@ use sunstar_base::collections::Set;
 use sunstar_meter as meter;
 
 use crate::allocation::Bytes;
-use crate::tree::Item;
+use crate::tree::{Item, ShortBytes};
 
 /// What a step costs besides an item's bytes, about.
 const STEP_BYTES: u64 = 64;
@@ -24,7 +24,9 @@ const SMALL_ITEM_BYTES: usize = 128;
 
 /// The steps of one command in a collection of the type `C`.
 pub(crate) struct Trail<C> {
-    steps: Vec<Step<C>>,
+    /// Most commands take one step, which needs no allocation then.
+    first: Option<Step<C>>,
+    further: Vec<Step<C>>,
     /// What it counts for, by content alone. Entries are refused by this count, so by earlier rules it includes copies that were saved.
     bytes: u64,
     /// What the call's journal counted for when this trail began.
@@ -38,11 +40,14 @@ pub(crate) struct Trail<C> {
 #[derive(Default)]
 pub(crate) struct Copied(Set<(u64, Box<[u8]>)>);
 
+/// Bytes of an item. Those that fit a step of [`STEP_BYTES`] need no allocation.
+type Saved = ShortBytes<46, Box<[u8]>>;
+
 pub(super) enum Step<C> {
     /// There was no item of this key.
-    Added { order: u64, name: Box<[u8]> },
+    Added { order: u64, name: Saved },
     /// This item was removed or replaced. Its name is the first `name_size` bytes.
-    Dropped { order: u64, name_size: usize, bytes: Box<[u8]> },
+    Dropped { order: u64, name_size: usize, bytes: Saved },
     /// An item that is [`Copied`] was replaced by one of the same size.
     Repeated { size: usize },
     /// All items were replaced by copies of some.
@@ -59,7 +64,7 @@ impl Copied {
 impl<C> Trail<C> {
     /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
     pub(crate) const fn after(earlier_bytes: u64, copied: Copied, rules: ClusterVersion) -> Self {
-        Self { steps: Vec::new(), bytes: 0, earlier_bytes, copied, rules }
+        Self { first: None, further: Vec::new(), bytes: 0, earlier_bytes, copied, rules }
     }
 
     pub(crate) const fn bytes(&self) -> u64 {
@@ -73,14 +78,14 @@ impl<C> Trail<C> {
 
     pub(super) fn added(&mut self, item: Item<'_>) {
         self.bytes += STEP_BYTES + item.name.len() as u64;
-        self.steps.push(Step::Added { order: item.order, name: name_of(item) });
+        self.push(Step::Added { order: item.order, name: Saved::name_of(item) });
     }
 
     pub(super) fn dropped(&mut self, item: Item<'_>) {
         let Item { order, name, .. } = item;
         self.bytes += STEP_BYTES + item.size() as u64;
-        let bytes = item.joined().into();
-        self.steps.push(Step::Dropped { order, name_size: name.len(), bytes });
+        let bytes = Saved::joining(item);
+        self.push(Step::Dropped { order, name_size: name.len(), bytes });
     }
 
     pub(super) fn replaced(&mut self, old: Item<'_>, new: Item<'_>) {
@@ -88,12 +93,14 @@ impl<C> Trail<C> {
         let is_searched = self.earlier_bytes + self.bytes >= SEARCHED_FROM
             && size > SMALL_ITEM_BYTES
             && size == new.size();
-        if !is_searched || self.copied.0.insert((old.order, name_of(old))) {
+        if !is_searched
+            || self.copied.0.insert((old.order, Item { value: &[], ..old }.joined().into()))
+        {
             return self.dropped(old);
         }
         let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };
         self.bytes += STEP_BYTES + saved;
-        self.steps.push(Step::Repeated { size });
+        self.push(Step::Repeated { size });
     }
 
     /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
@@ -101,20 +108,24 @@ impl<C> Trail<C> {
         let (old_cost, new_cost) = (old_cost.by(self.rules), new_cost.by(self.rules));
         let went = old_cost.saturating_sub(new_cost);
         self.bytes += STEP_BYTES + went + new_cost.saturating_sub(went / 7);
-        self.steps.push(Step::Rebuilt(Box::new(old)));
+        self.push(Step::Rebuilt(Box::new(old)));
     }
 
     /// Newest first.
     pub(super) fn into_steps(self) -> impl Iterator<Item = Step<C>> {
-        self.steps.into_iter().rev()
+        self.first.into_iter().chain(self.further).rev()
     }
 
     /// Frees it in slices.
     pub(crate) fn forget(self) {
-        self.steps.into_iter().for_each(|_| meter::pace(8));
+        self.first.into_iter().chain(self.further).for_each(|_| meter::pace(8));
     }
-}
 
-fn name_of(item: Item<'_>) -> Box<[u8]> {
-    Item { value: &[], ..item }.joined().into()
+    #[inline]
+    fn push(&mut self, step: Step<C>) {
+        match self.first {
+            None => self.first = Some(step),
+            Some(_) => self.further.push(step),
+        }
+    }
 }

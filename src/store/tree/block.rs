@@ -204,7 +204,7 @@ impl Block {
             set_span(bytes, at + 1, (reach, item.name.len()));
             header.set_order(bytes, at, item.order);
             let start = bytes.len() - reach;
-            write_item(&mut bytes[start..][..item.size()], item);
+            item.write(&mut bytes[start..][..item.size()]);
         }
         block
     }
@@ -228,7 +228,7 @@ impl Block {
         new.write(bytes);
         new.set_order(bytes, at, item.order);
         set_span(bytes, at + 1, (span(bytes, at).0, item.name.len()));
-        write_item(resize_item(bytes, (at, new.len), item.size()), item);
+        item.write(resize_item(bytes, (at, new.len), item.size()));
         true
     }
 
@@ -252,7 +252,7 @@ impl Block {
     /// Replaces the item at `at` by one of the same key. One of the same size moves nothing.
     pub(super) fn replace(&mut self, at: usize, item: Item<'_>) {
         let (len, size) = (self.len(), self.size_with(at, item));
-        write_item(resize_item(self.reserve(size), (at, len), item.size()), item);
+        item.write(resize_item(self.reserve(size), (at, len), item.size()));
         self.maybe_shrink();
     }
 
@@ -458,13 +458,6 @@ fn resize_item(bytes: &mut [u8], (at, len): (usize, usize), size: usize) -> &mut
         }
     }
     &mut bytes[start..end]
-}
-
-#[inline]
-fn write_item(place: &mut [u8], item: Item<'_>) {
-    let (name, value) = place.split_at_mut(item.name.len());
-    name.copy_from_slice(item.name);
-    value.copy_from_slice(item.value);
 }
 
 /// The first position of a range, which is not empty, that is not `is_before`. No branch depends on the answers.

@@ -49,7 +49,7 @@ pub(super) struct Bound {
     name: Name,
 }
 
-type Name = ShortBytes<22>;
+type Name = ShortBytes<22, Rc<[u8]>>;
 
 impl Node {
     /// Whether a clone holds its content too.
@@ -85,9 +85,11 @@ impl Bound {
     /// The bound that leaves the keys between two neighbours to the left one's node.
     pub(super) fn below(right: Item<'_>, left: Item<'_>) -> Self {
         let Item { order, name, .. } = right;
-        let common = || left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
-        let name = if left.order == order { name[..=common()].into() } else { Name::default() };
-        Self { order, name }
+        if left.order != order {
+            return Self { order, name: Name::default() };
+        }
+        let common = left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
+        Self { order, name: Name::name_of(Item { name: &name[..=common], ..right }) }
     }
 
     /// The bound that leaves the orders between two neighbours to the right one's node.

@@ -19,6 +19,17 @@ impl<'a> Item<'a> {
         self.name.len() + self.value.len()
     }
 
+    /// Copies its name and its value to a `place` of their size. An empty one costs no call.
+    #[inline]
+    pub(super) fn write(&self, place: &mut [u8]) {
+        let (name, value) = place.split_at_mut(self.name.len());
+        for (place, bytes) in [(name, self.name), (value, self.value)] {
+            if !bytes.is_empty() {
+                place.copy_from_slice(bytes);
+            }
+        }
+    }
+
     /// A copy of its name and its value in one run.
     pub(crate) fn joined(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.size());

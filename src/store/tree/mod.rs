@@ -14,6 +14,7 @@ pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
 pub(crate) use self::long_item::{Chunk, Outline, Unfinished, hash_of_name};
+pub(crate) use self::short_bytes::ShortBytes;
 
 #[cfg(test)]
 mod tests;

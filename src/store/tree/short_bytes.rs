@@ -1,42 +1,51 @@
 //! Bytes that are usually few, and then need no allocation.
 
 use std::ops::Deref;
-use std::rc::Rc;
 
-/// Up to `N` bytes lie in the value itself. Clones share longer ones.
+use super::item::Item;
+
+/// Up to `N` bytes lie in the value itself, and more behind the pointer `P`.
 #[derive(Clone)]
-pub(super) enum ShortBytes<const N: usize> {
+pub(crate) enum ShortBytes<const N: usize, P> {
     Inline { len: u8, bytes: [u8; N] },
-    Shared(Rc<[u8]>),
+    Allocated(P),
 }
 
-impl<const N: usize> From<&[u8]> for ShortBytes<N> {
-    fn from(given: &[u8]) -> Self {
-        match u8::try_from(given.len()) {
-            Ok(len) if given.len() <= N => {
+impl<const N: usize, P: From<Vec<u8>>> ShortBytes<N, P> {
+    /// A copy of an item's name.
+    #[inline]
+    pub(crate) fn name_of(item: Item<'_>) -> Self {
+        Self::joining(Item { value: &[], ..item })
+    }
+
+    /// A copy of an item's name and its value in one run.
+    #[inline]
+    pub(crate) fn joining(item: Item<'_>) -> Self {
+        match u8::try_from(item.size()) {
+            Ok(len) if item.size() <= N => {
                 let mut bytes = [0; N];
-                bytes[..given.len()].copy_from_slice(given);
+                item.write(&mut bytes[..item.size()]);
                 Self::Inline { len, bytes }
             }
-            _ => Self::Shared(given.into()),
+            _ => Self::Allocated(item.joined().into()),
         }
     }
 }
 
-impl<const N: usize> Default for ShortBytes<N> {
+impl<const N: usize, P> Default for ShortBytes<N, P> {
     fn default() -> Self {
         Self::Inline { len: 0, bytes: [0; N] }
     }
 }
 
-impl<const N: usize> Deref for ShortBytes<N> {
+impl<const N: usize, P: Deref<Target = [u8]>> Deref for ShortBytes<N, P> {
     type Target = [u8];
 
     #[inline]
     fn deref(&self) -> &[u8] {
         match self {
             Self::Inline { len, bytes } => &bytes[..usize::from(*len)],
-            Self::Shared(bytes) => bytes,
+            Self::Allocated(bytes) => bytes,
         }
     }
 }
