@@ -10,9 +10,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use sunstar_testbed::Process;
 use sunstar_testbed::process::log_tail;
 use sunstar_testbed::wait::poll;
+use sunstar_testbed::{Process, Signal};
 use tempfile::TempDir;
 
 use crate::cpu;
@@ -96,6 +96,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Server {
     child: Process,
+    command: Command,
     name: String,
     log: PathBuf,
 }
@@ -112,9 +113,31 @@ impl Server {
         log: &Path,
     ) -> Result<Self, BenchError> {
         let name = name.into();
-        let child = Process::spawn_logged(Command::new(program).args(arguments), log)
+        let mut command = Command::new(program);
+        let child = Process::spawn_logged(command.args(arguments), log)
             .map_err(BenchError::io(format!("starting {name}")))?;
-        Ok(Self { child, name, log: log.to_owned() })
+        Ok(Self { child, command, name, log: log.to_owned() })
+    }
+
+    pub(crate) fn kill(&mut self) {
+        self.child.kill();
+    }
+
+    /// Sends SIGTERM, and waits until it has ended.
+    pub(crate) fn terminate(mut self) {
+        self.child.signal(Signal::TERM);
+        self.child.await_exit();
+    }
+
+    /// Kills it, if it runs, and starts it as before.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub(crate) fn restart(&mut self) -> Result<(), BenchError> {
+        self.kill();
+        self.child = Process::spawn_logged(&mut self.command, &self.log)
+            .map_err(BenchError::io(format!("restarting {}", self.name)))?;
+        Ok(())
     }
 
     /// Its process id.
@@ -139,7 +162,7 @@ pub(crate) fn ended(name: &str, status: ExitStatus, log: &Path) -> BenchError {
     BenchError::Failed(format!("{name} ended with {status}; its log ends:\n{}", log_tail(log)))
 }
 
-/// A client or a node of the floor, in a process of this very program: says lines on its standard output. Killed when dropped.
+/// A client or a node of the floor, in a process that says lines on its standard output. Killed when dropped.
 #[derive(Debug)]
 pub(crate) struct Driver {
     child: Process,
@@ -154,10 +177,16 @@ impl Driver {
     pub(crate) fn start(
         arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
     ) -> Result<Self, BenchError> {
-        let mut command = Command::new(own_program()?);
-        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child =
-            Process::spawn(&mut command).map_err(BenchError::io("starting a client"))?;
+        Self::spawn(Command::new(own_program()?).args(arguments))
+    }
+
+    /// Starts another program that says the same lines.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub(crate) fn spawn(command: &mut Command) -> Result<Self, BenchError> {
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child = Process::spawn(command).map_err(BenchError::io("starting a client"))?;
         let output = child.take_stdout().expect("asked for a pipe");
         Ok(Self { child, lines: BufReader::new(output).lines() })
     }
@@ -194,11 +223,21 @@ impl Driver {
         &mut self,
         pids: &[u32],
     ) -> Result<(T, Duration), BenchError> {
+        let (result, seconds) = self.watch_each(pids)?;
+        Ok((result, seconds.into_iter().map(Duration::from_secs_f64).sum()))
+    }
+
+    /// Like `watch`, with the CPU seconds of each of `pids`.
+    ///
+    /// # Errors
+    /// If the client ends early, or one of them is gone.
+    pub(crate) fn watch_each<T: DeserializeOwned>(
+        &mut self,
+        pids: &[u32],
+    ) -> Result<(T, Vec<f64>), BenchError> {
         self.expect("begin")?;
-        let before = cpu::of(pids)?;
-        self.expect("end")?;
-        let used = cpu::of(pids)?.saturating_sub(before);
-        Ok((self.result()?, used))
+        let ((), seconds) = cpu::during_each(pids, || self.expect("end"))?;
+        Ok((self.result()?, seconds))
     }
 
     fn line(&mut self) -> Result<String, BenchError> {

@@ -35,9 +35,21 @@ pub(crate) fn during<T>(
     processes: &[u32],
     work: impl FnOnce() -> Result<T, BenchError>,
 ) -> Result<(T, f64), BenchError> {
-    let before = of(processes)?;
-    let result = work()?;
-    Ok((result, of(processes)?.saturating_sub(before).as_secs_f64()))
+    during_each(processes, work).map(|(result, seconds)| (result, seconds.iter().sum()))
+}
+
+/// Returns the result of `work`, and the CPU seconds that each of the processes used meanwhile.
+///
+/// # Errors
+/// If `work` fails, or one of them is gone.
+pub(crate) fn during_each<T>(
+    processes: &[u32],
+    work: impl FnOnce() -> Result<T, BenchError>,
+) -> Result<(T, Vec<f64>), BenchError> {
+    let times = || processes.iter().copied().map(of_one).collect::<Result<Vec<_>, _>>();
+    let (before, result, after) = (times()?, work()?, times()?);
+    let used = after.into_iter().zip(before).map(|(after, before)| after.saturating_sub(before));
+    Ok((result, used.map(|time| time.as_secs_f64()).collect()))
 }
 
 /// Waits until the processes are nearly idle, but at most `timeout`: a snapshot or a lagging replica would

@@ -30,6 +30,11 @@ pub(crate) fn range(spread: Spread) -> String {
     format!("{} ({} to {})", figure(spread.median), figure(spread.min), figure(spread.max))
 }
 
+/// Like `range`, with two decimals: for ratios in which a few percent matter.
+pub(crate) fn fine_range(spread: Spread) -> String {
+    format!("{:.2} ({:.2} to {:.2})", spread.median, spread.min, spread.max)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -280,6 +280,8 @@ pub(crate) struct Shape {
     pub(crate) forward: bool,
     /// Whether pipelines keep their order only within a slot.
     pub(crate) unordered: bool,
+    /// Whether leaders serve reads under a lease.
+    pub(crate) leases: bool,
     /// Whether each core has a CPU of its own, and polls.
     pub(crate) polls: bool,
     /// Whether they use TLS, with the files of `make_certificates`.
@@ -308,6 +310,7 @@ impl Default for Shape {
             redis: false,
             forward: false,
             unordered: false,
+            leases: false,
             polls: false,
             tls: false,
             distance,
@@ -406,6 +409,9 @@ fn prepare(program: &Path, directory: &Path, shape: Shape) -> Result<Cluster, Be
     }
     if shape.forward {
         cluster.set("resp-forward", true);
+    }
+    if shape.leases {
+        cluster.set("lease-drift-percent", 10);
     }
     if shape.polls {
         cluster.set("overprovisioned", false);

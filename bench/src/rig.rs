@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use serde::Serialize;
 use tempfile::TempDir;
@@ -11,9 +12,10 @@ use crate::child::{Interrupt, consult, directory_in, version_in};
 use crate::compare::Drove;
 use crate::error::BenchError;
 use crate::nodes::{self, Nodes, Shape};
-use crate::probe;
 use crate::redis::benchmark::{self, Length};
+use crate::redis::bullmq::BullMq;
 use crate::redis::server::{Redis, key_count};
+use crate::{cpu, probe};
 
 /// Which programs to measure, and for how long.
 #[derive(Clone, Debug, clap::Args)]
@@ -23,7 +25,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "3")]
     pub(crate) rounds: NonZeroUsize,
     /// Whole seconds of each.
-    #[arg(long, default_value = "1")]
+    #[arg(long, default_value = "2")]
     pub(crate) seconds: NonZeroU32,
     /// Keys that commands choose from at random. The other data sets grow in proportion.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..=50_000_000))]
@@ -64,6 +66,8 @@ pub(crate) struct Rig {
     pub(crate) options: Options,
     pub(crate) sunstar: PathBuf,
     pub(crate) interrupt: Interrupt,
+    /// Installed by the first load that needs it.
+    bullmq: OnceLock<BullMq>,
 }
 
 impl Rig {
@@ -71,7 +75,8 @@ impl Rig {
     /// If there is no server program.
     pub(crate) fn new(options: &Options) -> Result<Self, BenchError> {
         let sunstar = nodes::find(options.sunstar.as_deref())?;
-        Ok(Self { options: options.clone(), sunstar, interrupt: Interrupt::register()? })
+        let interrupt = Interrupt::register()?;
+        Ok(Self { options: options.clone(), sunstar, interrupt, bullmq: OnceLock::new() })
     }
 
     /// Starts a new cluster. Drop it before its directory.
@@ -79,8 +84,20 @@ impl Rig {
     /// # Errors
     /// If it does not start.
     pub(crate) fn start_sunstar(&self, shape: Shape) -> Result<(TempDir, Nodes), BenchError> {
+        self.start_program(&self.sunstar, shape)
+    }
+
+    /// Starts a new cluster of the server `program`. Drop it before its directory.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub(crate) fn start_program(
+        &self,
+        program: &Path,
+        shape: Shape,
+    ) -> Result<(TempDir, Nodes), BenchError> {
         let directory = directory_in(&self.options.dir)?;
-        let nodes = Nodes::start_shaped(&self.sunstar, directory.path(), shape, &self.interrupt)?;
+        let nodes = Nodes::start_shaped(program, directory.path(), shape, &self.interrupt)?;
         Ok((directory, nodes))
     }
 
@@ -107,8 +124,7 @@ impl Rig {
         value_size: usize,
     ) -> Result<(), BenchError> {
         let wanted = key_count(address)? + keys;
-        let line = format!("-c 8 -P 125 --sequential -r {keys} -d {value_size} -- {command}");
-        self.benchmark(address, Length::Commands(keys), &line)?;
+        self.repeat(address, command, keys, value_size)?;
         match key_count(address)? {
             held if held == wanted => Ok(()),
             held => {
@@ -117,15 +133,55 @@ impl Rig {
         }
     }
 
-    /// Runs `load` for the length of one measurement.
+    /// Sends `command` at least `times` times, with each number below that in the place of `__rand_int__`.
     ///
     /// # Errors
     /// If a command fails.
-    pub(crate) fn drive(&self, address: SocketAddr, load: &Load) -> Result<Drove, BenchError> {
-        self.drive_with(address, load, "")
+    pub(crate) fn repeat(
+        &self,
+        address: SocketAddr,
+        command: &str,
+        times: u64,
+        value_size: usize,
+    ) -> Result<(), BenchError> {
+        let line = format!("-c 8 -P 125 --sequential -r {times} -d {value_size} -- {command}");
+        self.benchmark(address, Length::Commands(times), &line).map(|_| ())
     }
 
-    /// The same after a second of warm-up, by so many threads.
+    /// Sends the command of `load` until it has named as many keys as there are, or does a measurement's worth of jobs.
+    ///
+    /// # Errors
+    /// If a command fails.
+    pub(crate) fn warm_up(&self, address: SocketAddr, load: &Load) -> Result<(), BenchError> {
+        match load.client {
+            Client::Benchmark => {
+                let keys_each = load.command.matches("__rand_int__").count().max(1) as u64;
+                self.repeat(address, &load.command, self.keys(load) / keys_each, load.value_size)
+            }
+            Client::BullMq => self.drive(address, load, &[]).map(|_| ()),
+        }
+    }
+
+    /// Runs `load` for the length of one measurement. Also returns the CPU seconds that each of `pids` used.
+    ///
+    /// # Errors
+    /// If a command fails, or one of the processes is gone.
+    pub(crate) fn drive(
+        &self,
+        address: SocketAddr,
+        load: &Load,
+        pids: &[u32],
+    ) -> Result<(Drove, Vec<f64>), BenchError> {
+        match load.client {
+            Client::Benchmark => cpu::during_each(pids, || self.drive_with(address, load, "")),
+            Client::BullMq => {
+                let jobs = JOBS_PER_SECOND * u64::from(self.options.seconds.get());
+                self.bullmq()?.start(address, load.clients, jobs)?.watch_each(pids)
+            }
+        }
+    }
+
+    /// Runs `load` for the length of one measurement after a second of warm-up, in `threads` threads.
     ///
     /// # Errors
     /// If a command fails.
@@ -147,8 +203,7 @@ impl Rig {
         flags: &str,
     ) -> Result<Drove, BenchError> {
         let Load { clients, pipeline, value_size, command, .. } = load;
-        // Larger values get fewer keys, so that every load works on as many bytes.
-        let keys = self.options.keys * VALUE_SIZE as u64 / *value_size as u64;
+        let keys = self.keys(load);
         let line =
             format!("{flags}-c {clients} -P {pipeline} -r {keys} -d {value_size} -- {command}");
         self.benchmark(address, Length::Seconds(self.options.seconds.get()), &line)
@@ -162,6 +217,19 @@ impl Rig {
         probe::durable_write_us(directory_in(&self.options.dir)?.path())
     }
 
+    /// Larger values get fewer keys, so that no load works on more bytes than `SET` does.
+    fn keys(&self, load: &Load) -> u64 {
+        self.options.keys * VALUE_SIZE as u64 / load.value_size.max(VALUE_SIZE) as u64
+    }
+
+    fn bullmq(&self) -> Result<&BullMq, BenchError> {
+        if let Some(installed) = self.bullmq.get() {
+            return Ok(installed);
+        }
+        let installed = BullMq::install(&self.options.dir, &self.interrupt)?;
+        Ok(self.bullmq.get_or_init(|| installed))
+    }
+
     fn benchmark(
         &self,
         address: SocketAddr,
@@ -173,7 +241,7 @@ impl Rig {
     }
 }
 
-/// One command, sent in a closed loop with random keys.
+/// One command with random keys, or one kind of job, in a closed loop.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Load {
     /// As tables show it.
@@ -185,12 +253,30 @@ pub(crate) struct Load {
     /// Commands that a client sends at once.
     pub(crate) pipeline: usize,
     pub(crate) value_size: usize,
+    #[serde(skip)]
+    pub(crate) client: Client,
+}
+
+/// The program that makes a load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Client {
+    Benchmark,
+    BullMq,
 }
 
 impl Load {
     /// Fifty clients without pipelines.
     pub(crate) fn new(name: &'static str, command: &str) -> Self {
-        Self { name, command: command.to_owned(), clients: 50, pipeline: 1, value_size: VALUE_SIZE }
+        let (command, client) = (command.to_owned(), Client::Benchmark);
+        Self { name, command, clients: 50, pipeline: 1, value_size: VALUE_SIZE, client }
+    }
+
+    pub(crate) fn bullmq() -> Self {
+        Self {
+            client: Client::BullMq,
+            value_size: 0,
+            ..Self::new("BullMQ job, added and done", "BullMQ")
+        }
     }
 
     pub(crate) fn set() -> Self {
@@ -212,7 +298,15 @@ impl Load {
     pub(crate) fn alone(self) -> Self {
         Self { clients: 1, ..self }
     }
+
+    /// The first two cells of its line in a table.
+    pub(crate) fn label(&self) -> String {
+        format!("{} | {} × {}", self.name, self.clients, self.pipeline)
+    }
 }
+
+/// Jobs of BullMQ for each of `--seconds`. A fixed number gives every system a queue of the same length.
+const JOBS_PER_SECOND: u64 = 2_000;
 
 /// Sets a key of 16 bytes.
 pub(crate) const SET: &str = "SET key:__rand_int__ __data__";

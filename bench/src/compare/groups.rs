@@ -3,7 +3,9 @@
 use std::num::NonZeroUsize;
 use std::str::FromStr;
 
-use super::contest::{self, Contestant, Results, Via};
+use super::contest;
+use super::contestant::{Contestant, Via};
+use super::results::Results;
 use crate::error::BenchError;
 use crate::nodes::Shape;
 use crate::rig::{self, Load, Rig};
@@ -60,7 +62,7 @@ pub(super) fn run(options: &Options) -> Result<(), BenchError> {
 pub(crate) fn measure(rig: &Rig, layout: Layout) -> Result<Results, BenchError> {
     let with_groups = |count| Shape { groups: NonZeroUsize::new(count), ..layout.shape() };
     let spread = with_groups(layout.nodes * layout.cores);
-    let start = |name, shape| Contestant::sunstar(rig, name, shape, Via::Leader);
+    let start = |name, shape| Contestant::sunstar(rig, &rig.sunstar, name, shape, Via::Leader);
     let mut contestants = [
         start("One group", with_groups(1))?,
         start("Default", layout.shape())?,

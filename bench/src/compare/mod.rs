@@ -9,7 +9,8 @@
 //! first changes with every round. The client is a process of its own, so that its CPU time and
 //! the servers' are counted apart, over the same window.
 
-pub(crate) mod contest;
+mod contest;
+pub(crate) mod contestant;
 mod drive;
 mod etcd;
 mod etcd_client;
@@ -18,6 +19,7 @@ mod ours;
 mod protobuf;
 mod redis;
 mod report;
+mod results;
 pub(crate) mod valkey;
 
 use std::num::NonZeroUsize;
@@ -27,7 +29,7 @@ use serde_json::json;
 
 pub(crate) use self::drive::Begin;
 pub(crate) use self::etcd::Etcd;
-pub(crate) use self::ours::{measure as bench_natively, start_client};
+pub(crate) use self::ours::{Printed, measure as bench_natively, run_bench, start_client};
 pub(crate) use self::report::{Drove, Operation, Ratio, Run, Spread, Summary, median, to_f64};
 use self::report::{Pair, Work, summarize};
 #[cfg(feature = "server")]
@@ -50,7 +52,12 @@ pub(crate) enum Against {
     /// three of ours, all under `redis-benchmark`.
     Redis(redis::Options),
     /// Valkey with two replicas and a synced log against three of ours with default settings.
-    Valkey(rig::Options),
+    Valkey {
+        #[command(flatten)]
+        options: valkey::Options,
+        #[command(flatten)]
+        rig: rig::Options,
+    },
     /// Our default settings against one group, and against a group on every core.
     Groups(groups::Options),
 }
@@ -154,7 +161,7 @@ pub(crate) fn run(against: &Against) -> Result<(), BenchError> {
     match against {
         Against::Etcd(options) => beside_etcd(options),
         Against::Redis(options) => redis::run(options),
-        Against::Valkey(options) => valkey::run(options),
+        Against::Valkey { options, rig } => valkey::run(options, rig),
         Against::Groups(options) => groups::run(options),
     }
 }

@@ -1,5 +1,6 @@
 //! The client that Sunstar is measured with: the load engine, in a process of its own.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -62,8 +63,7 @@ pub(crate) fn measure(
     interrupt: &Interrupt,
 ) -> Result<Run, BenchError> {
     let bench = |workload: &[&str], seconds: f64| {
-        let mut command = sunstar_testbed::process::command(program);
-        command.args(["bench", "--output=json"]).args(workload).args([
+        let flags = [
             format!("--target={}", cluster.targets()),
             format!("--connections={connections}"),
             format!("--in-flight={}", begin.outstanding),
@@ -71,12 +71,12 @@ pub(crate) fn measure(
             format!("--keys={}", begin.keys),
             format!("--value-size={}", begin.value_size),
             format!("--seed={}", begin.seed),
-        ]);
-        let output = interrupt.output("sunstar bench", &mut command)?;
-        serde_json::from_slice::<Printed>(&output.stdout).map_err(|error| {
-            let complaint = String::from_utf8_lossy(&output.stderr);
-            BenchError::Failed(format!("sunstar bench printed no result ({error}): {complaint}"))
-        })
+        ];
+        run_bench(
+            program,
+            flags.iter().map(String::as_str).chain(workload.iter().copied()),
+            interrupt,
+        )
     };
     let workload = match begin.operation {
         Operation::Write => ["--workload=put", "--no-preload"],
@@ -89,21 +89,55 @@ pub(crate) fn measure(
         bench(&workload, begin.warmup)?;
     }
     let (printed, used) = cpu::during(&cluster.pids(), || bench(&workload, begin.seconds))?;
-    let Printed { ops, duration_s: seconds, p50_us, p99_us, errors, unknown, cpu_s } = printed;
+    let Printed { ops, duration_s: seconds, p50_us, p99_us, errors, unknown, cpu_s, .. } = printed;
     let errors = errors + unknown;
     Ok(Run::new(&Drove { ops, seconds, p50_us, p99_us, errors, client_cpu_s: cpu_s }, used))
 }
 
+/// Runs `sunstar bench` with `flags`.
+///
+/// # Errors
+/// If it prints no result.
+pub(crate) fn run_bench(
+    program: &Path,
+    flags: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    interrupt: &Interrupt,
+) -> Result<Printed, BenchError> {
+    let mut command = sunstar_testbed::process::command(program);
+    command.args(["bench", "--output=json"]).args(flags);
+    let output = interrupt.output("sunstar bench", &mut command)?;
+    serde_json::from_slice(&output.stdout).map_err(|error| {
+        let complaint = String::from_utf8_lossy(&output.stderr);
+        BenchError::Failed(format!("sunstar bench printed no result ({error}): {complaint}"))
+    })
+}
+
 /// The part of a [`Report`] that is read back from JSON.
 #[derive(Deserialize)]
-struct Printed {
-    ops: u64,
-    duration_s: f64,
-    p50_us: f64,
-    p99_us: f64,
+pub(crate) struct Printed {
+    pub(crate) ops: u64,
+    pub(crate) duration_s: f64,
+    pub(crate) p50_us: f64,
+    pub(crate) p99_us: f64,
+    pub(crate) p999_us: f64,
     errors: u64,
     unknown: u64,
     cpu_s: f64,
+    first_failure: Option<String>,
+}
+
+impl Printed {
+    /// # Errors
+    /// If a command was rejected or has an unknown outcome.
+    pub(crate) fn without_errors(self) -> Result<Self, BenchError> {
+        match self.errors + self.unknown {
+            0 => Ok(self),
+            failed => {
+                let first = self.first_failure.unwrap_or_default();
+                Err(BenchError::Failed(format!("{failed} commands failed; the first: {first}")))
+            }
+        }
+    }
 }
 
 /// One value of a flag, not several.

@@ -1,4 +1,5 @@
-//! The programs of Redis and Valkey: their server and their load generator.
+//! Programs that speak the Redis protocol: the server and load generator of Redis or Valkey, and BullMQ.
 
 pub(crate) mod benchmark;
+pub(crate) mod bullmq;
 pub(crate) mod server;

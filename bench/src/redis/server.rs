@@ -95,6 +95,32 @@ impl Redis {
         Ok(query(self.address, "INFO replication")?.matches("state=online").count())
     }
 
+    /// Lets it rewrite its log whenever that has doubled, which is the default of Redis and Valkey.
+    ///
+    /// # Errors
+    /// If it refuses.
+    pub(crate) fn allow_rewrites(&self) -> Result<(), BenchError> {
+        query(self.address, "CONFIG SET auto-aof-rewrite-percentage 100").map(|_| ())
+    }
+
+    /// # Errors
+    /// If it does not answer.
+    pub(crate) fn is_rewriting(&self) -> Result<bool, BenchError> {
+        Ok(info(self.address, "persistence", "aof_rewrite_in_progress")? != 0)
+    }
+
+    pub(crate) fn kill(&mut self) {
+        self.server.kill();
+    }
+
+    /// Starts it anew on its files, without waiting until it has loaded them.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub(crate) fn restart(&mut self) -> Result<(), BenchError> {
+        self.server.restart()
+    }
+
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.server.resident_bytes()
     }
@@ -144,9 +170,34 @@ pub(crate) fn await_cluster(doors: &[SocketAddr], interrupt: &Interrupt) -> Resu
 /// # Errors
 /// If it does not say.
 pub(crate) fn key_count(address: SocketAddr) -> Result<u64, BenchError> {
-    let reply = query(address, "DBSIZE")?;
+    count(address, "DBSIZE")
+}
+
+/// The reply to a command that counts, such as `LLEN queue`.
+///
+/// # Errors
+/// If it is no count.
+pub(crate) fn count(address: SocketAddr, line: &str) -> Result<u64, BenchError> {
+    let reply = query(address, line)?;
     let count = reply.trim_start_matches(':').parse();
-    count.map_err(|_| BenchError::Failed(format!("DBSIZE at {address}: {reply}")))
+    count.map_err(|_| BenchError::Failed(format!("{line} at {address}: {reply}")))
+}
+
+/// The bytes that a server counts as in use.
+///
+/// # Errors
+/// If it does not say.
+pub(crate) fn used_memory(address: SocketAddr) -> Result<u64, BenchError> {
+    info(address, "memory", "used_memory")
+}
+
+/// A number from a section of `INFO`.
+fn info(address: SocketAddr, section: &str, name: &str) -> Result<u64, BenchError> {
+    let reply = query(address, &format!("INFO {section}"))?;
+    let value = reply.split_once(&format!("{name}:")).map(|(_, rest)| rest);
+    value
+        .and_then(|rest| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok())
+        .ok_or_else(|| BenchError::Failed(format!("INFO at {address} has no {name}: {reply}")))
 }
 
 /// Like `ask`, but an error reply fails too.

@@ -5,19 +5,22 @@
 
 mod caption;
 mod failover;
+mod first_seconds;
 mod memory;
+mod overwrites;
 mod page;
 mod restart;
 mod throughput;
 
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::ValueEnum;
 
 use self::caption::Caption;
-use crate::compare::Etcd;
 use crate::compare::groups::Layout;
+use crate::compare::{Etcd, valkey};
 use crate::cores::{self, CORES};
 use crate::error::BenchError;
 use crate::rig::{self, Rig};
@@ -30,6 +33,7 @@ pub(crate) struct Options {
     only: Vec<Section>,
     /// Also replaces the tables in docs/benchmarks.md and README.md of this checkout.
     #[arg(long, value_name = "CHECKOUT", num_args = 0..=1, default_missing_value = ".")]
+    #[arg(conflicts_with = "loads")]
     write: Option<PathBuf>,
     /// The commit that the program of --sunstar was built from, for the captions.
     #[arg(long, requires = "sunstar")]
@@ -37,6 +41,11 @@ pub(crate) struct Options {
     /// The etcd program.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
+    /// Seconds of each run of the section `overwrites`. Several snapshots should fall into them.
+    #[arg(long, default_value = "70")]
+    overwrite_seconds: NonZeroU32,
+    #[command(flatten)]
+    beside_valkey: valkey::Options,
     #[command(flatten)]
     rig: rig::Options,
 }
@@ -78,7 +87,11 @@ pub(crate) fn run(options: &Options) -> Result<(), BenchError> {
 enum Section {
     /// Throughput and latency beside Valkey with two replicas.
     Valkey,
-    /// The same beside three etcd nodes.
+    /// Latency, disk writes and memory while a large data set is overwritten, beside Valkey.
+    Overwrites,
+    /// The first five seconds of `sunstar dev` beside later ones.
+    FirstSeconds,
+    /// Throughput and latency beside three etcd nodes.
     Etcd,
     /// Eight cores beside one.
     Cores,
@@ -90,7 +103,7 @@ enum Section {
     Failover,
     /// How long a node takes to load its data.
     Restart,
-    /// Resident bytes per key, beside Valkey.
+    /// Bytes per key or element, beside Valkey.
     Memory,
 }
 
@@ -111,16 +124,17 @@ impl Section {
         self.to_possible_value().expect("none is skipped").get_name().to_owned()
     }
 
-    /// Name and version of the other program that it needs.
+    /// Names and versions of the other programs that it needs.
     fn peer(self, options: &Options) -> Result<Option<String>, BenchError> {
         let valkey = || options.rig.valkey_version();
         Ok(match self {
-            Self::Valkey | Self::Memory => Some(format!("Valkey {}", valkey()?)),
+            Self::Valkey => Some(options.beside_valkey.peers(&options.rig)?),
+            Self::Overwrites | Self::Memory => Some(format!("Valkey {}", valkey()?)),
             Self::Cores | Self::ThreeNodes | Self::OneNode | Self::Restart => {
                 Some(format!("`valkey-benchmark` {}", valkey()?))
             }
             Self::Etcd => Some(format!("etcd {}", Etcd::version(&options.etcd)?)),
-            Self::Failover => None,
+            Self::FirstSeconds | Self::Failover => None,
         })
     }
 
@@ -152,7 +166,9 @@ impl Section {
     fn measure(self, options: &Options, rig: &Rig) -> Result<Findings, BenchError> {
         let plain = |tables| Findings { tables, ..Findings::default() };
         match self {
-            Self::Valkey => throughput::beside_valkey(rig),
+            Self::Valkey => throughput::beside_valkey(rig, &options.beside_valkey),
+            Self::Overwrites => overwrites::measure(rig, options.overwrite_seconds),
+            Self::FirstSeconds => first_seconds::measure(rig).map(plain),
             Self::Etcd => throughput::beside_etcd(rig, &options.etcd),
             Self::Cores => cores::measure(rig, CORES.into()).map(|it| plain(it.describe(rig))),
             Self::ThreeNodes => throughput::by_groups(rig, Layout { nodes: 3, cores: 4 }),

@@ -4,32 +4,40 @@ use std::path::Path;
 
 use super::Findings;
 use crate::compare::groups::{self, Layout};
-use crate::compare::{self, Operation, Summary, to_f64, valkey};
+use crate::compare::valkey::{self, Workload};
+use crate::compare::{self, Operation, Summary, to_f64};
 use crate::error::BenchError;
 use crate::markdown::{figure, range, table};
 use crate::rig::{Load, Rig};
 
-pub(super) fn beside_valkey(rig: &Rig) -> Result<Findings, BenchError> {
-    let results = valkey::measure(rig)?;
-    let (throughput, latency) = (results.throughput_table(), results.latency_table());
-    let single = [Load::set(), Load::get()];
-    let pipelined = single.clone().map(Load::pipelined);
-    let rows = [
-        (
-            format!("Valkey, two replicas, `appendfsync always`, {} clients", single[0].clients),
-            single,
-        ),
-        (format!("the same with pipelines of {}", pipelined[0].pipeline), pipelined),
+pub(super) fn beside_valkey(rig: &Rig, options: &valkey::Options) -> Result<Findings, BenchError> {
+    let results = valkey::measure(rig, options)?;
+    let mut tables = vec![
+        format!("{}\n\n{}", legend(rig, rig.options.keys), results.throughput_table()),
+        format!("{CPU}\n\n{}", results.cpu_table()),
+        format!("{LATENCY}\n\n{}", results.latency_table()),
     ];
-    let ratios = |loads: [Load; 2]| loads.map(|load| results.ratio(&load));
-    Ok(Findings {
-        tables: format!(
-            "{}\n\n{throughput}\n{LATENCY}\n\n{latency}",
-            legend(rig, rig.options.keys)
+    tables.extend(results.baseline_table().map(|table| format!("{BASELINE}\n\n{table}")));
+
+    let cell = |workload: Workload| results.ratio(&workload.load()).map(times).unwrap_or_default();
+    let leased = results.ratio_of(valkey::LEASES, &Workload::OneGet.load());
+    let leased = leased.map(|ratio| format!(", with leases {}", times(ratio))).unwrap_or_default();
+    let Load { clients, pipeline, .. } = Workload::PipelinedSet.load();
+    let both = |writes, reads| format!("{} | {}", cell(writes), cell(reads));
+    let headlines = vec![
+        format!(
+            "Valkey, two replicas, `appendfsync always`, {clients} clients | {}",
+            both(Workload::Set, Workload::Get)
         ),
-        headlines: rows.map(|(name, loads)| headline(&name, ratios(loads))).into(),
-        probes_us: results.probes_us(),
-    })
+        format!(
+            "the same with pipelines of {pipeline} | {}",
+            both(Workload::PipelinedSet, Workload::PipelinedGet)
+        ),
+        format!("the same with pipelined scripts | {} |", cell(Workload::Eval)),
+        format!("the same with BullMQ jobs | {} |", cell(Workload::Bullmq)),
+        format!("the same with one client | {}{leased}", both(Workload::OneSet, Workload::OneGet)),
+    ];
+    Ok(Findings { tables: tables.join("\n"), headlines, probes_us: results.probes_us })
 }
 
 pub(super) fn beside_etcd(rig: &Rig, etcd: &Path) -> Result<Findings, BenchError> {
@@ -63,7 +71,7 @@ pub(super) fn beside_etcd(rig: &Rig, etcd: &Path) -> Result<Findings, BenchError
     let warning = if cfg!(debug_assertions) { UNOPTIMISED } else { "" };
     Ok(Findings {
         tables: format!("{warning}{}\n\n{throughput}\n{LATENCY}\n\n{latency}", legend(rig, keys)),
-        headlines: vec![headline(&name, ratios)],
+        headlines: vec![format!("{name} | {}", ratios.map(times).join(" | "))],
         probes_us: probes.flat_map(|probe| [probe.min, probe.median, probe.max]).collect(),
     })
 }
@@ -71,7 +79,7 @@ pub(super) fn beside_etcd(rig: &Rig, etcd: &Path) -> Result<Findings, BenchError
 pub(super) fn by_groups(rig: &Rig, layout: Layout) -> Result<Findings, BenchError> {
     let results = groups::measure(rig, layout)?;
     let tables = format!("{}\n\n{}", legend(rig, rig.options.keys), results.throughput_table());
-    Ok(Findings { tables, headlines: Vec::new(), probes_us: results.probes_us() })
+    Ok(Findings { tables, headlines: Vec::new(), probes_us: results.probes_us })
 }
 
 fn legend(rig: &Rig, keys: u64) -> String {
@@ -82,12 +90,14 @@ fn legend(rig: &Rig, keys: u64) -> String {
     )
 }
 
-fn headline(name: &str, [writes, reads]: [f64; 2]) -> String {
-    format!("{name} | {}× | {}×", figure(writes), figure(reads))
+fn times(ratio: f64) -> String {
+    format!("{}×", figure(ratio))
 }
 
 /// The load that comes closest to the 50 clients of the other headlines.
 const HEADLINE_IN_FLIGHT: usize = 64;
+const CPU: &str = "CPU µs per command in the same runs, of the busiest server / of all three. The ratio is of the busiest.";
+const BASELINE: &str = "The leader's CPU µs per command in the same runs, beside an earlier Sunstar. Ratios are Sunstar ÷ baseline.";
 const LATENCY: &str = "Latency of the same runs in ms, as p50 / p99.";
 const UNOPTIMISED: &str =
     "**etcd's client was a debug build, which slows etcd. Use `--release`.**\n\n";
