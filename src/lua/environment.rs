@@ -2,8 +2,7 @@
 //!
 //! No field of these tables is ever removed: the collector would mark its key as dead, and `next` would show when.
 
-use mlua::{Function, Lua, Result, Table, Value};
-
+use crate::binding::{Heap, Kept, Table, Value};
 use crate::libraries::{self, Group};
 
 /// What scripts keep of Lua's globals, apart from tables.
@@ -16,50 +15,57 @@ const LOG_LEVELS: [(&str, u8); 4] =
 const REPLICATION_MODES: [(&str, u8); 5] =
     [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
 
+/// Strings that most runs would otherwise make and free: those of common replies, and the fields that a result is asked for.
+const COMMON: &str = "OK ok err double big_number verbatim_string map set";
+
 /// The tables of globals.
+#[derive(Clone, Copy)]
 pub(crate) struct Environment {
-    pub(crate) script: Table,
+    pub(crate) script: Kept,
     /// For a library's top level.
-    pub(crate) loading: Table,
-    pub(crate) function: Table,
+    pub(crate) loading: Kept,
+    pub(crate) function: Kept,
     /// What a library's code is bound to. It is empty and forwards to `loading`, then to `function`.
-    pub(crate) proxy: Table,
+    pub(crate) proxy: Kept,
 }
 
 impl Environment {
-    pub(crate) fn new(lua: &Lua, sandbox: &Table, has_clock: bool) -> Result<Self> {
-        let builder = Builder { lua, sandbox };
-        let libraries = builder.libraries(has_clock)?;
+    pub(crate) fn new(heap: Heap, has_clock: bool) -> Self {
+        let builder = Builder { heap };
+        let libraries = builder.libraries(has_clock);
 
-        let script = builder.globals(&libraries)?;
-        script.raw_set("_G", &script)?;
-        script.raw_set("KEYS", false)?;
-        script.raw_set("ARGV", false)?;
-        builder.seal(&script, &builder.redis(&[Group::Redis, Group::Eval])?)?;
+        let script = builder.globals(&libraries);
+        builder.set(script, "KEYS", Value::Boolean(false));
+        builder.set(script, "ARGV", Value::Boolean(false));
+        builder.seal(script, builder.redis(&[Group::Redis, Group::Eval]));
 
-        let function = builder.globals(&libraries)?;
-        function.raw_set("_G", &function)?;
-        builder.seal(&function, &builder.redis(&[Group::Redis])?)?;
+        let function = builder.globals(&libraries);
+        builder.seal(function, builder.redis(&[Group::Redis]));
 
-        let (loading, redis) = (lua.create_table()?, builder.redis(&[Group::Loading])?);
-        builder.forward(&redis, sandbox.get("missing_global")?)?;
-        builder.seal(&loading, &redis)?;
+        let (loading, redis) = (heap.table(0, 0), builder.redis(&[Group::Loading]));
+        builder.forward(redis, heap.kept(Kept::MISSING_GLOBAL));
+        builder.seal(loading, redis);
 
-        let proxy = lua.create_table()?;
-        builder.forward(&proxy, Value::Table(loading.clone()))?;
-        Ok(Self { script, loading, function, proxy })
+        let proxy = heap.table(0, 0);
+        builder.forward(proxy, Value::Table(loading));
+
+        for word in COMMON.split(' ') {
+            heap.keep(heap.string(word));
+        }
+        let [script, loading, function, proxy] =
+            [script, loading, function, proxy].map(|table| heap.keep(Value::Table(table)));
+        Self { script, loading, function, proxy }
     }
 }
 
-struct Builder<'a> {
-    lua: &'a Lua,
-    sandbox: &'a Table,
+/// Scripts see the order of these tables, which follows from their first size and from the order of insertion.
+struct Builder<'v> {
+    heap: Heap<'v>,
 }
 
-impl Builder<'_> {
-    fn libraries(&self, has_clock: bool) -> Result<Vec<(&'static str, Table)>> {
-        let stock = self.lua.globals();
-        self.freeze(&stock.get::<Function>("getmetatable")?.call("")?)?;
+impl<'v> Builder<'v> {
+    fn libraries(&self, has_clock: bool) -> Vec<(&'static str, Value<'v>)> {
+        self.heap.string_metatable().freeze();
         let libraries = [
             ("bit", Some(Group::Bit)),
             ("cjson", Some(Group::Json)),
@@ -71,13 +77,15 @@ impl Builder<'_> {
             ("table", None),
         ];
         let open = |(name, group)| {
-            let table =
-                stock.get::<Option<Table>>(name)?.map_or_else(|| self.lua.create_table(), Ok)?;
+            let table = match self.stock(name) {
+                Value::Table(table) => table,
+                _ => self.heap.table(0, 0),
+            };
             if let Some(group) = group {
-                libraries::install(self.sandbox, &table, group, 0)?;
+                libraries::install(self.heap, table, group, 0);
             }
-            self.freeze(&table)?;
-            Ok((name, table))
+            table.freeze();
+            (name, Value::Table(table))
         };
         libraries
             .into_iter()
@@ -86,42 +94,52 @@ impl Builder<'_> {
             .collect()
     }
 
-    fn globals(&self, libraries: &[(&str, Table)]) -> Result<Table> {
-        let globals = self.lua.create_table_from(libraries.iter().cloned())?;
-        for name in BASE.split(' ') {
-            globals.raw_set(name, self.lua.globals().get::<Value>(name)?)?;
+    fn globals(&self, libraries: &[(&str, Value<'v>)]) -> Table<'v> {
+        let globals = self.heap.table(0, libraries.len());
+        let base = BASE.split(' ').map(|name| (name, self.stock(name)));
+        for (name, value) in libraries.iter().copied().chain(base) {
+            self.set(globals, name, value);
         }
-        globals.raw_set("pcall", self.sandbox.get::<Value>("pcall")?)?;
-        Ok(globals)
+        self.set(globals, "pcall", self.heap.kept(Kept::PCALL));
+        self.set(globals, "_G", Value::Table(globals));
+        globals
     }
 
-    fn redis(&self, groups: &[Group]) -> Result<Table> {
+    fn redis(&self, groups: &[Group]) -> Table<'v> {
         let modes = REPLICATION_MODES.into_iter().filter(|_| groups.contains(&Group::Redis));
-        let redis = self.lua.create_table_from(modes.chain(LOG_LEVELS))?;
-        redis.raw_set("REDIS_VERSION", "7.4.0")?;
-        redis.raw_set("REDIS_VERSION_NUM", 0x07_04_00)?;
-        for &group in groups {
-            libraries::install(self.sandbox, &redis, group, 0)?;
+        let redis = self.heap.table(0, LOG_LEVELS.len());
+        for (name, number) in modes.chain(LOG_LEVELS) {
+            self.set(redis, name, Value::Number(number.into()));
         }
-        Ok(redis)
+        self.set(redis, "REDIS_VERSION", self.heap.string("7.4.0"));
+        self.set(redis, "REDIS_VERSION_NUM", Value::Number(0x07_04_00.into()));
+        for &group in groups {
+            libraries::install(self.heap, redis, group, 0);
+        }
+        redis
     }
 
-    fn seal(&self, globals: &Table, redis: &Table) -> Result<()> {
-        self.freeze(redis)?;
-        globals.raw_set("redis", redis)?;
-        globals.raw_set("server", redis)?;
-        self.forward(globals, self.sandbox.get("missing_global")?)
+    fn seal(&self, globals: Table<'v>, redis: Table<'v>) {
+        redis.freeze();
+        self.set(globals, "redis", Value::Table(redis));
+        self.set(globals, "server", Value::Table(redis));
+        self.forward(globals, self.heap.kept(Kept::MISSING_GLOBAL));
     }
 
     /// Gives a table an `__index` and freezes it.
-    fn forward(&self, table: &Table, index: Value) -> Result<()> {
-        let metatable = self.lua.create_table_from([("__index", index)])?;
-        self.freeze(&metatable)?;
-        table.set_metatable(Some(metatable))?;
-        self.freeze(table)
+    fn forward(&self, table: Table<'v>, index: Value<'v>) {
+        let metatable = self.heap.table(0, 1);
+        self.set(metatable, "__index", index);
+        metatable.freeze();
+        self.heap.set_metatable(table, metatable);
+        table.freeze();
     }
 
-    fn freeze(&self, table: &Table) -> Result<()> {
-        self.sandbox.get::<Function>("freeze")?.call(table)
+    fn stock(&self, name: &str) -> Value<'v> {
+        self.heap.globals().get(self.heap.string(name))
+    }
+
+    fn set(&self, table: Table<'v>, name: &str, value: Value<'v>) {
+        self.heap.set(table, self.heap.string(name), value);
     }
 }

@@ -4,18 +4,20 @@
 //! which it reaches a limit do not depend on earlier runs, addresses, the processor or the C library.
 //!
 //! ```text
-//! run ─▶ interpreter (cache, collection) ─▶ vm/ (Lua with a meter) ─▶ native ─▶ libraries ─▶ Host
+//! run ─▶ interpreter (chunks) ─▶ binding ─▶ vm/ (Lua with a meter) ─▶ binding ─▶ libraries (native) ─▶ Host
 //!             └─▶ reply (Lua value to RESP3)
 //! ```
 //!
 //! - `vm/lua.patch` has each change to Lua with its reason, and `vm/ADVISORIES.md` the known faults.
 //! - Everything that outlives a run is read-only. The libraries keep their state in a `Run`.
-//! - Garbage is collected between runs and, from cluster version 4 on, at points that follow from the run (`collection`).
-//! - A run is charged to the meter of its call, and can be suspended (`suspension`). It keeps its interpreter meanwhile.
+//! - So a run's objects are freed when it ends (`vm/generation.c`). From cluster version 4 on, garbage is also collected at
+//!   points that follow from the run (`vm/garbage.c`).
+//! - A run is charged to the meter of its call, and can be suspended. It keeps its interpreter meanwhile.
 //!
 //! Any change that a script can observe, even to the price of an operation, needs a new cluster version.
 
-mod collection;
+mod binding;
+mod chunks;
 mod environment;
 mod interpreter;
 mod libraries;
@@ -23,9 +25,9 @@ mod native;
 mod number;
 mod reply;
 mod shebang;
-mod suspension;
 
 use std::cell::RefCell;
+use std::rc::Rc;
 
 use interpreter::{Interpreter, LIMITS, Limits};
 pub use shebang::{Flags, flags_of};
@@ -74,11 +76,30 @@ pub struct Credit {
     pub memory: u64,
 }
 
+/// The text of a script or library.
+#[derive(Clone, Copy, Debug)]
+pub enum Source<'a> {
+    /// It is hashed and compared to find its compiled chunk.
+    Borrowed(&'a [u8]),
+    /// Further calls with the same allocation find the chunk without reading it.
+    Shared(&'a Rc<[u8]>),
+}
+
+impl<'a> Source<'a> {
+    /// The text.
+    pub fn bytes(self) -> &'a [u8] {
+        match self {
+            Self::Borrowed(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}
+
 /// One call of a script or function.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
     /// The script, or with `function` the library.
-    pub source: &'a [u8],
+    pub source: Source<'a>,
     /// The function to call after the library's top level has run, in any case of letters.
     pub function: Option<&'a [u8]>,
     /// `KEYS`.

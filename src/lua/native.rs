@@ -5,8 +5,7 @@
 
 use std::cell::Cell;
 
-use mlua::{Function, IntoLua, Lua, LuaString, Table, Value, Variadic};
-
+use crate::binding::{Conclusion, Ending, Heap, Returned, Status, Table, Text, Value, meter};
 use crate::number;
 
 /// Results of one call, at most, as for Lua's own functions.
@@ -18,20 +17,13 @@ const PENDING_WORK_MAX: usize = 600;
 /// Far beyond any limit, and far from overflowing.
 const AMOUNT_MAX: usize = 1 << 40;
 
-/// Where garbage is collected, a longer string costs less for each byte, as in `vm/meter.h`.
+/// Where garbage is collected, a longer string costs less for each byte, as in `bucket_of` of `vm/strings.h`.
 const SHORT_STRING_MAX: usize = 256;
 
-/// Further bytes of a string cost twice as much, as in `vm/meter.h`.
+/// Further bytes of a string cost twice as much, as in `bucket_of` of `vm/strings.h`.
 const CACHED_STRING_MAX: usize = 1 << 20;
 
-/// How a metered call ended, as `vm/sandbox.c` numbers it.
-pub(crate) mod ending {
-    pub(crate) const RETURNED: u8 = 0;
-    pub(crate) const FAILED: u8 = 1;
-    pub(crate) const OUT_OF_MEMORY: u8 = 3;
-}
-
-pub(crate) type Result<T = Vec<Value>> = std::result::Result<T, Fault>;
+pub(crate) type Result<T = Returned> = std::result::Result<T, Fault>;
 
 /// Why a native fails.
 #[derive(Debug)]
@@ -42,10 +34,10 @@ pub(crate) enum Fault {
     Argument(usize, String),
     /// An error reply, which begins with its code.
     Reply(String),
-    /// A value to raise as it is.
-    Thrown(Value),
-    /// A limit was reached, with this [`ending`].
-    Exhausted(u8),
+    /// The value that [`Meter::throw`] has pushed is raised as it is.
+    Thrown,
+    /// A limit was reached.
+    Exhausted(Ending),
     /// The script's reply would have more than so many bytes.
     ReplyTooLong(usize),
 }
@@ -62,45 +54,40 @@ impl From<String> for Fault {
     }
 }
 
-impl From<mlua::Error> for Fault {
-    /// The error's own text has a traceback, which may contain addresses.
-    fn from(error: mlua::Error) -> Self {
-        tracing::error!(%error, "unexpected error in the Lua bindings");
-        "internal error in the interpreter".into()
-    }
-}
-
 /// Makes and reads Lua values at a script's expense.
-pub(crate) struct Meter<'a> {
-    lua: &'a Lua,
-    spend: &'a Function,
+pub(crate) struct Meter<'v> {
+    pub(crate) heap: Heap<'v>,
     /// Work and memory that the interpreter has not been told of.
     pending: Cell<(usize, usize)>,
-    collects_garbage: bool,
-    meters_all_bytes: bool,
+    prices: Prices,
 }
 
-impl<'a> Meter<'a> {
-    pub(crate) const fn new(lua: &'a Lua, spend: &'a Function, collects_garbage: bool) -> Self {
-        Self { lua, spend, pending: Cell::new((0, 0)), collects_garbage, meters_all_bytes: false }
+/// The rules that decide what natives charge.
+#[derive(Clone, Copy)]
+pub(crate) struct Prices {
+    pub(crate) collects_garbage: bool,
+    pub(crate) meters_all_bytes: bool,
+}
+
+impl<'v> Meter<'v> {
+    pub(crate) const fn new(heap: Heap<'v>, prices: Prices) -> Self {
+        Self { heap, pending: Cell::new((0, 0)), prices }
     }
 
-    pub(crate) const fn metering_all_bytes(self, meters_all_bytes: bool) -> Self {
-        Self { meters_all_bytes, ..self }
-    }
-
+    #[inline]
     pub(crate) fn charge(&self, work: usize, memory: usize) -> Result<()> {
         self.add(work.min(AMOUNT_MAX) + memory.min(AMOUNT_MAX) / 8, memory)
     }
 
     /// Charges work that is free before cluster version 5.
     pub(crate) fn surcharge(&self, work: usize) -> Result<()> {
-        if self.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
+        if self.prices.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
     }
 
     /// Charges a copy of so many bytes, which costs `work` more unless it is long.
+    #[inline]
     pub(crate) fn charge_copy(&self, work: usize, bytes: usize) -> Result<()> {
-        if self.collects_garbage && bytes > SHORT_STRING_MAX {
+        if self.prices.collects_garbage && bytes > SHORT_STRING_MAX {
             self.surcharge(bytes.saturating_sub(CACHED_STRING_MAX) / 32)?;
             self.add(60 + bytes.min(AMOUNT_MAX) / 32, bytes)
         } else {
@@ -110,9 +97,10 @@ impl<'a> Meter<'a> {
 
     /// Charges a text in the script's reply. Where garbage is not collected, no reply is long enough to matter.
     pub(crate) fn charge_reply(&self, bytes: usize) -> Result<()> {
-        if self.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
+        if self.prices.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
     }
 
+    #[inline]
     fn add(&self, work: usize, memory: usize) -> Result<()> {
         let pending = self.pending.take();
         let pending = (pending.0 + work, pending.1 + memory.min(AMOUNT_MAX));
@@ -120,10 +108,7 @@ impl<'a> Meter<'a> {
             self.pending.set(pending);
             return Ok(());
         }
-        match self.spend.call(pending)? {
-            ending::RETURNED => Ok(()),
-            ending => Err(Fault::Exhausted(ending)),
-        }
+        meter::spend(pending.0, pending.1).map_err(Fault::Exhausted)
     }
 
     /// Appends to a buffer whose size the script decides.
@@ -133,84 +118,119 @@ impl<'a> Meter<'a> {
         Ok(())
     }
 
-    pub(crate) fn string(&self, bytes: impl AsRef<[u8]>) -> Result<Value> {
+    #[inline]
+    pub(crate) fn string(&self, bytes: impl AsRef<[u8]>) -> Result<Value<'v>> {
         Ok(Value::String(self.intern(bytes.as_ref())?))
     }
 
-    pub(crate) fn table(&self) -> Result<Table> {
+    pub(crate) fn table(&self) -> Result<Table<'v>> {
         self.charge(30, 80)?;
-        Ok(self.lua.create_table()?)
+        Ok(self.heap.table(0, 0))
     }
 
     /// A table with one field.
-    pub(crate) fn tagged(&self, name: &str, value: Value) -> Result<Value> {
+    pub(crate) fn tagged(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
         let table = self.table()?;
-        self.set(&table, self.string(name)?, value)?;
+        self.set(table, self.string(name)?, value)?;
         Ok(Value::Table(table))
     }
 
-    pub(crate) fn set(&self, table: &Table, key: Value, value: impl IntoLua) -> Result<()> {
+    pub(crate) fn set(&self, table: Table<'v>, key: Value<'v>, value: Value<'v>) -> Result<()> {
         self.charge(20, 80)?;
         match key {
-            Value::Nil => Err(Fault::Thrown(self.string("table index is nil")?)),
+            Value::Nil => return Err(self.throw(self.string("table index is nil")?)),
             Value::Number(key) if key.is_nan() => {
-                Err(Fault::Thrown(self.string("table index is NaN")?))
+                return Err(self.throw(self.string("table index is NaN")?));
             }
-            key => Ok(table.raw_set(key, value)?),
+            key => self.heap.set(table, key, value),
         }
+        Ok(())
     }
 
-    pub(crate) fn set_element(&self, table: &Table, index: usize, value: Value) -> Result<()> {
+    #[inline]
+    pub(crate) fn set_element(
+        &self,
+        table: Table<'v>,
+        index: usize,
+        value: Value<'v>,
+    ) -> Result<()> {
         self.charge(15, 32)?;
-        Ok(table.raw_seti(index, value)?)
+        self.heap.set_element(table, index, value);
+        Ok(())
     }
 
-    pub(crate) fn get(&self, table: &Table, key: impl IntoLua) -> Result<Value> {
+    pub(crate) fn field(&self, table: Table<'v>, name: &str) -> Result<Value<'v>> {
         self.charge(20, 0)?;
-        Ok(table.raw_get(key)?)
+        Ok(table.get(self.heap.string(name)))
+    }
+
+    pub(crate) fn element(&self, table: Table<'v>, index: usize) -> Result<Value<'v>> {
+        self.charge(20, 0)?;
+        Ok(table.get(number::value(index)))
     }
 
     /// A table's keys and values, in the order of `pairs`.
-    pub(crate) fn entries(&self, table: &Table) -> Result<Vec<(Value, Value)>> {
+    pub(crate) fn entries(&self, table: Table<'v>) -> Result<Vec<(Value<'v>, Value<'v>)>> {
         self.charge(50, 0)?;
-        table.pairs().map(|entry| self.charge(30, 96).and(Ok(entry?))).collect()
+        self.heap.entries(table).map(|entry| self.charge(30, 96).map(|()| entry)).collect()
     }
 
     /// A string, or a number converted to one.
-    pub(crate) fn text_of(&self, value: &Value) -> Result<Option<LuaString>> {
-        let Some(number) = number::of(value) else { return Ok(value.as_string().cloned()) };
-        self.charge(number::print_work(number), 0)?;
-        self.intern(number::general(number, number::PRECISION).as_bytes()).map(Some)
+    pub(crate) fn text_of(&self, value: Value<'v>) -> Result<Option<&'v [u8]>> {
+        Ok(match value {
+            Value::String(text) => Some(text.bytes()),
+            Value::Number(number) => {
+                self.charge(number::print_work(number), 0)?;
+                Some(number::with_text(number, |text| self.intern(text))?.bytes())
+            }
+            _ => None,
+        })
     }
 
     /// A number, or a string converted to one.
-    pub(crate) fn number_of(&self, value: &Value) -> Result<Option<f64>> {
+    pub(crate) fn number_of(&self, value: Value<'v>) -> Result<Option<f64>> {
         let Value::String(text) = value else { return Ok(number::of(value)) };
-        self.charge(number::scan_work(text.as_bytes().len()), 0)?;
-        Ok(self.lua.coerce_number(value.clone())?)
+        self.charge(number::scan_work(text.bytes().len()), 0)?;
+        Ok(text.to_number())
     }
 
-    /// What `call_native` in `vm/sandbox.c` expects: work, memory, status and values.
-    pub(crate) fn conclude(&self, result: Result) -> (usize, usize, isize, Variadic<Value>) {
-        let (status, values) = match result {
-            Ok(values) => (0, values),
-            Err(fault) => {
-                let (status, value) = match fault {
-                    Fault::Message(text) => (-1, self.string(text)),
-                    Fault::Argument(index, text) => (index.cast_signed() + 1, self.string(text)),
-                    Fault::Reply(text) => (-2, self.error_reply(text.as_bytes())),
-                    Fault::Thrown(value) => (-2, Ok(value)),
-                    Fault::Exhausted(_) | Fault::ReplyTooLong(_) => (-2, Ok(Value::Nil)),
-                };
-                (status, vec![value.unwrap_or_default()])
-            }
+    /// Ends a native with these results.
+    #[inline]
+    pub(crate) fn returns(&self, values: impl IntoIterator<Item = Value<'v>>) -> Returned {
+        Returned(values.into_iter().map(|value| self.heap.push(value)).count())
+    }
+
+    /// Ends a native by raising this value.
+    pub(crate) fn throw(&self, value: Value<'v>) -> Fault {
+        self.heap.push(value);
+        Fault::Thrown
+    }
+
+    /// Pushes a native's error, if it has one, and hands over the charges that are pending.
+    #[inline]
+    pub(crate) fn conclude(&self, result: Result) -> Conclusion {
+        let (status, count) = match result {
+            Ok(returned) => (Status::Returned(returned), returned.0),
+            Err(fault) => (self.push_error(fault), 1),
         };
         let (work, memory) = self.pending.take();
-        (work + 10 * values.len(), memory, status, values.into())
+        Conclusion { work: work + 10 * count, memory, status }
+    }
+
+    fn push_error(&self, fault: Fault) -> Status {
+        let (status, value) = match fault {
+            Fault::Message(text) => (Status::Message, self.string(text)),
+            Fault::Argument(index, text) => (Status::Argument(index), self.string(text)),
+            Fault::Reply(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
+            Fault::Thrown => return Status::Thrown,
+            Fault::Exhausted(_) | Fault::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
+        };
+        self.heap.push(value.unwrap_or_default());
+        status
     }
 
     /// `{err = text}`. A single word is taken to lack its code.
-    pub(crate) fn error_reply(&self, text: &[u8]) -> Result<Value> {
+    pub(crate) fn error_reply(&self, text: &[u8]) -> Result<Value<'v>> {
         self.charge(text.len() / 2, 0)?;
         let (code, mut message) = match text.iter().position(|&byte| byte == b' ') {
             Some(space) => text.split_at(space + 1),
@@ -222,29 +242,35 @@ impl<'a> Meter<'a> {
         self.tagged("err", self.string([code, message].concat())?)
     }
 
-    fn intern(&self, bytes: &[u8]) -> Result<LuaString> {
-        if self.collects_garbage && bytes.len() > SHORT_STRING_MAX {
+    #[inline]
+    fn intern(&self, bytes: &[u8]) -> Result<Text<'v>> {
+        if self.prices.collects_garbage && bytes.len() > SHORT_STRING_MAX {
             self.charge_copy(0, 48 + bytes.len())?;
         } else {
             self.charge(25 + bytes.len() / 4, 48 + bytes.len())?;
         }
-        Ok(self.lua.create_string(bytes)?)
+        Ok(self.heap.text(bytes))
     }
 }
 
 /// A native's arguments, checked as by Lua's auxiliary library. Indices count from 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Arguments<'a> {
-    pub(crate) values: &'a [Value],
+    pub(crate) values: &'a [Value<'a>],
     pub(crate) meter: &'a Meter<'a>,
 }
 
 impl<'a> Arguments<'a> {
-    pub(crate) fn get(self, index: usize) -> &'a Value {
-        self.values.get(index).unwrap_or(&Value::Nil)
+    pub(crate) fn get(self, index: usize) -> Value<'a> {
+        self.values.get(index).copied().unwrap_or_default()
     }
 
-    pub(crate) fn text(self, index: usize) -> Result<LuaString> {
+    /// Ends the native with one result.
+    pub(crate) fn returns(self, value: Value<'a>) -> Returned {
+        self.meter.returns([value])
+    }
+
+    pub(crate) fn text(self, index: usize) -> Result<&'a [u8]> {
         self.meter.text_of(self.get(index))?.ok_or_else(|| self.expected(index, "string"))
     }
 
@@ -262,7 +288,7 @@ impl<'a> Arguments<'a> {
     }
 
     fn expected(self, index: usize, kind: &str) -> Fault {
-        let found = self.values.get(index).map_or("no value", type_name);
+        let found = self.values.get(index).map_or("no value", |value| value.type_name());
         Fault::Argument(index, format!("{kind} expected, got {found}"))
     }
 }
@@ -270,15 +296,6 @@ impl<'a> Arguments<'a> {
 /// Blames the argument at `index` unless the condition holds.
 pub(crate) fn check_argument(holds: bool, index: usize, message: &str) -> Result<()> {
     if holds { Ok(()) } else { Err(Fault::Argument(index, message.into())) }
-}
-
-/// As Lua's `type`.
-pub(crate) fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::Integer(_) => "number",
-        Value::LightUserData(_) => "userdata",
-        _ => value.type_name(),
-    }
 }
 
 /// What C sees of a string.

@@ -8,36 +8,40 @@
     reason = "these are the casts of C"
 )]
 
-use std::ffi::c_void;
-
-use mlua::{LightUserData, Value};
+use sunstar_base::decimal::{self, Decimal};
 use sunstar_base::float;
+
+use crate::binding::Value;
 
 /// Significant digits that Lua prints.
 pub(crate) const PRECISION: usize = 14;
 
-/// As in `vm/numbers.h`.
+/// As in `vm/callbacks.h`.
 const NUMERAL_MAX: usize = 1024;
 
 const TWO_TO_63: f64 = (1_u64 << 63) as f64;
 
-/// Lua 5.1 has only doubles, but mlua presents the whole ones as integers.
-pub(crate) const fn of(value: &Value) -> Option<f64> {
-    match *value {
-        Value::Integer(number) => Some(number as f64),
-        Value::Number(number) => Some(number),
-        _ => None,
-    }
+pub(crate) const fn of(value: Value) -> Option<f64> {
+    if let Value::Number(number) = value { Some(number) } else { None }
 }
 
-pub(crate) const fn value(count: usize) -> Value {
+pub(crate) const fn count(count: usize) -> f64 {
+    count as f64
+}
+
+pub(crate) const fn value<'v>(count: usize) -> Value<'v> {
     Value::Number(count as f64)
+}
+
+/// Rounds beyond 2^53.
+pub(crate) const fn integer<'v>(number: i64) -> Value<'v> {
+    Value::Number(number as f64)
 }
 
 /// The largest key, if all keys are positive integers.
 pub(crate) fn last_index(entries: &[(Value, Value)]) -> Option<usize> {
-    entries.iter().try_fold(0, |last, (key, _)| match *key {
-        Value::Integer(index @ 1..=0x7fff_ffff) => Some(last.max(index as usize)),
+    entries.iter().try_fold(0, |last, &(key, _)| match whole(of(key)?)? {
+        index @ 1..=0x7fff_ffff => Some(last.max(index as usize)),
         _ => None,
     })
 }
@@ -94,6 +98,19 @@ pub(crate) fn as_in_reply(number: f64) -> String {
     if number.is_nan() { "nan".into() } else { float::text(number) }
 }
 
+/// Shows `look` the number as Lua prints it.
+pub(crate) fn with_text<T>(number: f64, look: impl FnOnce(&[u8]) -> T) -> T {
+    match digits(number) {
+        Some(digits) => look(digits.as_slice()),
+        None => look(general(number, PRECISION).as_bytes()),
+    }
+}
+
+/// The text of an integer that Lua and Redis print alike.
+pub(crate) fn digits(number: f64) -> Option<Decimal> {
+    is_small_integer(number).then(|| Decimal::new(signed(number)))
+}
+
 /// C's `%.{precision}g`.
 pub(crate) fn general(number: f64, precision: usize) -> String {
     if number.is_nan() {
@@ -145,6 +162,11 @@ fn is_small_integer(number: f64) -> bool {
 /// C's `strtod`: the number that `text` begins with, and where it ends.
 pub(crate) fn scan(text: &[u8]) -> Option<(f64, usize)> {
     let text = &text[..text.len().min(NUMERAL_MAX)];
+    if text.len() <= PRECISION
+        && let Some(integer) = decimal::read(text)
+    {
+        return Some((integer as f64, text.len()));
+    }
     let start = text.iter().position(|byte| !matches!(byte, b' ' | b'\t'..=b'\r'))?;
     let digits = start + usize::from(matches!(text[start], b'+' | b'-'));
     let rest = &text[digits..];
@@ -175,24 +197,4 @@ fn numeral_size(text: &[u8], radix: u32, exponent_mark: u8) -> Option<usize> {
     }
     let exponent = end + 1 + usize::from(matches!(text.get(end + 1), Some(b'+' | b'-')));
     Some(Some(skip(exponent, 10)).filter(|&after| after > exponent).unwrap_or(end))
-}
-
-/// The functions that `vm/numbers.h` declares, in its order.
-pub(crate) fn for_vm() -> (LightUserData, LightUserData, LightUserData) {
-    extern "C" fn vm_pow(base: f64, exponent: f64) -> f64 {
-        pow(base, exponent)
-    }
-    extern "C" fn vm_print(number: f64, out: &mut [u8; 32]) -> usize {
-        let text = general(number, PRECISION);
-        out[..text.len()].copy_from_slice(text.as_bytes());
-        print_work(number)
-    }
-    extern "C" fn vm_scan(text: &[u8; NUMERAL_MAX], size: usize, out: &mut f64) -> usize {
-        let (number, end) = scan(&text[..size]).unwrap_or_default();
-        *out = number;
-        end
-    }
-    [vm_pow as *mut c_void, vm_print as *mut c_void, vm_scan as *mut c_void]
-        .map(LightUserData)
-        .into()
 }

@@ -1,8 +1,8 @@
 //! Converts between Lua values and stored replies ([`sunstar_base::resp`]), by the rules of Redis.
 
-use mlua::{Table, Value};
 use sunstar_base::resp::{Protocol, Reader, Token, Writer};
 
+use crate::binding::{Table, Value};
 use crate::native::{Fault, Meter, Result, until_nul};
 use crate::number;
 
@@ -19,9 +19,9 @@ pub(crate) fn error(text: &[u8]) -> Vec<u8> {
 }
 
 /// The reply for what a script returned.
-pub(crate) fn encode(
-    meter: &Meter,
-    value: &Value,
+pub(crate) fn encode<'a>(
+    meter: &'a Meter<'a>,
+    value: Value<'a>,
     is_resp3: bool,
     size_max: usize,
 ) -> Result<Vec<u8>> {
@@ -31,7 +31,7 @@ pub(crate) fn encode(
 }
 
 /// The value that a script gets for a command's reply.
-pub(crate) fn decode(meter: &Meter, reply: &[u8], is_resp3: bool) -> Result<Value> {
+pub(crate) fn decode<'a>(meter: &'a Meter<'a>, reply: &[u8], is_resp3: bool) -> Result<Value<'a>> {
     Decoder { meter, is_resp3, reader: Reader::new(reply) }.value()
 }
 
@@ -42,18 +42,16 @@ struct Encoder<'a> {
     out: Vec<u8>,
 }
 
-impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+impl<'a> Encoder<'a> {
+    fn value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
         let mut nested = Vec::new();
         match value {
-            _ if let Some(number) = number::of(value) => {
-                self.writer().integer(number::signed(number));
-            }
+            Value::Number(number) => self.writer().integer(number::signed(number)),
             Value::String(text) => {
-                let text = text.as_bytes();
-                self.check_size(text.len())?.writer().bulk(&text);
+                let text = text.bytes();
+                self.check_size(text.len())?.writer().bulk(text);
             }
-            Value::Boolean(truth) if self.is_resp3 => self.writer().boolean(*truth),
+            Value::Boolean(truth) if self.is_resp3 => self.writer().boolean(truth),
             Value::Boolean(true) => self.writer().integer(1),
             Value::Table(_) if depth == DEPTH_MAX => {
                 self.writer().error("ERR reached lua stack limit");
@@ -63,34 +61,32 @@ impl Encoder<'_> {
             _ => self.writer().null(),
         }
         self.check_size(0)?;
-        nested.iter().try_for_each(|value| self.value(value, depth + 1))
+        nested.into_iter().try_for_each(|value| self.value(value, depth + 1))
     }
 
     /// Writes a table such as `{ok = "OK"}`, if it is one.
-    fn maybe_scalar(&mut self, table: &Table) -> Result<bool> {
+    fn maybe_scalar(&mut self, table: Table<'a>) -> Result<bool> {
         let meter = self.meter;
-        if let Value::String(text) = meter.get(table, "err")? {
-            let text = text.as_bytes();
-            let text = until_nul(&text);
+        if let Value::String(text) = meter.field(table, "err")? {
+            let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().error_bytes(text);
-        } else if let Value::String(text) = meter.get(table, "ok")? {
-            let text = text.as_bytes();
-            let text = until_nul(&text);
+        } else if let Value::String(text) = meter.field(table, "ok")? {
+            let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().simple_bytes(text);
-        } else if let Some(number) = number::of(&meter.get(table, "double")?) {
+        } else if let Some(number) = number::of(meter.field(table, "double")?) {
             meter.charge(number::print_work(number), 0)?;
             self.writer().double(&number::as_in_reply(number));
-        } else if let Value::String(text) = meter.get(table, "big_number")? {
-            self.check_size(text.as_bytes().len())?.writer().big_number(&text.as_bytes());
-        } else if let Value::Table(verbatim) = meter.get(table, "verbatim_string")?
-            && let Value::String(format) = meter.get(&verbatim, "format")?
-            && let Value::String(text) = meter.get(&verbatim, "string")?
+        } else if let Value::String(text) = meter.field(table, "big_number")? {
+            self.check_size(text.bytes().len())?.writer().big_number(text.bytes());
+        } else if let Value::Table(verbatim) = meter.field(table, "verbatim_string")?
+            && let Value::String(format) = meter.field(verbatim, "format")?
+            && let Value::String(text) = meter.field(verbatim, "string")?
         {
             let mut prefix = *b"   ";
-            for (slot, &byte) in prefix.iter_mut().zip(format.as_bytes().iter()) {
+            for (slot, &byte) in prefix.iter_mut().zip(format.bytes()) {
                 *slot = byte;
             }
-            self.check_size(text.as_bytes().len())?.writer().verbatim_as(prefix, &text.as_bytes());
+            self.check_size(text.bytes().len())?.writer().verbatim_as(prefix, text.bytes());
         } else {
             return Ok(false);
         }
@@ -98,18 +94,18 @@ impl Encoder<'_> {
     }
 
     /// Writes the header of a map, set or array, and returns what must follow it.
-    fn begin_aggregate(&mut self, table: &Table) -> Result<Vec<Value>> {
+    fn begin_aggregate(&mut self, table: Table<'a>) -> Result<Vec<Value<'a>>> {
         let mut values = Vec::new();
-        if let Value::Table(map) = self.meter.get(table, "map")? {
-            values.extend(self.meter.entries(&map)?.into_iter().flat_map(<[Value; 2]>::from));
+        if let Value::Table(map) = self.meter.field(table, "map")? {
+            values.extend(self.meter.entries(map)?.into_iter().flat_map(<[Value; 2]>::from));
             self.writer().map(values.len() / 2);
-        } else if let Value::Table(set) = self.meter.get(table, "set")? {
-            values.extend(self.meter.entries(&set)?.into_iter().map(|(member, _)| member));
+        } else if let Value::Table(set) = self.meter.field(table, "set")? {
+            values.extend(self.meter.entries(set)?.into_iter().map(|(member, _)| member));
             self.writer().set(values.len());
         } else {
-            for value in table.sequence_values() {
+            for value in table.sequence() {
                 self.meter.charge(25, 48)?;
-                values.push(value?);
+                values.push(value);
             }
             self.writer().array(values.len());
         }
@@ -130,24 +126,24 @@ impl Encoder<'_> {
     }
 }
 
-struct Decoder<'a> {
+struct Decoder<'a, 'r> {
     meter: &'a Meter<'a>,
     is_resp3: bool,
-    reader: Reader<'a>,
+    reader: Reader<'r>,
 }
 
-impl<'a> Decoder<'a> {
-    fn value(&mut self) -> Result<Value> {
+impl<'a, 'r> Decoder<'a, 'r> {
+    fn value(&mut self) -> Result<Value<'a>> {
         let (meter, is_resp3) = (self.meter, self.is_resp3);
         match self.token()? {
             Token::Null | Token::NullArray if is_resp3 => Ok(Value::Nil),
             Token::Null | Token::NullArray => Ok(Value::Boolean(false)),
             Token::Bulk(bytes) => meter.string(bytes),
-            Token::Integer(number) => Ok(Value::Integer(number)),
+            Token::Integer(number) => Ok(number::integer(number)),
             Token::Simple(text) => meter.tagged("ok", meter.string(text)?),
             Token::Error(text) => meter.error_reply(text),
             Token::Boolean(truth) if is_resp3 => Ok(Value::Boolean(truth)),
-            Token::Boolean(truth) => Ok(Value::Integer(truth.into())),
+            Token::Boolean(truth) => Ok(number::integer(truth.into())),
             Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.string(text),
             Token::Double(text) => {
                 meter.tagged("double", Value::Number(number::scan(text).ok_or(MALFORMED)?.0))
@@ -166,24 +162,24 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn array(&mut self, size: usize) -> Result<Value> {
+    fn array(&mut self, size: usize) -> Result<Value<'a>> {
         self.array_of(size, |this, _| this.value())
     }
 
     fn array_of(
         &mut self,
         size: usize,
-        element: fn(&mut Self, usize) -> Result<Value>,
-    ) -> Result<Value> {
+        element: fn(&mut Self, usize) -> Result<Value<'a>>,
+    ) -> Result<Value<'a>> {
         let table = self.meter.table()?;
         for index in 1..=size {
-            self.meter.set_element(&table, index, element(self, index)?)?;
+            self.meter.set_element(table, index, element(self, index)?)?;
         }
         Ok(Value::Table(table))
     }
 
     /// Skips the header before the first half.
-    fn half_of_pair(&mut self, index: usize) -> Result<Value> {
+    fn half_of_pair(&mut self, index: usize) -> Result<Value<'a>> {
         if index % 2 == 1 {
             self.token()?;
         }
@@ -194,28 +190,28 @@ impl<'a> Decoder<'a> {
         &mut self,
         tag: &str,
         size: usize,
-        value: fn(&mut Self) -> Result<Value>,
-    ) -> Result<Value> {
+        value: fn(&mut Self) -> Result<Value<'a>>,
+    ) -> Result<Value<'a>> {
         let table = self.meter.table()?;
         for _ in 0..size {
-            self.meter.set(&table, self.value()?, value(self)?)?;
+            self.meter.set(table, self.value()?, value(self)?)?;
         }
         self.meter.tagged(tag, Value::Table(table))
     }
 
-    fn verbatim(&self, bytes: &[u8]) -> Result<Value> {
+    fn verbatim(&self, bytes: &[u8]) -> Result<Value<'a>> {
         let meter = self.meter;
         let (format, text) = bytes.split_at_checked(4).ok_or(MALFORMED)?;
         if !self.is_resp3 {
             return meter.string(text);
         }
         let table = meter.table()?;
-        meter.set(&table, meter.string("string")?, meter.string(text)?)?;
-        meter.set(&table, meter.string("format")?, meter.string(&format[..3])?)?;
+        meter.set(table, meter.string("string")?, meter.string(text)?)?;
+        meter.set(table, meter.string("format")?, meter.string(&format[..3])?)?;
         meter.tagged("verbatim_string", Value::Table(table))
     }
 
-    fn token(&mut self) -> Result<Token<'a>> {
+    fn token(&mut self) -> Result<Token<'r>> {
         self.reader.token().map_err(|_| MALFORMED.into())
     }
 }

@@ -86,8 +86,8 @@ const RESTRICTIONS: &[Restriction] = &[
     Restriction {
         prefixes: &["unsafe"],
         harmless: &[],
-        allowed: &["io", "raft_server/io/tcp/socket.rs"],
-        reason: "only the kernel's interfaces need it",
+        allowed: &["io", "raft_server/io/tcp/socket.rs", "lua/binding"],
+        reason: "only the interfaces of the kernel and of Lua need it",
     },
     Restriction {
         prefixes: &["std::net", "std::os", "std::fs", "rustix", "polling"],

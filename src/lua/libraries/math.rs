@@ -1,8 +1,7 @@
 //! The functions of `math` whose results or cost would depend on the C library.
 
-use mlua::Value;
-
 use super::{Natives, Run};
+use crate::binding::Value;
 use crate::native::{Arguments, Result, check_argument};
 
 pub(super) const NATIVES: Natives = &[
@@ -46,32 +45,32 @@ impl Random {
 
 fn unary(args: Arguments, function: fn(f64) -> f64) -> Result {
     args.meter.charge(30, 0)?;
-    Ok(vec![Value::Number(function(args.number(0)?))])
+    Ok(args.returns(Value::Number(function(args.number(0)?))))
 }
 
 fn binary(args: Arguments, function: fn(f64, f64) -> f64) -> Result {
     args.meter.charge(30, 0)?;
-    Ok(vec![Value::Number(function(args.number(0)?, args.number(1)?))])
+    Ok(args.returns(Value::Number(function(args.number(0)?, args.number(1)?))))
 }
 
 fn frexp(_: &mut Run, args: Arguments) -> Result {
     let (fraction, exponent) = libm::frexp(args.number(0)?);
-    Ok(vec![Value::Number(fraction), Value::Integer(exponent.into())])
+    Ok(args.meter.returns([fraction, exponent.into()].map(Value::Number)))
 }
 
 fn random(run: &mut Run, args: Arguments) -> Result {
     let fraction = run.random.fraction();
     let (low, high) = match args.values.len() {
-        0 => return Ok(vec![Value::Number(fraction)]),
+        0 => return Ok(args.returns(Value::Number(fraction))),
         1 => (1.0, f64::from(args.int(0)?)),
         2 => (f64::from(args.int(0)?), f64::from(args.int(1)?)),
         _ => return Err("wrong number of arguments".into()),
     };
     check_argument(low <= high, args.values.len() - 1, "interval is empty")?;
-    Ok(vec![Value::Number((fraction * (high - low + 1.0)).floor() + low)])
+    Ok(args.returns(Value::Number((fraction * (high - low + 1.0)).floor() + low)))
 }
 
 fn random_seed(run: &mut Run, args: Arguments) -> Result {
     run.random = Random(u64::from(args.int(0)?.cast_unsigned()) << 16 | 0x330e);
-    Ok(Vec::new())
+    Ok(args.meter.returns([]))
 }

@@ -1,8 +1,7 @@
 //! `cmsgpack`. As in Redis, it knows neither the binary nor the extension types.
 
-use mlua::{Table, Value};
-
 use super::{Natives, Run};
+use crate::binding::{Table, Value};
 use crate::native::{Arguments, Meter, RESULTS_MAX, Result, check_argument};
 use crate::number;
 
@@ -20,9 +19,9 @@ fn pack(_: &mut Run, args: Arguments) -> Result {
     if args.values.is_empty() {
         return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
     }
-    let mut packer = Packer { meter: args.meter, out: Vec::new() };
-    args.values.iter().try_for_each(|value| packer.value(value, 0))?;
-    Ok(vec![args.meter.string(packer.out)?])
+    let mut packer = Packer { meter: args.meter, out: Vec::with_capacity(128) };
+    args.values.iter().try_for_each(|&value| packer.value(value, 0))?;
+    Ok(args.returns(args.meter.string(packer.out)?))
 }
 
 struct Packer<'a> {
@@ -30,39 +29,39 @@ struct Packer<'a> {
     out: Vec<u8>,
 }
 
-impl Packer<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<()> {
+impl<'a> Packer<'a> {
+    fn value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
         self.meter.charge(10, 9)?;
-        match (value, number::of(value)) {
-            (_, Some(number)) => self.number(number),
-            (Value::Boolean(truth), _) => self.out.push(0xc2 + u8::from(*truth)),
-            (Value::String(text), _) => {
-                let text = text.as_bytes();
+        match value {
+            Value::Number(number) => self.number(number),
+            Value::Boolean(truth) => self.out.push(0xc2 + u8::from(truth)),
+            Value::String(text) => {
+                let text = text.bytes();
                 match u8::try_from(text.len()) {
                     Ok(size @ ..32) => self.out.push(0xa0 + size),
                     Ok(size) => self.out.extend([0xd9, size]),
                     Err(_) => self.header(0xa0, 0xda, text.len()),
                 }
-                self.meter.append(&mut self.out, &text)?;
+                self.meter.append(&mut self.out, text)?;
             }
-            (Value::Table(table), _) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1)?,
+            Value::Table(table) if depth < PACK_DEPTH_MAX => self.table(table, depth + 1)?,
             _ => self.out.push(0xc0),
         }
         Ok(())
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
+    fn table(&mut self, table: Table<'a>, depth: usize) -> Result<()> {
         let entries = self.meter.entries(table)?;
         let size = entries.len();
         if number::last_index(&entries) == Some(size) {
             self.header(0x90, 0xdc, size);
             return (1..=size)
-                .try_for_each(|index| self.value(&self.meter.get(table, index)?, depth));
+                .try_for_each(|index| self.value(self.meter.element(table, index)?, depth));
         }
         self.header(0x80, 0xde, size);
         entries
-            .iter()
-            .flat_map(|(key, value)| [key, value])
+            .into_iter()
+            .flat_map(<[Value; 2]>::from)
             .try_for_each(|value| self.value(value, depth))
     }
 
@@ -109,7 +108,6 @@ impl Packer<'_> {
 /// Without limit and offset, returns all values. Otherwise the next offset, or -1, comes first.
 fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
     let data = args.text(0)?;
-    let data = data.as_bytes();
     let size = data.len();
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
         return Err(format!(
@@ -126,10 +124,10 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
     }
     match unpacker.rest.len() {
         _ if takes_all => {}
-        0 => values.insert(0, Value::Integer(-1)),
+        0 => values.insert(0, number::integer(-1)),
         left => values.insert(0, number::value(size - left)),
     }
-    Ok(values)
+    Ok(args.meter.returns(values))
 }
 
 struct Unpacker<'a> {
@@ -138,17 +136,17 @@ struct Unpacker<'a> {
 }
 
 /// A table that is being filled. A map's keys and values count separately.
-struct Open {
-    table: Table,
+struct Open<'a> {
+    table: Table<'a>,
     is_map: bool,
     size: usize,
     filled: usize,
-    key: Value,
+    key: Value<'a>,
 }
 
 impl<'a> Unpacker<'a> {
     /// Does not recurse, because the input decides the depth.
-    fn value(&mut self) -> Result<Value> {
+    fn value(&mut self) -> Result<Value<'a>> {
         let mut open: Vec<Open> = Vec::new();
         loop {
             let value = match open.pop_if(|last| last.filled == last.size) {
@@ -159,17 +157,17 @@ impl<'a> Unpacker<'a> {
             let Some(parent) = open.last_mut() else { return Ok(value) };
             parent.filled += 1;
             if !parent.is_map {
-                self.meter.set_element(&parent.table, parent.filled, value)?;
+                self.meter.set_element(parent.table, parent.filled, value)?;
             } else if parent.filled % 2 == 1 {
                 parent.key = value;
             } else {
-                self.meter.set(&parent.table, std::mem::take(&mut parent.key), value)?;
+                self.meter.set(parent.table, parent.key, value)?;
             }
         }
     }
 
     /// Reads a scalar, or opens a table.
-    fn item(&mut self, open: &mut Vec<Open>) -> Result<Option<Value>> {
+    fn item(&mut self, open: &mut Vec<Open<'a>>) -> Result<Option<Value<'a>>> {
         self.meter.charge(8, 0)?;
         let marker = self.take(1)?[0];
         let (is_map, size) = match marker {
@@ -183,9 +181,9 @@ impl<'a> Unpacker<'a> {
         Ok(None)
     }
 
-    fn scalar(&mut self, marker: u8) -> Result<Value> {
+    fn scalar(&mut self, marker: u8) -> Result<Value<'a>> {
         Ok(match marker {
-            ..0x80 | 0xe0.. => Value::Integer(marker.cast_signed().into()),
+            ..0x80 | 0xe0.. => number::integer(marker.cast_signed().into()),
             0xa0..=0xbf => self.meter.string(self.take(usize::from(marker & 31))?)?,
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),

@@ -13,12 +13,9 @@ mod registry;
 mod string;
 mod structs;
 
-use mlua::{Function, Table, Value};
-
 use crate::Host;
-use crate::collection::Collection;
-use crate::native::{Arguments, Result};
-use crate::suspension::Suspension;
+use crate::binding::{self, Conclusion, Heap, Table, Value};
+use crate::native::{Arguments, Meter, Prices, Result};
 
 type Natives = &'static [(&'static str, fn(&mut Run, Arguments) -> Result)];
 
@@ -52,14 +49,10 @@ const GROUPS: [Natives; 10] = [
 
 /// All that natives can change. It lasts for one run.
 pub(crate) struct Run<'a> {
-    sandbox: &'a Table,
-    suspension: &'a Suspension,
-    /// If garbage is collected.
-    collection: Option<&'a Collection>,
+    prices: Prices,
     /// Absent while a library is only described.
     host: Option<&'a mut dyn Host>,
-    /// Reused for the host's replies.
-    reply: Vec<u8>,
+    buffers: &'a mut Buffers,
     /// The limit of work, with all credits so far.
     pub(crate) work_granted: u64,
     /// Set by `redis.setresp`.
@@ -72,19 +65,34 @@ pub(crate) struct Run<'a> {
     instance: usize,
 }
 
+/// The storage of `redis.call`, which runs reuse. Its content means nothing between two calls.
+#[derive(Default)]
+pub(crate) struct Buffers {
+    /// The command's name in upper case, and its numbers as text.
+    words: Vec<u8>,
+    reply: Vec<u8>,
+}
+
+impl Buffers {
+    pub(crate) fn clear(&mut self, capacity_max: usize) {
+        for buffer in [&mut self.words, &mut self.reply] {
+            buffer.clear();
+            buffer.shrink_to(capacity_max);
+        }
+    }
+}
+
 impl<'a> Run<'a> {
     pub(crate) fn new(
-        sandbox: &'a Table,
-        (suspension, collection): (&'a Suspension, Option<&'a Collection>),
+        prices: Prices,
+        buffers: &'a mut Buffers,
         host: Option<&'a mut dyn Host>,
         seed: u64,
     ) -> Self {
         Self {
-            sandbox,
-            suspension,
-            collection,
+            prices,
             host,
-            reply: Vec::with_capacity(256),
+            buffers,
             work_granted: 0,
             is_resp3: false,
             registry: registry::Registry::default(),
@@ -95,34 +103,32 @@ impl<'a> Run<'a> {
     }
 }
 
+impl binding::Natives for Run<'_> {
+    /// `number` is from [`install`].
+    fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> Conclusion {
+        let meter = &Meter::new(heap, self.prices);
+        self.instance = number >> 16;
+        meter.conclude(GROUPS[number >> 8 & 0xff][number & 0xff].1(
+            self,
+            Arguments { values, meter },
+        ))
+    }
+}
+
 /// Puts a group's functions and constants into `table`.
-pub(crate) fn install(
-    sandbox: &Table,
-    table: &Table,
-    group: Group,
-    instance: usize,
-) -> mlua::Result<()> {
-    let native: Function = sandbox.raw_get("native")?;
+pub(crate) fn install<'v>(heap: Heap<'v>, table: Table<'v>, group: Group, instance: usize) {
+    let set = |name: &str, value| heap.set(table, heap.string(name), value);
     for (index, (name, _)) in GROUPS[group as usize].iter().enumerate() {
-        table.raw_set(
-            *name,
-            native.call::<Value>(instance << 16 | (group as usize) << 8 | index)?,
-        )?;
+        set(name, heap.native(instance << 16 | (group as usize) << 8 | index));
     }
     let (name, version) = match group {
         Group::Json => {
-            table.raw_set("null", Value::NULL)?;
+            set("null", Value::Null);
             ("cjson", "2.1.0")
         }
         Group::MessagePack => ("cmsgpack", "lua-cmsgpack 0.4.0"),
-        _ => return Ok(()),
+        _ => return,
     };
-    table.raw_set("_NAME", name)?;
-    table.raw_set("_VERSION", version)
-}
-
-/// Calls the native that [`install`] gave this number.
-pub(crate) fn dispatch(native: usize, run: &mut Run, arguments: Arguments) -> Result {
-    run.instance = native >> 16;
-    GROUPS[native >> 8 & 0xff][native & 0xff].1(run, arguments)
+    set("_NAME", heap.string(name));
+    set("_VERSION", heap.string(version));
 }

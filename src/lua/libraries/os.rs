@@ -3,9 +3,8 @@
 //! Replicas must agree, so the clock counts the script's own instructions. It leaves out the work of commands: that depends
 //! on where their keys are, and a script across groups must see the same times in each of its tentative runs.
 
-use mlua::{Function, Value};
-
 use super::{Natives, Run};
+use crate::binding::{Value, meter};
 use crate::native::{Arguments, Result};
 
 pub(super) const NATIVES: Natives = &[("clock", clock)];
@@ -16,7 +15,7 @@ const INSTRUCTIONS_PER_SECOND: f64 = 2e8;
 #[expect(clippy::cast_precision_loss, reason = "far below 2^53")]
 fn clock(run: &mut Run, args: Arguments) -> Result {
     args.meter.charge(40, 0)?;
-    let left: i64 = run.sandbox.raw_get::<Function>("reading")?.call(())?;
-    let used = run.work_granted.saturating_sub_signed(left);
-    Ok(vec![Value::Number(used as f64 / INSTRUCTIONS_PER_SECOND)])
+    meter::charge_lookup();
+    let used = run.work_granted.saturating_sub_signed(meter::read().work);
+    Ok(args.returns(Value::Number(used as f64 / INSTRUCTIONS_PER_SECOND)))
 }

@@ -1,9 +1,8 @@
 //! The `redis` table.
 
-use mlua::{LuaString, Value};
-
-use super::{Natives, Run};
-use crate::native::{Arguments, Fault, Result, until_nul};
+use super::{Buffers, Natives, Run};
+use crate::binding::{Value, meter};
+use crate::native::{Arguments, Fault, Meter, Result, until_nul};
 use crate::{number, reply};
 
 pub(super) const NATIVES: Natives = &[
@@ -20,16 +19,16 @@ pub(super) const NATIVES: Natives = &[
 
 /// Functions do not have these.
 pub(super) const EVAL_NATIVES: Natives = &[
-    ("breakpoint", |_, _| Ok(vec![Value::Boolean(false)])),
-    ("debug", |_, _| Ok(Vec::new())),
-    ("replicate_commands", |_, _| Ok(vec![Value::Boolean(true)])),
+    ("breakpoint", |_, args| Ok(args.returns(Value::Boolean(false)))),
+    ("debug", |_, args| Ok(args.meter.returns([]))),
+    ("replicate_commands", |_, args| Ok(args.returns(Value::Boolean(true)))),
 ];
 
-/// Bytes of storage for replies that are kept between commands.
-const REPLY_KEPT_MAX: usize = 1 << 20;
+/// Bytes of each buffer that are kept between commands.
+const BUFFER_KEPT_MAX: usize = 1 << 20;
 
-/// A longer argument of a command is lent, because a copy would hold the core.
-const COPIED_MAX: usize = 64 << 10;
+/// More arguments of a command are gathered on the heap.
+const FEW_ARGUMENTS: usize = 12;
 
 const LOG_MESSAGE_MAX: usize = 1024;
 const NO_HOST: &str = "commands cannot be called while a library loads";
@@ -42,26 +41,25 @@ pub(super) fn refuse(message: &str) -> Fault {
 
 fn call(run: &mut Run, args: Arguments, raises: bool) -> Result {
     let host = run.host.as_mut().ok_or(NO_HOST)?;
-    run.reply.clear();
-    let work =
-        with_command(args, |command| run.suspension.allow(|| host.call(command, &mut run.reply)))?;
+    let Buffers { words, reply } = run.buffers;
+    reply.clear();
+    let work = with_command(args, words, |command| host.call(command, reply))?;
     args.meter.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
-    if let Some(collection) = run.collection
+    if run.prices.collects_garbage
         && let Some(credit) = host.take_credit()
     {
-        collection.extend(credit);
+        meter::extend(credit);
         run.work_granted += credit.work;
     }
-    let value = reply::decode(args.meter, &run.reply, run.is_resp3)?;
-    let has_failed = run.reply.starts_with(b"-");
-    run.reply.clear();
-    run.reply.shrink_to(REPLY_KEPT_MAX);
-    if raises && has_failed { Err(Fault::Thrown(value)) } else { Ok(vec![value]) }
+    let value = reply::decode(args.meter, reply, run.is_resp3)?;
+    let has_failed = reply.starts_with(b"-");
+    run.buffers.clear(BUFFER_KEPT_MAX);
+    if raises && has_failed { Err(args.meter.throw(value)) } else { Ok(args.returns(value)) }
 }
 
 fn pcall(run: &mut Run, args: Arguments) -> Result {
     match call(run, args, false) {
-        Err(Fault::Reply(text)) => Ok(vec![args.meter.error_reply(text.as_bytes())?]),
+        Err(Fault::Reply(text)) => Ok(args.returns(args.meter.error_reply(text.as_bytes())?)),
         result => result,
     }
 }
@@ -69,60 +67,81 @@ fn pcall(run: &mut Run, args: Arguments) -> Result {
 fn acl_check(run: &mut Run, args: Arguments) -> Result {
     let host = run.host.as_mut().ok_or(NO_HOST)?;
     args.meter.charge(200, 0)?;
-    let is_permitted =
-        with_command(args, |command| run.suspension.allow(|| host.permits(command)))?;
-    Ok(vec![Value::Boolean(is_permitted.map_err(Fault::Reply)?)])
+    let is_permitted = with_command(args, &mut run.buffers.words, |command| host.permits(command))?;
+    Ok(args.returns(Value::Boolean(is_permitted.map_err(Fault::Reply)?)))
 }
 
 /// Passes the arguments to `host` as a command. They count as memory, because the host may store them.
-fn with_command<T>(args: Arguments, host: impl FnOnce(&[&[u8]]) -> T) -> Result<T> {
-    let mut bytes = Vec::with_capacity(256);
-    let mut ranges = Vec::with_capacity(args.values.len());
-    let mut lent = Vec::new();
-    args.meter.charge(20 + 5 * args.values.len(), 0)?;
-    for value in args.values {
-        let start = bytes.len();
-        if let Value::String(text) = value {
-            let text = text.as_bytes();
-            if text.len() <= COPIED_MAX || ranges.is_empty() {
-                args.meter.append(&mut bytes, &text)?;
-            } else {
-                args.meter.charge_copy(2, text.len())?;
-                lent.push((ranges.len(), text));
+fn with_command<T>(
+    args: Arguments,
+    words: &mut Vec<u8>,
+    host: impl FnOnce(&[&[u8]]) -> T,
+) -> Result<T> {
+    let count = args.values.len();
+    args.meter.charge(20 + 5 * count, 0)?;
+    let (mut few, mut many) = ([&[][..]; FEW_ARGUMENTS], Vec::new());
+    let command = few.get_mut(..count).unwrap_or_else(|| {
+        many.resize(count, &[][..]);
+        &mut many
+    });
+    // Lua's strings are lent. Each number is written behind its length, and is lent once the buffer no longer moves.
+    words.clear();
+    for (word, value) in command.iter_mut().zip(args.values) {
+        match *value {
+            Value::String(text) => {
+                *word = text.bytes();
+                args.meter.charge_copy(2, word.len())?;
             }
-        } else if let Some(number) = number::of(value) {
-            args.meter.charge(number::print_work(number), 0)?;
-            // Adding zero turns -0 into 0.
-            args.meter.append(&mut bytes, number::as_in_reply(number + 0.0).as_bytes())?;
-        } else {
-            return Err(refuse("Lua redis lib command arguments must be strings or integers"));
+            Value::Number(number) => push_number(args.meter, words, number)?,
+            _ => return Err(refuse("Lua redis lib command arguments must be strings or integers")),
         }
-        ranges.push(start..bytes.len());
     }
-    let Some(name) = ranges.first() else {
+    let Some(name) = command.first() else {
         return Err(refuse("Please specify at least one argument for this redis lib call"));
     };
-    bytes[..name.end].make_ascii_uppercase();
-    let mut command: Vec<_> = ranges.into_iter().map(|range| &bytes[range]).collect();
-    for (at, text) in &lent {
-        command[*at] = text;
+    let numbers_size = words.len();
+    words.extend(name.iter().map(u8::to_ascii_uppercase));
+    if let Value::Number(_) = args.values[0] {
+        let size = usize::from(words[0]);
+        words[1..=size].make_ascii_uppercase();
     }
-    Ok(host(&command))
+    let (mut numbers, name) = words.split_at(numbers_size);
+    command[0] = name;
+    for (word, value) in command.iter_mut().zip(args.values) {
+        if let (Value::Number(_), [size, rest @ ..]) = (value, numbers) {
+            (*word, numbers) = rest.split_at(usize::from(*size));
+        }
+    }
+    Ok(meter::allow_pauses(|| host(command)))
+}
+
+/// Appends the length of the number's text in one byte, and the text.
+fn push_number(meter: &Meter, words: &mut Vec<u8>, number: f64) -> Result<()> {
+    meter.charge(number::print_work(number), 0)?;
+    let mut push = |text: &[u8]| {
+        words.push(text.len().try_into().expect("a double has 17 digits"));
+        meter.append(words, text)
+    };
+    // Adding zero turns -0 into 0.
+    match number::digits(number + 0.0) {
+        Some(digits) => push(digits.as_slice()),
+        None => push(number::as_in_reply(number).as_bytes()),
+    }
 }
 
 fn error_reply(_: &mut Run, args: Arguments) -> Result {
     let [Value::String(text)] = args.values else {
-        return Ok(vec![args.meter.error_reply(WRONG_ARGUMENTS)?]);
+        return Ok(args.returns(args.meter.error_reply(WRONG_ARGUMENTS)?));
     };
-    let text = text.as_bytes();
-    Ok(vec![args.meter.error_reply(until_nul(text.strip_prefix(b"-").unwrap_or(&text)))?])
+    let text = text.bytes();
+    Ok(args.returns(args.meter.error_reply(until_nul(text.strip_prefix(b"-").unwrap_or(text)))?))
 }
 
 fn status_reply(_: &mut Run, args: Arguments) -> Result {
-    Ok(vec![match args.values {
-        [text @ Value::String(_)] => args.meter.tagged("ok", text.clone())?,
+    Ok(args.returns(match args.values {
+        [text @ Value::String(_)] => args.meter.tagged("ok", *text)?,
         _ => args.meter.error_reply(WRONG_ARGUMENTS)?,
-    }])
+    }))
 }
 
 pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
@@ -132,9 +151,9 @@ pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
     let level = args.int(0).map_err(|_| refuse("First argument must be a number (log level)."))?;
     args.meter.charge(if level < 2 { 500 } else { 5000 }, 0)?;
     let mut line = Vec::new();
-    for value in &args.values[1..] {
+    for &value in &args.values[1..] {
         if let Some(word) = args.meter.text_of(value)? {
-            line.extend(word.as_bytes().iter().chain(b" ").take(LOG_MESSAGE_MAX - line.len()));
+            line.extend(word.iter().chain(b" ").take(LOG_MESSAGE_MAX - line.len()));
         }
     }
     let text = String::from_utf8_lossy(line.trim_ascii_end());
@@ -148,7 +167,7 @@ pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
         }
         _ => return Err(refuse("Invalid debug level.")),
     }
-    Ok(Vec::new())
+    Ok(args.meter.returns([]))
 }
 
 /// Has no effect, because every replica runs the whole script.
@@ -161,7 +180,7 @@ fn set_replication(_: &mut Run, args: Arguments) -> Result {
             "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         ));
     }
-    Ok(Vec::new())
+    Ok(args.meter.returns([]))
 }
 
 fn set_protocol(run: &mut Run, args: Arguments) -> Result {
@@ -172,22 +191,20 @@ fn set_protocol(run: &mut Run, args: Arguments) -> Result {
         return Err(refuse("RESP version must be 2 or 3."));
     };
     run.is_resp3 = version == 3;
-    Ok(Vec::new())
+    Ok(args.meter.returns([]))
 }
 
-fn sha1(run: &mut Run, args: Arguments) -> Result {
-    let [value] = args.values else { return Err(refuse("wrong number of arguments")) };
-    let text = args.meter.text_of(value)?;
-    let bytes = text.as_ref().map(LuaString::as_bytes);
-    let bytes = bytes.as_deref().unwrap_or_default();
+fn sha1(_: &mut Run, args: Arguments) -> Result {
+    let &[value] = args.values else { return Err(refuse("wrong number of arguments")) };
+    let bytes = args.meter.text_of(value)?.unwrap_or_default();
     args.meter.charge(100 + bytes.len(), 0)?;
     let mut digest = sha1_smol::Sha1::new();
     // It has paid in advance, but others are to get their turns.
-    run.suspension.allow(|| {
+    meter::allow_pauses(|| {
         for piece in bytes.chunks(64 << 10) {
             sunstar_meter::pace(piece.len() as u64);
             digest.update(piece);
         }
     });
-    Ok(vec![args.meter.string(digest.digest().to_string())?])
+    Ok(args.returns(args.meter.string(digest.digest().to_string())?))
 }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use mlua::{Table, Value};
-
 use super::Run;
 use super::redis::refuse;
+use crate::binding::{Kept, Table, Value};
 use crate::native::{Arguments, Fault, Meter, Result};
 use crate::{Flags, Function, shebang};
 
-type Registered = (Function, mlua::Function);
+type Registered = (Function, Kept);
 
 /// What a library's top level has registered.
 #[derive(Default)]
@@ -38,7 +37,7 @@ pub(super) fn register(run: &mut Run, args: Arguments) -> Result {
         return Err(refuse("redis.register_function can only be called on FUNCTION LOAD command"));
     }
     args.meter.charge(100, 256)?;
-    let registered = match args.values {
+    let registered = match *args.values {
         [Value::Table(table)] => named(args.meter, table),
         [_] => Err(refuse(
             "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).",
@@ -51,19 +50,19 @@ pub(super) fn register(run: &mut Run, args: Arguments) -> Result {
     if run.registry.functions.insert(key, registered).is_some() {
         return Err(refuse("Function already exists in the library"));
     }
-    Ok(Vec::new())
+    Ok(args.meter.returns([]))
 }
 
-fn positional(meter: &Meter, name: &Value, callback: &Value) -> Result<Registered> {
+fn positional<'v>(meter: &Meter<'v>, name: Value<'v>, callback: Value<'v>) -> Result<Registered> {
     let name = text(meter, name, "first argument to redis.register_function must be a string")?;
-    let Value::Function(callback) = callback else {
+    let Value::Function(_) = callback else {
         return Err(refuse("second argument to redis.register_function must be a function"));
     };
     let name = String::from_utf8_lossy(&name).into_owned();
-    Ok((Function { name, description: None, flags: Flags::declared() }, callback.clone()))
+    Ok((Function { name, description: None, flags: Flags::declared() }, meter.heap.keep(callback)))
 }
 
-fn named(meter: &Meter, table: &Table) -> Result<Registered> {
+fn named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<Registered> {
     const KEY: &str = "named argument key given to redis.register_function is not a string";
     const NAME: &str = "function_name argument given to redis.register_function must be a string";
     const DESCRIPTION: &str =
@@ -72,13 +71,14 @@ fn named(meter: &Meter, table: &Table) -> Result<Registered> {
     let (mut name, mut description, mut callback, mut flags) =
         (None, None, None, Flags::declared());
     for (key, value) in meter.entries(table)? {
-        match &text(meter, &key, KEY)?.to_ascii_lowercase()[..] {
-            b"function_name" => name = Some(text(meter, &value, NAME)?),
-            b"description" => description = Some(text(meter, &value, DESCRIPTION)?),
-            b"callback" => {
-                callback = Some(value.as_function().ok_or_else(|| refuse(CALLBACK))?.clone());
+        match &text(meter, key, KEY)?.to_ascii_lowercase()[..] {
+            b"function_name" => name = Some(text(meter, value, NAME)?),
+            b"description" => description = Some(text(meter, value, DESCRIPTION)?),
+            b"callback" if matches!(value, Value::Function(_)) => {
+                callback = Some(meter.heap.keep(value))
             }
-            b"flags" => flags = read_flags(meter, &value)?,
+            b"callback" => return Err(refuse(CALLBACK)),
+            b"flags" => flags = read_flags(meter, value)?,
             _ => return Err(refuse("unknown argument given to redis.register_function")),
         }
     }
@@ -87,7 +87,7 @@ fn named(meter: &Meter, table: &Table) -> Result<Registered> {
     Ok((Function { name, description, flags }, callback.ok_or_else(|| missing("callback"))?))
 }
 
-fn read_flags(meter: &Meter, names: &Value) -> Result<Flags> {
+fn read_flags<'v>(meter: &Meter<'v>, names: Value<'v>) -> Result<Flags> {
     const UNKNOWN: &str = "unknown flag given";
     let Value::Table(names) = names else {
         return Err(refuse(
@@ -95,17 +95,16 @@ fn read_flags(meter: &Meter, names: &Value) -> Result<Flags> {
         ));
     };
     let mut flags = Flags::declared();
-    for name in names.sequence_values() {
+    for name in names.sequence() {
         flags
-            .set(&text(meter, &name?, UNKNOWN)?.to_ascii_lowercase())
+            .set(&text(meter, name, UNKNOWN)?.to_ascii_lowercase())
             .ok_or_else(|| refuse(UNKNOWN))?;
     }
     Ok(flags)
 }
 
-fn text(meter: &Meter, value: &Value, otherwise: &str) -> Result<Vec<u8>> {
-    let text = meter.text_of(value)?.ok_or_else(|| refuse(otherwise))?;
-    let bytes = text.as_bytes();
+fn text<'v>(meter: &Meter<'v>, value: Value<'v>, otherwise: &str) -> Result<Vec<u8>> {
+    let bytes = meter.text_of(value)?.ok_or_else(|| refuse(otherwise))?;
     meter.charge(30 + bytes.len(), 2 * bytes.len())?;
     Ok(bytes.to_vec())
 }

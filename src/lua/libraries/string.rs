@@ -8,15 +8,13 @@ pub(super) const NATIVES: Natives = &[("format", format), ("rep", repeat)];
 
 fn repeat(_: &mut Run, args: Arguments) -> Result {
     let (text, count) = (args.text(0)?, usize::try_from(args.int(1)?).unwrap_or(0));
-    let text = text.as_bytes();
     args.meter.charge(10, text.len().saturating_mul(count))?;
-    Ok(vec![args.meter.string(text.repeat(count))?])
+    Ok(args.returns(args.meter.string(text.repeat(count))?))
 }
 
 fn format(_: &mut Run, args: Arguments) -> Result {
     let template = args.text(0)?;
-    let template = template.as_bytes();
-    let (mut rest, mut out, mut index) = (&template[..], Vec::new(), 0);
+    let (mut rest, mut out, mut index) = (template, Vec::new(), 0);
     args.meter.charge(rest.len(), 0)?;
     while let Some(&byte) = rest.split_off_first() {
         if byte != b'%' || skip(&mut rest, b'%') {
@@ -28,7 +26,7 @@ fn format(_: &mut Run, args: Arguments) -> Result {
         args.meter.charge(40, 0)?;
         args.meter.append(&mut out, &Directive::read(&mut rest)?.apply(args, index)?)?;
     }
-    Ok(vec![args.meter.string(out)?])
+    Ok(args.returns(args.meter.string(out)?))
 }
 
 /// What follows a `%`.
@@ -67,10 +65,10 @@ impl<'a> Directive<'a> {
             }
             b'q' => {
                 let text = args.text(index)?;
-                args.meter.charge(2 * text.as_bytes().len(), 0)?;
-                quote(&text.as_bytes())
+                args.meter.charge(2 * text.len(), 0)?;
+                quote(text)
             }
-            b's' => self.string(&args.text(index)?.as_bytes()),
+            b's' => self.string(args.text(index)?),
             other => {
                 let option = String::from_utf8_lossy(until_nul(&[other])).into_owned();
                 return Err(format!("invalid option '%{option}' to 'format'").into());

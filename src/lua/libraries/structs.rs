@@ -1,8 +1,7 @@
 //! `struct`: binary records, with the sizes and default byte order of x86-64.
 
-use mlua::Value;
-
 use super::{Natives, Run};
+use crate::binding::Value;
 use crate::native::{Arguments, Fault, RESULTS_MAX, Result, check_argument, until_nul};
 use crate::number;
 
@@ -66,22 +65,21 @@ fn pack(_: &mut Run, args: Arguments) -> Result {
             b'x' => out.push(0),
             b'c' | b's' => {
                 let text = args.text(index)?;
-                let text = text.as_bytes();
                 check_argument(text.len() >= field.size, index + 1, "string too short")?;
                 args.meter
-                    .append(&mut out, if field.size == 0 { &text } else { &text[..field.size] })?;
+                    .append(&mut out, if field.size == 0 { text } else { &text[..field.size] })?;
                 out.extend((field.letter == b's').then_some(0));
             }
             _ => out.extend(field.encode(args.number(index)?)),
         }
     }
-    Ok(vec![args.meter.string(out)?])
+    Ok(args.returns(args.meter.string(out)?))
 }
 
 fn unpack(_: &mut Run, args: Arguments) -> Result {
     let (fields, data, start) = (fields(args)?, args.text(1)?, args.int_or(2, 1)?);
     check_argument(start != 0, 2, "offset must be 1 or greater")?;
-    let (data, mut offset) = (data.as_bytes(), start.cast_unsigned() as usize - 1);
+    let mut offset = start.cast_unsigned() as usize - 1;
     let too_short = || Fault::Argument(1, "data string too short".into());
     let mut values = Vec::new();
     for field in fields {
@@ -89,7 +87,7 @@ fn unpack(_: &mut Run, args: Arguments) -> Result {
         let rest = data.get(offset..).ok_or_else(too_short)?;
         let size = match (field.letter, field.size) {
             (b'c', 0) => {
-                let size = args.meter.number_of(&values.pop().unwrap_or_default())?;
+                let size = args.meter.number_of(values.pop().unwrap_or_default())?;
                 let size = number::unsigned(size.ok_or("format 'c0' needs a previous size")?);
                 size.try_into().unwrap_or(usize::MAX)
             }
@@ -112,7 +110,7 @@ fn unpack(_: &mut Run, args: Arguments) -> Result {
         offset += size + usize::from(field.letter == b's');
     }
     values.push(number::value(offset + 1));
-    Ok(values)
+    Ok(args.meter.returns(values))
 }
 
 fn size(_: &mut Run, args: Arguments) -> Result {
@@ -126,15 +124,14 @@ fn size(_: &mut Run, args: Arguments) -> Result {
         )?;
         size += field.padding(size) + field.size;
     }
-    Ok(vec![number::value(size)])
+    Ok(args.returns(number::value(size)))
 }
 
 /// Parses the format, which is the first argument.
 fn fields(args: Arguments) -> Result<Vec<Field>> {
     let format = args.text(0)?;
-    let format = format.as_bytes();
     args.meter.charge(10 * format.len(), 32 * format.len())?;
-    let (mut rest, mut fields) = (until_nul(&format), Vec::new());
+    let (mut rest, mut fields) = (until_nul(format), Vec::new());
     let (mut is_big_endian, mut alignment_max) = (false, 1);
     while let Some(&letter) = rest.split_off_first() {
         match letter {

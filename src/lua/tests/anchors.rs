@@ -29,7 +29,7 @@ const CALLBACKS: &[&str] = &[
 const PATIENT: Limits = Limits { work: 1 << 40, memory: LIMITS.memory, ..COLLECTED };
 
 fn stressed() -> Interpreter {
-    let interpreter = Interpreter::new(PATIENT);
+    let mut interpreter = Interpreter::new(PATIENT);
     interpreter.stress();
     interpreter
 }

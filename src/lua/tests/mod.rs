@@ -11,7 +11,7 @@ mod replicas;
 use sunstar_base::resp::{Protocol, Writer, convert};
 
 use crate::interpreter::{Interpreter, LIMITS, Limits};
-use crate::{Exceeded, Host, Invocation};
+use crate::{Exceeded, Host, Invocation, Source};
 
 /// Small enough to reach quickly without optimisation.
 const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20, ..LIMITS };
@@ -66,7 +66,7 @@ impl Host for Fixture {
 
 fn invocation(source: &str) -> Invocation<'_> {
     Invocation {
-        source: source.as_bytes(),
+        source: Source::Borrowed(source.as_bytes()),
         function: None,
         keys: &[b"key"],
         args: &[b"one", b"2"],

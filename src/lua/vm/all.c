@@ -6,6 +6,7 @@
 #define _GNU_SOURCE
 
 #include <math.h>
+#include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,14 +14,14 @@
 
 #include "lua.h"
 
+#include "callbacks.h"
 #include "meter.h"
+#include "strings.h"
 #include "numbers.h"
 
-struct lua_TValue;
 static void push_object_name(lua_State *L, const struct lua_TValue *value);
 static union TString *intern_again(lua_State *L, const char *text);
 static void check_call_depth(lua_State *L);
-static void open_sandbox(lua_State *L);
 
 #define check_writable(L, table) \
   if ((table)->is_readonly) luaG_runerror(L, "Attempt to modify a readonly table")
@@ -29,7 +30,7 @@ static void open_sandbox(lua_State *L);
 #undef LUAI_MAXCALLS
 #define LUAI_MAXCALLS (1 << 20)
 
-/* mlua keeps every value that Rust holds on one stack, so only scripts get Lua's limit. */
+/* A native checks the number of its results itself, so only scripts get Lua's limit. */
 #define VALUES_MAX 8000
 #undef LUAI_MAXCSTACK
 #define LUAI_MAXCSTACK (meter.is_on ? VALUES_MAX : 1 << 26)
@@ -66,9 +67,5 @@ static void open_sandbox(lua_State *L);
 #include "sandbox.c"
 #include "stress.c"
 #include "garbage.c"
-
-/* mlua links to these but is never asked to open them. */
-int luaopen_debug(lua_State *L) { return 0; }
-int luaopen_io(lua_State *L) { return 0; }
-int luaopen_os(lua_State *L) { return 0; }
-int luaopen_package(lua_State *L) { return 0; }
+#include "binding.c"
+#include "generation.c"

@@ -28,7 +28,7 @@ struct Census {
 static void pace(int64_t work) {
   struct Suspended script;
   put_aside(&script);
-  pace_host(work);
+  callbacks.pace(work);
   take_back(&script);
 }
 
@@ -43,10 +43,10 @@ static GCObject **link_of(GCObject *object) {
 
 static void count_values(struct Census *census, const TValue *values, ptrdiff_t count);
 
-/* A chunk that is being compiled has null pointers. Userdata is mlua's. */
+/* A chunk that is being compiled has null pointers. */
 static void count_object(struct Census *census, void *pointer) {
   GCObject *object = pointer;
-  if (!object || testbit(object->gch.marked, COUNTED_BIT) || object->gch.tt == LUA_TUSERDATA) return;
+  if (!object || testbit(object->gch.marked, COUNTED_BIT)) return;
   if (object->gch.tt == LUA_TTABLE && object->h.is_readonly) return;
   l_setbit(object->gch.marked, COUNTED_BIT);
   census->work += OBJECT_WORK;
@@ -123,10 +123,11 @@ static struct Census take_census(lua_State *L) {
   return census;
 }
 
-/* One cycle of Lua's collector, in slices. mlua's finalizers stay queued for the next collection between runs. */
+/* One cycle of Lua's collector, in slices. */
 static void free_garbage(lua_State *L) {
   struct Meter before = meter;
   meter.is_on = 0;
+  G(L)->generation.newest_old = NULL;
   int64_t work = 0;
   do {
     work += singlestep(L);
@@ -164,17 +165,15 @@ static void collect_if_worthwhile(lua_State *L) {
 }
 
 /* Not for a library's top level: Rust holds the functions that it registers, where no census finds them. */
-static void begin_collecting(lua_State *L, const TValue *keys_and_args) {
+static void begin_collecting(lua_State *L) {
   if (!G(L)->is_collected) return;
-  run.keys = hvalue(keys_and_args);
-  run.args = hvalue(keys_and_args + 1);
   run.base = L->base - L->stack;
   meter.live = 0;
   meter.memory_max = 2 * meter.live_max;
   await_collection(L);
 }
 
-/* After a native. What mlua leaves above the top depends on its past, and a census counts all registers of a frame. */
+/* After a native. A census counts all registers of a frame, and must not find the native's arguments there. */
 static void clear_dead_registers(lua_State *L) {
   StkId end = L->top;
   for (CallInfo *frame = L->ci - 1; frame > L->base_ci && frame->base + MAXSTACK > L->top; frame--) {
@@ -185,47 +184,19 @@ static void clear_dead_registers(lua_State *L) {
 
 /* ---- Calls from Rust ---- */
 
-/* enable(pace): before the state has any long string, whose hash this changes. */
-static int collection_enable(lua_State *L) {
-  pace_host = lua_touserdata(L, 1);
-  G(L)->is_collected = 1;
-  return 0;
-}
-
-/* extend(work, memory) raises the limits of the running script. */
-static int collection_extend(lua_State *L) {
-  if (meter.work < 0) return 0;
-  int64_t work = lua_tointeger(L, 1), memory = lua_tointeger(L, 2);
+/* Raises the limits of the running script. */
+void sandbox_extend(int64_t work, int64_t memory) {
+  if (meter.work < 0) return;
   meter.work += work;
   meter.reported += work;
   meter.report_below += work;
   meter.live_max += memory;
   meter.memory_max += 2 * memory;
-  return 0;
 }
 
-/* limit() -> the memory that the last run was allowed to hold */
-static int collection_limit(lua_State *L) {
-  lua_pushinteger(L, meter.live_max);
-  return 1;
-}
-
-/* free(): between runs. */
-static int collection_free(lua_State *L) {
-  free_garbage(L);
-  return 0;
-}
-
-static void open_collection(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"enable", collection_enable},
-      {"extend", collection_extend},
-      {"free", collection_free},
-      {"limit", collection_limit},
-      {"stress", collection_stress},
-      {NULL, NULL},
-  };
-  lua_newtable(L);
-  luaI_openlib(L, NULL, functions, 0);
-  lua_setfield(L, LUA_REGISTRYINDEX, "collection");
+/* Between runs. */
+void sandbox_collect(lua_State *L, int in_slices) {
+  G(L)->generation.newest_old = NULL;
+  if (in_slices) free_garbage(L);
+  else luaC_fullgc(L);
 }

@@ -31,7 +31,7 @@ static _Thread_local struct Meter {
   int64_t live_max;
   int64_t collect_at;   /* The next collection is due when `memory` reaches this, which may be NEVER. */
   int has_script;       /* A script is running, or a native that it called. */
-  int is_on;            /* Off while Rust runs: it must not be unwound, and what mlua allocates depends on its past. */
+  int is_on;            /* Off while Rust runs: it must not be unwound, and nothing that it holds may be collected. */
   int meters_all_bytes; /* The rule of that name holds for this run. */
   lua_State *running;   /* The coroutine with the innermost protected call. */
   uint64_t serial;      /* The last identity given to an object. */
@@ -124,61 +124,4 @@ static int compare_bytes(const char *left, size_t left_size, const char *right, 
   spend(2 + common / 32);
   int order = memcmp(left, right, common);
   return order ? order : (left_size > right_size) - (left_size < right_size);
-}
-
-/* One step of the hash that spreads interned strings. */
-static inline uint64_t mix(uint64_t hash, unsigned char byte) {
-  return __builtin_bswap64((hash ^ byte) * 0x9e3779b97f4a7c15u);
-}
-
-static inline uint64_t word_at(const char *bytes) {
-  uint64_t word;
-  memcpy(&word, bytes, sizeof word);
-  return __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__ ? __builtin_bswap64(word) : word;
-}
-
-static inline uint64_t fold(uint64_t left, uint64_t right) {
-  unsigned __int128 product = (unsigned __int128)left * right;
-  return (uint64_t)product ^ (uint64_t)(product >> 64);
-}
-
-/* `size` is at least 64. The four lanes do not wait for each other. */
-static uint64_t hash_words(const char *bytes, size_t size, uint64_t seed) {
-  uint64_t key = mix(seed, 1), a = mix(key, 2), b = mix(a, 3), c = mix(b, 4), d = mix(c, 5);
-  for (const char *last = bytes + size - 64;; bytes += 64) {
-    const char *block = bytes < last ? bytes : last;
-    a = fold(word_at(block) ^ key, word_at(block + 8) ^ a);
-    b = fold(word_at(block + 16) ^ key, word_at(block + 24) ^ b);
-    c = fold(word_at(block + 32) ^ key, word_at(block + 40) ^ c);
-    d = fold(word_at(block + 48) ^ key, word_at(block + 56) ^ d);
-    if (block == last) return fold(a ^ size, b) ^ fold(c, d);
-  }
-}
-
-/* Charges a string, and hashes it for interning. No script can see this hash. */
-static inline uint64_t bucket_of(const char *bytes, size_t size, int is_collected, uint64_t seed) {
-  if (is_collected && size > SHORT_STRING_MAX) {
-    if (meter.is_on) add_memory(size + 48);
-    if (size > CACHED_STRING_MAX) surcharge((size - CACHED_STRING_MAX) / 32);
-    spend(60 + size / 32);
-  } else {
-    request(size + 48);
-    spend(size / 4);
-  }
-  if (size >= 64) return hash_words(bytes, size, seed);
-  uint64_t key = mix(seed, 1), spread = mix(key, size);
-  for (; size >= 8; size -= 8, bytes += 8) spread = fold(word_at(bytes) ^ spread, key | 1);
-  while (size > 0) spread = mix(spread, bytes[--size]);
-  return spread;
-}
-
-/* The hash of a new string, which decides its place in tables. */
-static inline unsigned hash_string(const char *bytes, size_t size, int is_collected) {
-  if (is_collected && size > SHORT_STRING_MAX) {
-    if (size <= 2 * HASHED_END) return hash_words(bytes, size, 0);
-    return hash_words(bytes + size - HASHED_END, HASHED_END, hash_words(bytes, HASHED_END, size));
-  }
-  unsigned hash = size;
-  while (size > 0) hash ^= (hash << 5) + (hash >> 2) + (unsigned char)bytes[--size];
-  return hash;
 }

@@ -1,33 +1,22 @@
 /* Replaces the operations on numbers whose results depend on the C library or the processor. */
 
-#define NUMERAL_MAX 1024
 _Static_assert(LUAI_MAXNUMBER2STR == 32 && sizeof(long) == 8, "number.rs relies on these sizes");
-
-/* The functions of number.rs, with the same signatures. */
-static _Thread_local struct {
-  double (*pow)(double base, double exponent);
-  size_t (*print)(double number, char (*text)[LUAI_MAXNUMBER2STR]);
-  size_t (*scan)(char (*text)[NUMERAL_MAX], size_t size, double *number);
-  char numeral[NUMERAL_MAX];
-} numbers;
 
 static void print_number(char (*text)[LUAI_MAXNUMBER2STR], double number) {
   memset(text, 0, sizeof *text);
-  spend(numbers.print(number, text));
+  spend(callbacks.print(number, text));
 }
 
 static double scan_number(const char *text, char **end) {
   double number = 0;
-  size_t size = strnlen(text, NUMERAL_MAX);
-  memcpy(numbers.numeral, text, size);
-  size = numbers.scan(&numbers.numeral, size, &number);
+  size_t size = callbacks.scan(text, strnlen(text, NUMERAL_MAX), &number);
   if (size > 20) spend(2000); /* As number::scan_work. */
   *end = (char *)text + size;
   return number;
 }
 
 #undef luai_numpow
-#define luai_numpow(a, b) (charge(20), numbers.pow(a, b))
+#define luai_numpow(a, b) (charge(20), callbacks.pow(a, b))
 #undef lua_number2str
 #define lua_number2str(text, number) print_number(&(text), number)
 #undef lua_str2number

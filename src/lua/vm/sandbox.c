@@ -1,40 +1,38 @@
-/* What safe Rust cannot do through mlua, as a table of functions that scripts never see. */
+/* Runs chunks under the meter, and passes their calls of natives to Rust. */
 
 #define CALLS_MAX 20000
 #define HANDLER_CALLS_MAX 200
 #define PATTERN_DEPTH_MAX 1000
 
-/* How a metered call ended. Known to native.rs. */
+/* Slots below the results of a native. Stacks are charged and counted, so their layout belongs to the cluster version. */
+#define NATIVE_SLOTS 3
+
+/* How a metered call ended. Known to binding/mod.rs. */
 enum { RETURNED, FAILED, OUT_OF_WORK, OUT_OF_MEMORY };
 
-/* How a native ended; a positive number names a bad argument. Known to native.rs. */
-enum { NATIVE_RETURNED = 0, NATIVE_MESSAGE = -1, NATIVE_THROWN = -2 };
+/* How a native ended; a positive number names a bad argument. Known to binding/callbacks.rs. */
+enum { NATIVE_RETURNED = 0, NATIVE_MESSAGE = -1, NATIVE_THROWN = -2, NATIVE_PANICKED = -3 };
 
-/* Rust or the globals hold these objects too, or they are read before anything is collected again. */
+/* Places of functions in the registry, below those that Rust keeps. The first two are known to binding/heap.rs. */
+enum { SCRIPT_PCALL = 1, MISSING_GLOBAL, NOTE_POSITION, ENTER, BALLAST };
+
+/* Rust keeps these objects too, or they are read before anything is collected again. */
 static _Thread_local struct Run {
-  TValue dispatcher;  /* The Rust function behind all natives. */
-  TValue panic;       /* What it panicked with, or nil. */
+  void *natives;      /* Rust's state of the run. */
   int has_overflowed; /* The handler of a stack overflow is running. */
   const char *error_source;
   int error_line;
   Table *keys, *args; /* With the main stack from `base` on, where a census begins. */
   ptrdiff_t base;
-} run;
+} run __attribute__((tls_model("initial-exec")));
 
-static void begin_collecting(lua_State *L, const TValue *keys_and_args);
+static void begin_collecting(lua_State *L);
 static void clear_dead_registers(lua_State *L);
-static void open_collection(lua_State *L);
 
 /* ---- Suspension. Other scripts may run on this thread meanwhile, each in a Lua state of its own ---- */
 
-/* Charges the host's meter, which may suspend the script. Returns whether the script is to stop. */
-static _Thread_local int (*charge_host)(int64_t work);
-
-/* The same for work that counts towards no limit. */
-static _Thread_local void (*pace_host)(int64_t work);
-
 /* No object of any state on this thread has a higher identity, except for those of the running script. */
-static _Thread_local uint64_t serial_max;
+static _Thread_local uint64_t serial_max __attribute__((tls_model("initial-exec")));
 
 struct Suspended {
   struct Meter meter;
@@ -64,7 +62,7 @@ static void await_report(void) {
 static void report(void) {
   struct Suspended script;
   put_aside(&script);
-  int is_to_stop = charge_host(meter.reported - meter.work);
+  int is_to_stop = callbacks.charge(meter.reported - meter.work);
   take_back(&script);
   if (is_to_stop) meter.work = -1;
   await_report();
@@ -124,61 +122,63 @@ static int missing_global(lua_State *L) {
   return luaL_error(L, "Script attempted to access nonexistent global variable '%s'", lua_tostring(L, 2));
 }
 
-static void settle(lua_State *L) {
-  meter.work -= lua_tointeger(L, 1);
-  add_memory(lua_tointeger(L, 2));
-}
-
-/* Calls dispatcher(number, ...) -> work, memory, status, ... and raises errors on Rust's behalf. */
+/* Calls the native whose number is the upvalue, and raises its error for it: no error may pass through Rust's frames. */
 static int call_native(lua_State *L) {
   int arguments = lua_gettop(L);
   if (arguments > VALUES_MAX + MAXSTACK) return luaL_error(L, "stack overflow (too many arguments)");
   spend(50 + 10 * arguments);
   luaC_checkGC(L);
-  luaA_pushobject(L, &run.dispatcher);
-  lua_insert(L, 1);
-  lua_pushvalue(L, lua_upvalueindex(1));
-  lua_insert(L, 2);
 
-  /* Natives never call a script back, so mlua's own calls need not count towards the depth. */
-  unsigned short depth = L->nCcalls;
-  L->nCcalls = meter.is_on = 0;
-  int has_panicked = lua_pcall(L, arguments + 1, LUA_MULTRET, 0);
-  lua_checkstack(L, LUA_MINSTACK);
-  L->nCcalls = depth;
+  struct Conclusion end;
+  struct lua_longjmp *catcher = L->errorJmp;
+  L->errorJmp = NULL;
+  meter.is_on = 0;
+  callbacks.native(run.natives, L, nvalue(curr_func(L)->c.upvalue), L->base, arguments, &end);
+  lua_checkstack(L, NATIVE_SLOTS + LUA_MINSTACK);
+  L->errorJmp = catcher;
   meter.is_on = 1;
-  if (has_panicked) {
-    run.panic = L->top[-1];
-    meter.work = -1;
-    stop_if_exhausted();
-  }
 
+  StkId results = L->base + NATIVE_SLOTS;
+  memmove(results, L->top - end.results, end.results * sizeof(TValue));
+  L->top = results + end.results;
+  setnvalue(L->base, end.work);
+  setnvalue(L->base + 1, end.memory);
+  setnvalue(L->base + 2, end.status);
   if (G(L)->is_collected) clear_dead_registers(L);
-  settle(L);
+  meter.work = end.status == NATIVE_PANICKED ? -1 : meter.work - end.work;
+  add_memory(end.memory);
   request_stack(&L->slots_charged, L->top - L->stack, 0);
   stop_if_exhausted();
-  int status = lua_tointeger(L, 3);
-  switch (status) {
-    case NATIVE_RETURNED: return lua_gettop(L) - 3;
-    case NATIVE_MESSAGE: return luaL_error(L, "%s", lua_tostring(L, 4));
+  switch (end.status) {
+    case NATIVE_RETURNED: return end.results;
+    case NATIVE_MESSAGE: return luaL_error(L, "%s", lua_tostring(L, -1));
     case NATIVE_THROWN: return lua_error(L);
-    default: return luaL_argerror(L, status, lua_tostring(L, 4));
+    default: return luaL_argerror(L, end.status, lua_tostring(L, -1));
   }
 }
 
-/* ---- Metered calls. Each returns its ending, a value, and for a failure its position or nil ---- */
+/* ---- Metered calls. Their objects are places in the registry ---- */
 
-/* Takes the limits from the first two arguments. */
-static void begin(lua_State *L, int meters_all_bytes) {
-  meter.meters_all_bytes = meters_all_bytes;
-  meter.work = lua_tointeger(L, 1);
-  meter.memory_max = meter.live_max = lua_tointeger(L, 2);
+struct Terms {
+  int64_t work, memory;
+  int meters_all_bytes;
+};
+
+struct Outcome {
+  TValue value;
+  TString *position; /* Of a failure, or NULL. */
+  int ending;
+};
+
+static void begin(const struct Terms *terms) {
+  meter.meters_all_bytes = terms->meters_all_bytes;
+  meter.work = terms->work;
+  meter.memory_max = meter.live_max = terms->memory;
   meter.memory = 0;
   meter.collect_at = NEVER;
   note_serial();
   meter.serial_base = meter.serial = serial_max;
   await_report();
-  setnilvalue(&run.panic);
 }
 
 static int ending(int has_failed) {
@@ -192,17 +192,13 @@ static void turn_on(lua_State *L) {
   meter.is_on = meter.has_script = 1;
 }
 
-static int turn_off(lua_State *L, int status) {
+/* Takes the value at the top of the stack. */
+static void turn_off(lua_State *L, int status, struct Outcome *outcome) {
   meter.is_on = meter.has_script = 0;
-  if (!ttisnil(&run.panic)) {
-    luaA_pushobject(L, &run.panic);
-    return lua_error(L);
-  }
-  lua_pushinteger(L, ending(status));
-  lua_insert(L, -2);
-  if (status != LUA_ERRRUN || !run.error_source) return 2;
+  *outcome = (struct Outcome){L->top[-1], NULL, ending(status)};
+  if (status != LUA_ERRRUN || !run.error_source) return;
   lua_pushfstring(L, "%s:%d", run.error_source, run.error_line);
-  return 3;
+  outcome->position = rawtsvalue(L->top - 1);
 }
 
 static int note_position(lua_State *L) {
@@ -216,151 +212,121 @@ static int note_position(lua_State *L) {
   return 1;
 }
 
-/* The running closure's upvalue is note_position. */
-static int call_metered(lua_State *L, int arguments) {
-  lua_pushvalue(L, lua_upvalueindex(1));
-  lua_insert(L, 1);
+/* A script's frame lies on this one, of five slots: note_position, a `struct Entry`, and the function with its arguments. */
+struct Entry {
+  int arguments;
+  int is_collected;
+  struct Outcome *outcome;
+};
+
+static int enter(lua_State *L) {
+  const struct Entry *entry = pvalue(L->base + 1);
+  if (entry->is_collected) begin_collecting(L);
   turn_on(L);
-  int status = lua_pcall(L, arguments, 1, 1);
+  int status = lua_pcall(L, entry->arguments, 1, 1);
   if (meter.work >= 0) report();
-  return turn_off(L, status);
+  turn_off(L, status, entry->outcome);
+  return 0;
+}
+
+static TValue kept(lua_State *L, int place, int type) {
+  const TValue *value = luaH_getnum(hvalue(registry(L)), place);
+  if (ttype(value) != type) abort();
+  return *value;
+}
+
+static Table *kept_table(lua_State *L, int place) {
+  TValue table = kept(L, place, LUA_TTABLE);
+  return hvalue(&table);
+}
+
+static void push_kept(lua_State *L, int place, int type) {
+  *L->top++ = kept(L, place, type);
+}
+
+static void push_entry(lua_State *L, struct Entry *entry) {
+  push_kept(L, ENTER, LUA_TFUNCTION);
+  push_kept(L, NOTE_POSITION, LUA_TFUNCTION);
+  lua_pushlightuserdata(L, entry);
 }
 
 /* Overwrites a field that a read-only table has. */
-static void overwrite(lua_State *L, Table *table, const char *name, const TValue *value) {
-  setobj2t(L, luaH_setstr(L, table, luaS_new(L, name)), value);
-  luaC_barriert(L, table, value);
+static void overwrite(lua_State *L, Table *table, const char *name, TValue value) {
+  setobj2t(L, luaH_setstr(L, table, luaS_new(L, name)), &value);
+  luaC_barriert(L, table, &value);
 }
 
-/* compile(work, memory, source, name) */
-static int sandbox_compile(lua_State *L) {
-  begin(L, 0); /* Cluster versions share the cached chunks. */
+static void run_chunk(lua_State *L, int chunk, int globals, struct Entry entry) {
+  push_entry(L, &entry);
+  lua_pushnil(L);
+  push_kept(L, BALLAST, LUA_TFUNCTION);
+  push_kept(L, chunk, LUA_TFUNCTION);
+  push_kept(L, globals, LUA_TTABLE);
+  setobj(L, gt(L), L->top - 1);
+  lua_setfenv(L, -2);
+  lua_call(L, 5, 0);
+}
+
+void sandbox_compile(lua_State *L, const struct Terms *terms, const char *source, size_t size, const char *name, struct Outcome *outcome) {
+  begin(terms);
   meter.report_below = 0; /* Whether a chunk is compiled or cached depends on earlier runs. */
   turn_on(L);
-  return turn_off(L, luaL_loadbuffer(L, lua_tostring(L, 3), lua_objlen(L, 3), lua_tostring(L, 4)));
+  L->nCcalls++; /* It counts towards the nesting of the syntax. */
+  turn_off(L, luaL_loadbuffer(L, source, size, name), outcome);
+  L->nCcalls--;
+  lua_settop(L, 0);
 }
 
-/* Runs the chunk among the arguments (work, memory, dispatcher, chunk, globals). */
-static int run_chunk(lua_State *L) {
-  run.dispatcher = L->base[2];
-  lua_settop(L, 5);
-  lua_pushvalue(L, 5);
-  lua_replace(L, LUA_GLOBALSINDEX);
-  lua_setfenv(L, 4);
-  return call_metered(L, 0);
+void sandbox_eval(lua_State *L, const struct Terms *terms, void *natives, int chunk, int globals, const int input[2], struct Outcome *outcome) {
+  Table *table = kept_table(L, globals);
+  overwrite(L, table, "KEYS", kept(L, input[0], LUA_TTABLE));
+  overwrite(L, table, "ARGV", kept(L, input[1], LUA_TTABLE));
+  begin(terms);
+  run.natives = natives;
+  run.keys = kept_table(L, input[0]);
+  run.args = kept_table(L, input[1]);
+  run_chunk(L, chunk, globals, (struct Entry){0, 1, outcome});
+  /* The globals outlive the run, so they must not keep its objects. */
+  TValue absent;
+  setbvalue(&absent, 0);
+  overwrite(L, table, "KEYS", absent);
+  overwrite(L, table, "ARGV", absent);
 }
 
-/* eval(work, memory, dispatcher, chunk, globals, keys, args, meters_all_bytes) */
-static int sandbox_eval(lua_State *L) {
-  overwrite(L, hvalue(L->base + 4), "KEYS", L->base + 5);
-  overwrite(L, hvalue(L->base + 4), "ARGV", L->base + 6);
-  begin(L, lua_toboolean(L, 8));
-  begin_collecting(L, L->base + 5);
-  return run_chunk(L);
+/* A library sees its globals through an empty proxy. */
+void sandbox_load(lua_State *L, const struct Terms *terms, void *natives, int chunk, int proxy, int globals, struct Outcome *outcome) {
+  overwrite(L, kept_table(L, proxy)->metatable, "__index", kept(L, globals, LUA_TTABLE));
+  begin(terms);
+  run.natives = natives;
+  run_chunk(L, chunk, proxy, (struct Entry){0, 0, outcome});
 }
 
-/* load(work, memory, dispatcher, chunk, proxy, globals, meters_all_bytes): a library sees its globals through an empty proxy. */
-static int sandbox_load(lua_State *L) {
-  overwrite(L, hvalue(L->base + 4)->metatable, "__index", L->base + 5);
-  begin(L, lua_toboolean(L, 7));
-  return run_chunk(L);
+/* Continues the run that sandbox_load began. */
+void sandbox_invoke(lua_State *L, void *natives, int function, int globals, const int input[2], struct Outcome *outcome) {
+  overwrite(L, hvalue(gt(L))->metatable, "__index", kept(L, globals, LUA_TTABLE));
+  run.natives = natives;
+  run.keys = kept_table(L, input[0]);
+  run.args = kept_table(L, input[1]);
+  struct Entry entry = {2, 1, outcome};
+  push_entry(L, &entry);
+  push_kept(L, function, LUA_TFUNCTION);
+  push_kept(L, input[0], LUA_TTABLE);
+  push_kept(L, input[1], LUA_TTABLE);
+  lua_call(L, 5, 0);
 }
 
-/* invoke(globals, function, keys, args): continues the run that load began. */
-static int sandbox_invoke(lua_State *L) {
-  overwrite(L, hvalue(gt(L))->metatable, "__index", L->base);
-  begin_collecting(L, L->base + 2);
-  return call_metered(L, 2);
-}
-
-/* ---- Other calls from Rust ---- */
-
-/* spend(work, memory) -> ending */
-static int sandbox_spend(lua_State *L) {
-  settle(L);
-  if (meter.work >= 0 && meter.work < meter.report_below) report();
-  lua_pushinteger(L, ending(0));
-  return 1;
-}
-
-/* put_aside() -> script: before a native is suspended. */
-static int sandbox_put_aside(lua_State *L) {
-  struct Suspended script;
-  put_aside(&script);
-  lua_pushlstring(L, (const char *)&script, sizeof script);
-  return 1;
-}
-
-/* take_back(script) */
-static int sandbox_take_back(lua_State *L) {
-  struct Suspended script;
-  memcpy(&script, lua_tostring(L, 1), sizeof script);
-  take_back(&script);
-  return 0;
-}
-
-/* set_host(charge) */
-static int sandbox_set_host(lua_State *L) {
-  charge_host = lua_touserdata(L, 1);
-  return 0;
-}
-
-/* reading() -> work, memory */
-static int sandbox_reading(lua_State *L) {
-  lua_pushinteger(L, meter.work);
-  lua_pushinteger(L, meter.memory);
-  return 2;
-}
-
-/* native(number) -> function */
-static int sandbox_native(lua_State *L) {
-  lua_pushcclosure(L, call_native, 1);
-  return 1;
-}
-
-/* freeze(table). Lookups in it are free, because Lua skips some once it has cached that a metamethod is absent. */
-static int sandbox_freeze(lua_State *L) {
-  hvalue(L->base)->is_readonly = 1;
-  hvalue(L->base)->is_metered = 0;
-  return 0;
-}
-
-/* set_numbers(pow, print, scan) */
-static int sandbox_set_numbers(lua_State *L) {
-  numbers.pow = lua_touserdata(L, 1);
-  numbers.print = lua_touserdata(L, 2);
-  numbers.scan = lua_touserdata(L, 3);
-  return 0;
+/* A census counts the closures that it reaches with their upvalues, so these have the ones that the prices include. */
+static void keep_function(lua_State *L, int place, lua_CFunction function, int upvalue_place) {
+  if (upvalue_place) lua_rawgeti(L, LUA_REGISTRYINDEX, upvalue_place);
+  lua_pushcclosure(L, function, upvalue_place != 0);
+  lua_rawseti(L, LUA_REGISTRYINDEX, place);
 }
 
 static void open_sandbox(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"compile", sandbox_compile},
-      {"eval", sandbox_eval},
-      {"freeze", sandbox_freeze},
-      {"invoke", sandbox_invoke},
-      {"load", sandbox_load},
-      {"missing_global", missing_global},
-      {"native", sandbox_native},
-      {"pcall", script_pcall},
-      {"reading", sandbox_reading},
-      {"set_numbers", sandbox_set_numbers},
-      {"spend", sandbox_spend},
-      {NULL, NULL},
-  };
-  /* Apart from those, because a run can pay for a lookup among them. */
-  static const luaL_Reg suspension[] = {
-      {"put_aside", sandbox_put_aside},
-      {"set_host", sandbox_set_host},
-      {"take_back", sandbox_take_back},
-      {NULL, NULL},
-  };
-  hvalue(registry(L))->is_metered = 0; /* mlua's keys are addresses. */
-  lua_newtable(L);
-  luaI_openlib(L, NULL, suspension, 0);
-  lua_setfield(L, LUA_REGISTRYINDEX, "suspension");
-  open_collection(L);
-  lua_pushcfunction(L, note_position);
-  luaI_openlib(L, "sandbox", functions, 1);
-  lua_pop(L, 1);
+  keep_function(L, NOTE_POSITION, note_position, 0);
+  keep_function(L, ENTER, enter, 0);
+  keep_function(L, SCRIPT_PCALL, script_pcall, NOTE_POSITION);
+  keep_function(L, MISSING_GLOBAL, missing_global, NOTE_POSITION);
+  keep_function(L, BALLAST, note_position, NOTE_POSITION); /* Never called: it is part of what every script holds. */
+  G(L)->kept = BALLAST;
 }

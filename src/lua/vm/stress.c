@@ -6,7 +6,7 @@
 /* Leaves COUNTED_BIT clear, so that a census does not skip a freed object. */
 #define POISON 0x55
 
-/* mlua's allocator, which is the same for all states. */
+/* The allocator of binding/allocator.rs, which is the same for all states. */
 static _Thread_local lua_Alloc allocate;
 
 static void *allocate_and_poison(void *context, void *old, size_t old_size, size_t size) {
@@ -25,9 +25,8 @@ static void maybe_stress(lua_State *L) {
   luaD_reallocstack(L, L->stacksize - EXTRA_STACK - 1);
 }
 
-/* stress(): at most once for a state. */
-static int collection_stress(lua_State *L) {
+/* At most once for a state. */
+void sandbox_stress(lua_State *L) {
   allocate = G(L)->frealloc;
   G(L)->frealloc = allocate_and_poison;
-  return 0;
 }

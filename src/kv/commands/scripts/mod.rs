@@ -10,7 +10,7 @@ pub(super) mod registry;
 
 use sunstar_commands::grants::Grants;
 use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT, MONITORED};
-use sunstar_lua::{Exceeded, Invocation};
+use sunstar_lua::{Exceeded, Invocation, Source};
 use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
 
@@ -47,10 +47,10 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         return Err(SYNTAX);
     };
     let named = space.sources.get(source).cloned();
-    let source = named.as_deref().unwrap_or(source);
+    let source = named.as_ref().map_or(Source::Borrowed(source), Source::Shared);
     let count = number::natural(count).and_then(|count| usize::try_from(count).ok());
     let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
-    let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source);
+    let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source.bytes());
     let overruns = if space.is_in_entry() { &space.state().overruns[..] } else { &[] };
     if !overruns.is_empty() && overruns.contains(&identity()) {
         return Err(fixed_limit("ERR not executed: the same script has just exceeded a limit"));

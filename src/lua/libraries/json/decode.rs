@@ -1,12 +1,17 @@
 //! `cjson.decode`.
 
-use mlua::{Table, Value};
+use std::borrow::Cow;
 
 use super::{Settings, Switch};
+use crate::binding::{Table, Value};
 use crate::native::{Fault, Meter, Result};
 use crate::number;
 
-pub(super) fn decode(meter: &Meter, settings: &Settings, text: &[u8]) -> Result<Value> {
+pub(super) fn decode<'a>(
+    meter: &'a Meter<'a>,
+    settings: &Settings,
+    text: &'a [u8],
+) -> Result<Value<'a>> {
     if let [0, _, ..] | [_, 0, ..] = text {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
@@ -30,36 +35,38 @@ pub(super) fn decode(meter: &Meter, settings: &Settings, text: &[u8]) -> Result<
 /// The mark at the end of the text.
 const END: u8 = 0;
 
-enum Token {
+#[derive(Clone, Copy)]
+enum Token<'a> {
     Mark(u8),
-    Scalar(Value),
+    Scalar(Value<'a>),
     Invalid(&'static str),
 }
 
-enum Step {
+enum Step<'a> {
     /// A value begins with this token.
-    Next(Token),
-    Complete(Value),
+    Next(Token<'a>),
+    Complete(Value<'a>),
 }
 
 /// A table, and where its next value goes.
-enum Open {
-    Array(Table, usize),
-    Object(Table, Value),
+#[derive(Clone, Copy)]
+enum Open<'a> {
+    Array(Table<'a>, usize),
+    Object(Table<'a>, Value<'a>),
 }
 
-struct Parser<'a> {
+struct Parser<'a, 's> {
     meter: &'a Meter<'a>,
-    settings: &'a Settings,
+    settings: &'s Settings,
     text: &'a [u8],
     at: usize,
     /// Where the last token began.
     token_at: usize,
-    open: Vec<Open>,
+    open: Vec<Open<'a>>,
 }
 
-impl Parser<'_> {
-    fn begin(&mut self, token: Token) -> Result<Step> {
+impl<'a> Parser<'a, '_> {
+    fn begin(&mut self, token: Token<'a>) -> Result<Step<'a>> {
         let bracket = match token {
             Token::Scalar(value) => return Ok(Step::Complete(value)),
             Token::Mark(bracket @ (b'[' | b'{')) => bracket,
@@ -85,7 +92,7 @@ impl Parser<'_> {
         }
     }
 
-    fn member(&mut self, table: Table, key: Token) -> Result<Step> {
+    fn member(&mut self, table: Table<'a>, key: Token<'a>) -> Result<Step<'a>> {
         let Token::Scalar(key @ Value::String(_)) = key else {
             return Err(self.unexpected("object key string", &key));
         };
@@ -94,10 +101,10 @@ impl Parser<'_> {
         self.token().map(Step::Next)
     }
 
-    fn add(&mut self, parent: Open, value: Value) -> Result<Step> {
+    fn add(&mut self, parent: Open<'a>, value: Value<'a>) -> Result<Step<'a>> {
         match parent {
             Open::Array(table, index) => {
-                self.meter.set_element(&table, index, value)?;
+                self.meter.set_element(table, index, value)?;
                 if self.closes(b']', "comma or array end")? {
                     return Ok(Step::Complete(Value::Table(table)));
                 }
@@ -105,7 +112,7 @@ impl Parser<'_> {
                 self.token().map(Step::Next)
             }
             Open::Object(table, key) => {
-                self.meter.set(&table, key, value)?;
+                self.meter.set(table, key, value)?;
                 if self.closes(b'}', "comma or object end")? {
                     return Ok(Step::Complete(Value::Table(table)));
                 }
@@ -129,7 +136,7 @@ impl Parser<'_> {
         }
     }
 
-    fn token(&mut self) -> Result<Token> {
+    fn token(&mut self) -> Result<Token<'a>> {
         self.meter.charge(5, 0)?;
         while matches!(self.peek(0), b' ' | b'\t' | b'\n' | b'\r') {
             self.at += 1;
@@ -145,7 +152,7 @@ impl Parser<'_> {
             },
             _ if rest.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
             _ if rest.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
-            _ if rest.starts_with(b"null") => (Token::Scalar(Value::NULL), 4),
+            _ if rest.starts_with(b"null") => (Token::Scalar(Value::Null), 4),
             _ => match numeral(rest, self.settings.decode_invalid == Switch::On) {
                 Ok((number, size)) => {
                     self.meter.charge(number::scan_work(size), 0)?;
@@ -159,17 +166,20 @@ impl Parser<'_> {
     }
 
     /// Stops at the closing quote, or at what is wrong.
-    fn string(&mut self) -> std::result::Result<Vec<u8>, &'static str> {
+    fn string(&mut self) -> std::result::Result<Cow<'a, [u8]>, &'static str> {
         let mut text = Vec::new();
         self.at += 1;
         loop {
             let rest = &self.text[self.at..];
             let plain =
                 rest.iter().take_while(|byte| !matches!(**byte, b'"' | b'\\' | END)).count();
-            text.extend_from_slice(&rest[..plain]);
             self.at += plain;
+            if text.is_empty() && self.peek(0) == b'"' {
+                return Ok(Cow::Borrowed(&rest[..plain]));
+            }
+            text.extend_from_slice(&rest[..plain]);
             match (self.peek(0), self.peek(1)) {
-                (b'"', _) => return Ok(text),
+                (b'"', _) => return Ok(Cow::Owned(text)),
                 (END, _) => return Err("unexpected end of string"),
                 (_, b'u') => {
                     let units =

@@ -2,26 +2,29 @@
 
 use std::ops::RangeInclusive;
 
-use mlua::{Table, Value};
-
 use super::{Settings, Switch};
-use crate::native::{Fault, Meter, Result, type_name};
+use crate::binding::{Table, Value};
+use crate::native::{Fault, Meter, Result};
 use crate::number;
 
-pub(super) fn encode(meter: &Meter, settings: &Settings, value: Value) -> Result<Value> {
-    let mut encoder = Encoder { meter, settings, out: Vec::new(), open: Vec::new() };
+pub(super) fn encode<'a>(
+    meter: &'a Meter<'a>,
+    settings: &Settings,
+    value: Value<'a>,
+) -> Result<Value<'a>> {
+    let mut encoder = Encoder { meter, settings, out: Vec::with_capacity(128), open: Vec::new() };
     encoder.value(value)?;
     while let Some(open) = encoder.open.last_mut() {
         match open {
             Open::Array(table, indices) => match indices.next() {
                 Some(index) => {
-                    let value = meter.get(table, index)?;
+                    let value = meter.element(*table, index)?;
                     encoder.member(None, value)?;
                 }
                 None => encoder.close(b']'),
             },
             Open::Object(entries) => match entries.next() {
-                Some((key, value)) => encoder.member(Some(&key), value)?,
+                Some((key, value)) => encoder.member(Some(key), value)?,
                 None => encoder.close(b'}'),
             },
         }
@@ -30,20 +33,20 @@ pub(super) fn encode(meter: &Meter, settings: &Settings, value: Value) -> Result
 }
 
 /// What is left to write of a table.
-enum Open {
-    Array(Table, RangeInclusive<usize>),
-    Object(std::vec::IntoIter<(Value, Value)>),
+enum Open<'a> {
+    Array(Table<'a>, RangeInclusive<usize>),
+    Object(std::vec::IntoIter<(Value<'a>, Value<'a>)>),
 }
 
-struct Encoder<'a> {
+struct Encoder<'a, 's> {
     meter: &'a Meter<'a>,
-    settings: &'a Settings,
+    settings: &'s Settings,
     out: Vec<u8>,
-    open: Vec<Open>,
+    open: Vec<Open<'a>>,
 }
 
-impl Encoder<'_> {
-    fn member(&mut self, key: Option<&Value>, value: Value) -> Result<()> {
+impl<'a> Encoder<'a, '_> {
+    fn member(&mut self, key: Option<Value>, value: Value<'a>) -> Result<()> {
         if !matches!(self.out.last(), Some(b'[' | b'{')) {
             self.out.push(b',');
         }
@@ -54,35 +57,34 @@ impl Encoder<'_> {
         self.value(value)
     }
 
-    fn key(&mut self, key: &Value) -> Result<()> {
+    fn key(&mut self, key: Value) -> Result<()> {
         if let Value::String(text) = key {
-            return self.string(&text.as_bytes());
+            return self.string(text.bytes());
         }
-        let unsupported = || cannot(type_name(key), "table key must be a number or string");
+        let unsupported = || cannot(key.type_name(), "table key must be a number or string");
         self.string(self.numeral(number::of(key).ok_or_else(unsupported)?)?.as_bytes())
     }
 
-    fn value(&mut self, value: Value) -> Result<()> {
+    fn value(&mut self, value: Value<'a>) -> Result<()> {
         let text = match value {
-            Value::String(text) => return self.string(&text.as_bytes()),
+            Value::String(text) => return self.string(text.bytes()),
             Value::Table(table) => return self.begin(table),
-            Value::Nil | Value::LightUserData(_) => "null",
+            Value::Nil | Value::Null => "null",
             Value::Boolean(true) => "true",
             Value::Boolean(false) => "false",
             _ => &self.numeral(
-                number::of(&value)
-                    .ok_or_else(|| cannot(type_name(&value), "type not supported"))?,
+                number::of(value).ok_or_else(|| cannot(value.type_name(), "type not supported"))?,
             )?,
         };
         self.meter.append(&mut self.out, text.as_bytes())
     }
 
-    fn begin(&mut self, table: Table) -> Result<()> {
+    fn begin(&mut self, table: Table<'a>) -> Result<()> {
         let (settings, depth) = (self.settings, self.open.len() + 1);
         if depth > settings.encode_depth_max {
             return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
         }
-        let entries = self.meter.entries(&table)?;
+        let entries = self.meter.entries(table)?;
         let last = number::last_index(&entries).unwrap_or(0);
         let is_sparse = settings.sparse_ratio > 0
             && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);

@@ -3,20 +3,19 @@
 mod decode;
 mod encode;
 
-use mlua::Value;
-
 use super::{Group, Natives, Run, install};
+use crate::binding::{Value, meter};
 use crate::native::{Arguments, Fault, Result, check_argument};
 use crate::number;
 
 pub(super) const NATIVES: Natives = &[
     ("encode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(vec![encode::encode(args.meter, settings(run), args.get(0).clone())?])
+        Ok(args.returns(encode::encode(args.meter, settings(run), args.get(0))?))
     }),
     ("decode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(vec![decode::decode(args.meter, settings(run), &args.text(0)?.as_bytes())?])
+        Ok(args.returns(decode::decode(args.meter, settings(run), args.text(0)?)?))
     }),
     ("encode_sparse_array", sparse_array),
     ("encode_max_depth", |run, args| {
@@ -86,28 +85,29 @@ fn new(run: &mut Run, args: Arguments) -> Result {
     args.meter.charge(1000, 2048)?;
     let (table, instance) = (args.meter.table()?, run.json.len().max(1));
     run.json.resize_with(instance + 1, || DEFAULTS);
-    install(run.sandbox, &table, Group::Json, instance)?;
-    Ok(vec![Value::Table(table)])
+    meter::charge_lookup();
+    install(args.meter.heap, table, Group::Json, instance);
+    Ok(args.returns(Value::Table(table)))
 }
 
 fn sparse_array(run: &mut Run, args: Arguments) -> Result {
     at_most(args, 3)?;
     let settings = settings(run);
-    Ok(vec![
+    Ok(args.meter.returns([
         switch(args, &mut settings.sparse_convert, false)?,
         integer(args, 1, &mut settings.sparse_ratio, (0, INT_MAX))?,
         integer(args, 2, &mut settings.sparse_safe, (0, INT_MAX))?,
-    ])
+    ]))
 }
 
 fn one_integer(args: Arguments, setting: &mut usize, max: usize) -> Result {
     at_most(args, 1)?;
-    Ok(vec![integer(args, 0, setting, (1, max))?])
+    Ok(args.returns(integer(args, 0, setting, (1, max))?))
 }
 
 fn one_switch(args: Arguments, setting: &mut Switch, allows_null: bool) -> Result {
     at_most(args, 1)?;
-    Ok(vec![switch(args, setting, allows_null)?])
+    Ok(args.returns(switch(args, setting, allows_null)?))
 }
 
 fn at_most(args: Arguments, count: usize) -> Result<()> {
@@ -115,12 +115,12 @@ fn at_most(args: Arguments, count: usize) -> Result<()> {
 }
 
 /// Changes a setting unless the argument is nil, and returns it.
-fn integer(
-    args: Arguments,
+fn integer<'a>(
+    args: Arguments<'a>,
     index: usize,
     setting: &mut usize,
     (min, max): (usize, usize),
-) -> Result<Value> {
+) -> Result<Value<'a>> {
     if !args.get(index).is_nil() {
         let value = args.int(index)?.try_into().ok().filter(|value| (min..=max).contains(value));
         *setting = value.ok_or_else(|| {
@@ -130,12 +130,12 @@ fn integer(
     Ok(number::value(*setting))
 }
 
-fn switch(args: Arguments, setting: &mut Switch, allows_null: bool) -> Result<Value> {
+fn switch<'a>(args: Arguments<'a>, setting: &mut Switch, allows_null: bool) -> Result<Value<'a>> {
     *setting = match args.get(0) {
         Value::Nil => *setting,
         Value::Boolean(false) => Switch::Off,
         Value::Boolean(true) => Switch::On,
-        _ => match &args.text(0)?.as_bytes()[..] {
+        _ => match args.text(0)? {
             b"off" => Switch::Off,
             b"on" => Switch::On,
             b"null" if allows_null => Switch::Null,

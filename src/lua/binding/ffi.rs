@@ -1,0 +1,207 @@
+//! The declarations of `vm/`, in the order and with the names that they have there.
+
+use std::ffi::{c_char, c_int, c_void};
+
+/// A Lua thread: `lua_State`.
+#[repr(C)]
+pub(super) struct Thread([u8; 0]);
+
+/// A table, a function or a coroutine.
+#[repr(C)]
+pub(super) struct Object([u8; 0]);
+
+/// `TString`. The bytes follow it.
+#[repr(C)]
+pub(super) struct StringHeader {
+    _lua: [u64; 3],
+    pub(super) length: usize,
+}
+
+/// `TValue`.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(super) struct Tagged {
+    pub(super) content: Content,
+    pub(super) tag: c_int,
+}
+
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub(super) union Content {
+    pub(super) object: *mut Object,
+    pub(super) number: f64,
+    pub(super) truth: c_int,
+}
+
+/// The tags of `lua.h`. Nothing makes full userdata.
+pub(super) mod tag {
+    use std::ffi::c_int;
+
+    pub(in super::super) const NIL: c_int = 0;
+    pub(in super::super) const BOOLEAN: c_int = 1;
+    pub(in super::super) const LIGHT_USERDATA: c_int = 2;
+    pub(in super::super) const NUMBER: c_int = 3;
+    pub(in super::super) const STRING: c_int = 4;
+    pub(in super::super) const TABLE: c_int = 5;
+    pub(in super::super) const FUNCTION: c_int = 6;
+    pub(in super::super) const THREAD: c_int = 8;
+}
+
+#[repr(C)]
+pub(super) struct Conclusion {
+    pub(super) work: usize,
+    pub(super) memory: usize,
+    pub(super) results: c_int,
+    pub(super) status: c_int,
+}
+
+#[repr(C)]
+pub(super) struct Callbacks {
+    pub(super) native: unsafe extern "C" fn(
+        *mut c_void,
+        *mut Thread,
+        usize,
+        *const Tagged,
+        usize,
+        *mut Conclusion,
+    ),
+    pub(super) charge: extern "C" fn(u64) -> c_int,
+    pub(super) pace: extern "C" fn(u64),
+    pub(super) pow: extern "C" fn(f64, f64) -> f64,
+    pub(super) print: extern "C" fn(f64, &mut [u8; 32]) -> usize,
+    pub(super) scan: unsafe extern "C" fn(*const u8, usize, &mut f64) -> usize,
+}
+
+#[repr(C)]
+pub(super) struct Terms {
+    pub(super) work: i64,
+    pub(super) memory: usize,
+    pub(super) meters_all_bytes: c_int,
+}
+
+#[repr(C)]
+pub(super) struct Outcome {
+    pub(super) value: Tagged,
+    pub(super) position: *mut StringHeader,
+    pub(super) ending: c_int,
+}
+
+/// The meter of the thread's current or last script.
+#[derive(Default)]
+#[repr(C)]
+pub(crate) struct Reading {
+    /// Left.
+    pub(crate) work: i64,
+    /// Held after the last collection, and requested since.
+    pub(crate) memory: i64,
+    /// What the script may hold, with its credits.
+    pub(crate) memory_max: usize,
+}
+
+type Allocate = unsafe extern "C" fn(*mut c_void, *mut u8, usize, usize) -> *mut u8;
+
+// The functions that are `safe` touch only the thread's meter.
+unsafe extern "C" {
+    // sandbox.c
+    pub(super) fn sandbox_compile(
+        thread: *mut Thread,
+        terms: &Terms,
+        source: *const u8,
+        size: usize,
+        name: *const c_char,
+        outcome: *mut Outcome,
+    );
+    pub(super) fn sandbox_eval(
+        thread: *mut Thread,
+        terms: &Terms,
+        natives: *mut c_void,
+        chunk: c_int,
+        globals: c_int,
+        input: &[c_int; 2],
+        outcome: *mut Outcome,
+    );
+    pub(super) fn sandbox_load(
+        thread: *mut Thread,
+        terms: &Terms,
+        natives: *mut c_void,
+        chunk: c_int,
+        proxy: c_int,
+        globals: c_int,
+        outcome: *mut Outcome,
+    );
+    pub(super) fn sandbox_invoke(
+        thread: *mut Thread,
+        natives: *mut c_void,
+        function: c_int,
+        globals: c_int,
+        input: &[c_int; 2],
+        outcome: *mut Outcome,
+    );
+
+    // stress.c
+    #[cfg(test)]
+    pub(super) fn sandbox_stress(thread: *mut Thread);
+
+    // garbage.c
+    pub(super) safe fn sandbox_extend(work: u64, memory: u64);
+    pub(super) fn sandbox_collect(thread: *mut Thread, in_slices: c_int);
+
+    // binding.c
+    pub(super) fn sandbox_open(
+        allocate: Allocate,
+        context: *mut c_void,
+        callbacks: &Callbacks,
+        is_collected: c_int,
+    ) -> *mut Thread;
+    pub(super) fn sandbox_used_memory(thread: *mut Thread) -> usize;
+    pub(super) fn sandbox_string(
+        thread: *mut Thread,
+        bytes: *const u8,
+        size: usize,
+    ) -> *mut StringHeader;
+    pub(super) fn sandbox_table(thread: *mut Thread, elements: c_int, fields: c_int)
+    -> *mut Object;
+    pub(super) fn sandbox_globals(thread: *mut Thread) -> *mut Object;
+    pub(super) fn sandbox_get(table: *mut Object, key: Tagged) -> Tagged;
+    pub(super) fn sandbox_set(thread: *mut Thread, table: *mut Object, key: Tagged, value: Tagged);
+    pub(super) fn sandbox_set_element(
+        thread: *mut Thread,
+        table: *mut Object,
+        index: c_int,
+        value: Tagged,
+    );
+    pub(super) fn sandbox_next(
+        thread: *mut Thread,
+        table: *mut Object,
+        entry: &mut [Tagged; 2],
+    ) -> c_int;
+    pub(super) fn sandbox_freeze(table: *mut Object);
+    pub(super) fn sandbox_set_metatable(
+        thread: *mut Thread,
+        table: *mut Object,
+        metatable: *mut Object,
+    );
+    pub(super) fn sandbox_string_metatable(thread: *mut Thread) -> *mut Object;
+    pub(super) fn sandbox_native(thread: *mut Thread, number: usize) -> Tagged;
+    pub(super) fn sandbox_to_number(text: *mut StringHeader, number: &mut f64) -> c_int;
+    pub(super) fn sandbox_push(thread: *mut Thread, value: Tagged);
+    pub(super) fn sandbox_to_string(thread: *mut Thread, value: Tagged) -> *mut StringHeader;
+    pub(super) fn sandbox_keep(thread: *mut Thread, value: Tagged) -> c_int;
+    pub(super) fn sandbox_kept(thread: *mut Thread, place: c_int) -> Tagged;
+    pub(super) fn sandbox_kept_count(thread: *mut Thread) -> c_int;
+    pub(super) fn sandbox_forget(thread: *mut Thread, count: c_int);
+    pub(super) safe fn sandbox_spend(work: usize, memory: usize) -> c_int;
+    pub(super) safe fn sandbox_charge_lookup();
+    pub(super) safe fn sandbox_read_meter(reading: &mut Reading);
+    pub(super) fn sandbox_put_aside(
+        pause: unsafe extern "C" fn(*const c_void),
+        context: *const c_void,
+    );
+
+    // generation.c
+    pub(super) fn sandbox_begin_generation(thread: *mut Thread);
+    pub(super) fn sandbox_end_generation(thread: *mut Thread, kept: c_int, frees: c_int);
+
+    // Lua's own.
+    pub(super) fn lua_close(thread: *mut Thread);
+}

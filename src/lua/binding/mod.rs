@@ -1,0 +1,235 @@
+//! Calls the interpreter of `vm/`, and is called by it. The only module of this crate with `unsafe`.
+//!
+//! General bindings anchor every value that Rust holds, and protect every operation against errors. That costs more than a
+//! short script does, and three rules make it needless here:
+//!
+//! - **Nothing is collected while Rust runs.** Only methods that take `&mut State` run a script or free objects, and the
+//!   meter, which starts collections, is off during a native. So a [`Value`] is a plain pointer that borrows its state.
+//! - **No error of Lua passes through Rust.** A native returns its error, and `call_native` raises it. Lua's own errors
+//!   need the meter or a bug; a bug or a failed allocation aborts.
+//! - **No panic passes through Lua.** It stops the script, and goes on when the call of the script has returned.
+//!
+//! The types leave two things to the rest of the crate. A value goes only to the state that made it, which holds because an
+//! interpreter has one state. And a native reports as many results as it has pushed, which `Meter::returns` sees to.
+#![expect(unsafe_code, reason = "calls C and reads its values")]
+
+mod allocator;
+mod callbacks;
+mod ffi;
+mod heap;
+pub(crate) mod meter;
+mod value;
+
+use std::ffi::{CStr, c_int};
+use std::mem::MaybeUninit;
+
+use allocator::Allocator;
+pub(crate) use callbacks::{Conclusion, Natives, Returned, Status};
+pub(crate) use heap::{Heap, Kept};
+pub(crate) use value::{Table, Text, Value};
+
+use crate::number;
+
+/// A Lua state, with the libraries of stock Lua that reach nothing outside.
+pub(crate) struct State {
+    main: *mut ffi::Thread,
+    /// Owned. Lua has the same pointer.
+    allocator: *mut Allocator,
+    /// While a generation is open: the last value that was kept before it.
+    last_old: Option<Kept>,
+}
+
+/// The limits and rules of a run.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    pub(crate) work: usize,
+    pub(crate) memory: usize,
+    pub(crate) meters_all_bytes: bool,
+}
+
+/// How a metered call has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ending {
+    Returned,
+    Failed,
+    OutOfWork,
+    OutOfMemory,
+}
+
+pub(crate) struct Outcome<'v> {
+    pub(crate) heap: Heap<'v>,
+    pub(crate) ending: Ending,
+    /// The result or the error.
+    pub(crate) value: Value<'v>,
+    /// Where the error was raised.
+    pub(crate) position: Option<Text<'v>>,
+}
+
+/// The tables of a run's keys and arguments.
+pub(crate) type Input = [Kept; 2];
+
+impl State {
+    /// `collects_garbage`: also while a script runs (`vm/garbage.c`).
+    pub(crate) fn new(collects_garbage: bool) -> Self {
+        let allocator = Box::into_raw(Box::new(Allocator::new()));
+        let (allocate, callbacks) = (Allocator::reallocate, &callbacks::CALLBACKS);
+        // SAFETY: the allocator lives until the state is closed, and only Lua uses it.
+        let main = unsafe {
+            ffi::sandbox_open(allocate, allocator.cast(), callbacks, collects_garbage.into())
+        };
+        Self { main, allocator, last_old: None }
+    }
+
+    pub(crate) const fn heap(&self) -> Heap<'_> {
+        // SAFETY: whatever runs a script or collects takes `&mut self`.
+        unsafe { Heap::new(self.main) }
+    }
+
+    pub(crate) fn compile(&mut self, terms: Terms, source: &[u8], name: &CStr) -> Outcome<'_> {
+        let (terms, bytes, name) = (terms.into(), source.as_ptr(), name.as_ptr());
+        // SAFETY: source and name outlive the call, which is protected.
+        self.metered(|main, out| unsafe {
+            ffi::sandbox_compile(main, &terms, bytes, source.len(), name, out);
+        })
+    }
+
+    /// Runs a script, which finds its input in the frozen `globals`.
+    pub(crate) fn eval(
+        &mut self,
+        terms: Terms,
+        natives: &mut dyn Natives,
+        (chunk, globals): (Kept, Kept),
+        input: Input,
+    ) -> Outcome<'_> {
+        let (terms, input) = (terms.into(), input.map(|it| it.0));
+        self.metered(|main, out| {
+            // SAFETY: the call is protected, and checks the types of the kept values.
+            callbacks::lend(natives, |natives| unsafe {
+                ffi::sandbox_eval(main, &terms, natives, chunk.0, globals.0, &input, out);
+            });
+        })
+    }
+
+    /// Runs a library's top level. Its code is bound to `proxy`, whose metatable forwards to `globals`.
+    pub(crate) fn load(
+        &mut self,
+        terms: Terms,
+        natives: &mut dyn Natives,
+        (chunk, globals): (Kept, Kept),
+        proxy: Kept,
+    ) -> Outcome<'_> {
+        self.metered(|main, out| {
+            // SAFETY: the call is protected, and checks the types of the kept values.
+            callbacks::lend(natives, |natives| unsafe {
+                ffi::sandbox_load(main, &terms.into(), natives, chunk.0, proxy.0, globals.0, out);
+            });
+        })
+    }
+
+    /// Continues the run that [`Self::load`] began, with one of the library's functions and other globals.
+    pub(crate) fn invoke(
+        &mut self,
+        natives: &mut dyn Natives,
+        (function, globals): (Kept, Kept),
+        input: Input,
+    ) -> Outcome<'_> {
+        self.metered(|main, out| {
+            // SAFETY: the call is protected, and checks the types of the kept values.
+            callbacks::lend(natives, |natives| unsafe {
+                ffi::sandbox_invoke(
+                    main,
+                    natives,
+                    function.0,
+                    globals.0,
+                    &input.map(|it| it.0),
+                    out,
+                );
+            });
+        })
+    }
+
+    fn metered(&mut self, call: impl FnOnce(*mut ffi::Thread, *mut ffi::Outcome)) -> Outcome<'_> {
+        let mut outcome = MaybeUninit::uninit();
+        call(self.main, outcome.as_mut_ptr());
+        // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.
+        unsafe {
+            let ffi::Outcome { value, position, ending } = outcome.assume_init();
+            let position = (!position.is_null()).then(|| Text::new(position));
+            Outcome {
+                heap: self.heap(),
+                ending: Ending::of(ending),
+                value: Value::read(value),
+                position,
+            }
+        }
+    }
+
+    /// What is made or kept from now on belongs to one run (`vm/generation.c`). Every older table that the run can
+    /// reach must be frozen.
+    pub(crate) fn begin_generation(&mut self) {
+        self.last_old = Some(self.heap().last_kept());
+        // SAFETY: the state is open.
+        unsafe { ffi::sandbox_begin_generation(self.main) }
+    }
+
+    /// Forgets what the run has kept, if there was one. With `frees`, its objects need not wait for a collection.
+    pub(crate) fn end_generation(&mut self, frees: bool) {
+        if let Some(last_old) = self.last_old.take() {
+            // SAFETY: no value is borrowed. Older tables are frozen, so only the registry refers to the run's objects.
+            unsafe { ffi::sandbox_end_generation(self.main, last_old.0, frees.into()) }
+        }
+    }
+
+    /// Frees all garbage. `in_slices`: the task may be suspended meanwhile.
+    pub(crate) fn collect(&mut self, in_slices: bool) {
+        // SAFETY: no value is borrowed, and there are no finalizers.
+        unsafe { ffi::sandbox_collect(self.main, in_slices.into()) }
+    }
+
+    pub(crate) fn used_memory(&self) -> usize {
+        // SAFETY: the state is open.
+        unsafe { ffi::sandbox_used_memory(self.main) }
+    }
+
+    /// From now on it collects at every opportunity (`vm/stress.c`).
+    #[cfg(test)]
+    pub(crate) fn stress(&mut self) {
+        // SAFETY: the state is open, and is not allocating.
+        unsafe {
+            (*self.allocator).list_bytes_max = 0;
+            ffi::sandbox_stress(self.main);
+        }
+    }
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        // SAFETY: no value is borrowed, and Lua has no use for the allocator once it is closed.
+        unsafe {
+            ffi::lua_close(self.main);
+            drop(Box::from_raw(self.allocator));
+        }
+    }
+}
+
+impl From<Terms> for ffi::Terms {
+    fn from(Terms { work, memory, meters_all_bytes }: Terms) -> Self {
+        Self {
+            work: number::signed(number::count(work)),
+            memory,
+            meters_all_bytes: meters_all_bytes.into(),
+        }
+    }
+}
+
+impl Ending {
+    /// As `vm/sandbox.c` numbers them.
+    const fn of(number: c_int) -> Self {
+        match number {
+            0 => Self::Returned,
+            1 => Self::Failed,
+            2 => Self::OutOfWork,
+            _ => Self::OutOfMemory,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Lua's values. Those that are objects borrow their state for `'v`, during which it collects nothing.
+
+use std::marker::PhantomData;
+use std::ptr::null_mut;
+
+use super::ffi::{self, Content, Tagged, tag};
+
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Value<'v> {
+    #[default]
+    Nil,
+    Boolean(bool),
+    /// `cjson.null`, the only userdata.
+    Null,
+    Number(f64),
+    String(Text<'v>),
+    Table(Table<'v>),
+    Function(Opaque<'v>),
+    Coroutine(Opaque<'v>),
+}
+
+/// A string.
+#[derive(Clone, Copy)]
+pub(crate) struct Text<'v>(pub(super) *mut ffi::StringHeader, PhantomData<&'v ()>);
+
+/// All access to a table is raw. Lua charges the running script for the steps of a lookup.
+#[derive(Clone, Copy)]
+pub(crate) struct Table<'v>(pub(super) *mut ffi::Object, PhantomData<&'v ()>);
+
+/// An object that Rust only passes on.
+#[derive(Clone, Copy)]
+pub(crate) struct Opaque<'v>(*mut ffi::Object, PhantomData<&'v ()>);
+
+impl Value<'_> {
+    /// As Lua's `type`.
+    pub(crate) const fn type_name(self) -> &'static str {
+        match self {
+            Self::Nil => "nil",
+            Self::Boolean(_) => "boolean",
+            Self::Null => "userdata",
+            Self::Number(_) => "number",
+            Self::String(_) => "string",
+            Self::Table(_) => "table",
+            Self::Function(_) => "function",
+            Self::Coroutine(_) => "thread",
+        }
+    }
+
+    pub(crate) const fn is_nil(self) -> bool {
+        matches!(self, Self::Nil)
+    }
+
+    /// # Safety
+    /// Lua has written the value, and its object lives as long as the result.
+    #[inline]
+    pub(super) unsafe fn read(Tagged { content, tag }: Tagged) -> Self {
+        // SAFETY: the tag says which field Lua has written.
+        unsafe {
+            match tag {
+                tag::STRING => Self::String(Text::new(content.object.cast())),
+                tag::NUMBER => Self::Number(content.number),
+                tag::TABLE => Self::Table(Table::new(content.object)),
+                tag::NIL => Self::Nil,
+                tag::BOOLEAN => Self::Boolean(content.truth != 0),
+                tag::LIGHT_USERDATA => Self::Null,
+                tag::FUNCTION => Self::Function(Opaque(content.object, PhantomData)),
+                tag::THREAD => Self::Coroutine(Opaque(content.object, PhantomData)),
+                _ => unreachable!("no script has a value with the tag {tag}"),
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn tagged(self) -> Tagged {
+        let object = |tag, object| Tagged { content: Content { object }, tag };
+        match self {
+            Self::Nil => object(tag::NIL, null_mut()),
+            Self::Boolean(truth) => {
+                Tagged { content: Content { truth: truth.into() }, tag: tag::BOOLEAN }
+            }
+            Self::Null => object(tag::LIGHT_USERDATA, null_mut()),
+            Self::Number(number) => Tagged { content: Content { number }, tag: tag::NUMBER },
+            Self::String(text) => object(tag::STRING, text.0.cast()),
+            Self::Table(table) => object(tag::TABLE, table.0),
+            Self::Function(function) => object(tag::FUNCTION, function.0),
+            Self::Coroutine(coroutine) => object(tag::THREAD, coroutine.0),
+        }
+    }
+}
+
+impl<'v> Text<'v> {
+    /// # Safety
+    /// The string lives for `'v`.
+    pub(super) const unsafe fn new(header: *mut ffi::StringHeader) -> Self {
+        Self(header, PhantomData)
+    }
+
+    #[inline]
+    pub(crate) const fn bytes(self) -> &'v [u8] {
+        // SAFETY: the bytes follow the header, and never change.
+        unsafe { std::slice::from_raw_parts(self.0.add(1).cast(), (*self.0).length) }
+    }
+
+    /// As Lua converts it for arithmetic.
+    pub(crate) fn to_number(self) -> Option<f64> {
+        let mut number = 0.0;
+        // SAFETY: the string is alive, and the meter is off while Rust runs, so nothing is raised.
+        (unsafe { ffi::sandbox_to_number(self.0, &mut number) } != 0).then_some(number)
+    }
+}
+
+impl<'v> Table<'v> {
+    /// # Safety
+    /// The table lives for `'v`.
+    pub(super) const unsafe fn new(object: *mut ffi::Object) -> Self {
+        Self(object, PhantomData)
+    }
+
+    #[inline]
+    pub(crate) fn get(self, key: Value<'v>) -> Value<'v> {
+        // SAFETY: table and key are alive, and so is what the table holds.
+        unsafe { Value::read(ffi::sandbox_get(self.0, key.tagged())) }
+    }
+
+    /// The elements from 1 up to the first nil.
+    pub(crate) fn sequence(self) -> impl Iterator<Item = Value<'v>> {
+        (1..u32::MAX)
+            .map(move |index| self.get(Value::Number(index.into())))
+            .take_while(|it| !it.is_nil())
+    }
+
+    /// Makes it read-only.
+    pub(crate) fn freeze(self) {
+        // SAFETY: the table is alive.
+        unsafe { ffi::sandbox_freeze(self.0) }
+    }
+}
