@@ -67,6 +67,13 @@ struct Code {
     width: u8,
 }
 
+/// Whether a code must cover more orders than its block has, so that one that grows at an end seldom needs another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Room {
+    Spare,
+    None,
+}
+
 /// Reading.
 impl Block {
     #[inline]
@@ -113,6 +120,10 @@ impl Block {
     /// Where the key is, or else where it belongs.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
         let Range { mut start, mut end } = self.positions_of(order);
+        // A stream appends many entries of one order.
+        if end - start > 2 && self.name_and_value(end - 1).0 < name {
+            return Err(end);
+        }
         while start < end {
             let middle = start + (end - start) / 2;
             match self.name_and_value(middle).0.cmp(name) {
@@ -194,7 +205,10 @@ impl Block {
 impl Block {
     /// The block of sorted items that fit one.
     pub(super) fn of<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
-        let (header, size) = Header::of(items.clone());
+        // Room for further orders may take a wider code than the items had in the full block that they come from.
+        let (header, size) = Some(Header::of(items.clone(), Room::Spare))
+            .filter(|&(_, size)| size <= BYTES_MAX)
+            .unwrap_or_else(|| Header::of(items.clone(), Room::None));
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         header.write(bytes);
@@ -236,7 +250,7 @@ impl Block {
     fn maybe_insert_recoding(&mut self, at: usize, item: Item<'_>) -> bool {
         let len = self.len();
         let items = self.items(0..at).chain(iter::once(item)).chain(self.items(at..len));
-        let has_room = self.admits(at, Header::of(items.clone()).1);
+        let has_room = self.admits(at, Header::of(items.clone(), Room::Spare).1);
         if has_room {
             *self = Self::of(items);
         }
@@ -331,14 +345,14 @@ impl Block {
 
 impl Header {
     /// The header for some sorted items, and the size of their block.
-    fn of<'a>(mut items: impl Iterator<Item = Item<'a>>) -> (Self, usize) {
+    fn of<'a>(mut items: impl Iterator<Item = Item<'a>>, room: Room) -> (Self, usize) {
         let first = items.next().expect("no block is empty");
         let (mut len, mut bytes, mut spread, mut bits) = (1, first.size(), 0, 0);
         for item in items {
             spread = item.order - first.order;
             (len, bytes, bits) = (len + 1, bytes + item.size(), bits | spread);
         }
-        let code = Code::new(first.order, spread, bits.trailing_zeros() % u64::BITS);
+        let code = Code::new(first.order, spread, bits.trailing_zeros() % u64::BITS, room);
         (Self { code, len, next: len }, size_for(len, code.width, bytes))
     }
 
@@ -391,11 +405,12 @@ impl Header {
 }
 
 impl Code {
-    /// The code for orders from `first` to `first + spread` that agree in their lowest `shift` bits. It has room on both
-    /// sides, so that a block that grows at an end seldom needs another.
-    fn new(first: u64, spread: u64, shift: u32) -> Self {
+    /// The code for orders from `first` to `first + spread` that agree in their lowest `shift` bits. Its unused distances lie
+    /// on both sides of them.
+    fn new(first: u64, spread: u64, shift: u32, room: Room) -> Self {
         let steps = spread >> shift;
-        let width = (u64::BITS - steps.saturating_add(steps / 4).leading_zeros()).div_ceil(8);
+        let spare = if room == Room::Spare { steps / 4 } else { 0 };
+        let width = (u64::BITS - steps.saturating_add(spare).leading_zeros()).div_ceil(8);
         let [shift, width] = [shift, width].map(|it| u8::try_from(it).expect("it is below 64"));
         let code = Self { base: first, shift, width };
         let below = ((code.distance_max() - steps) / 2).min(first >> shift);

@@ -201,3 +201,20 @@ fn items_that_descend_into_the_gap_behind_a_full_leaf_share_leaves() {
         assert!(overhead(&[], key) <= 11, "{full}: {}", overhead(&[], key));
     }
 }
+
+#[test]
+fn a_full_block_whose_orders_fill_their_width_is_split_at_any_place() {
+    for (len, step) in [(120, 2), (150, 1), (220, 1), (250, 1)] {
+        for size in (0..16).filter(|size| len * (size + 5) < 2_100) {
+            let (mut tree, mut model) = (Tree::default(), Model::new());
+            // From 0 a block has no room below, so its distances use all values of a byte.
+            let orders = [0, 1].into_iter().chain((2..len as u64).map(|it| it * step));
+            orders.for_each(|order| put(&mut tree, &mut model, (order, vec![]), vec![1; size]));
+            for order in [1, 2, len as u64 / 2, (len as u64 - 2) * step] {
+                let (mut tree, mut model) = (tree.clone(), model.clone());
+                put(&mut tree, &mut model, (order, vec![]), vec![2; ITEM_BYTES_MAX + 1]);
+                check(&tree, &model);
+            }
+        }
+    }
+}
