@@ -96,7 +96,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Server {
     child: Process,
-    command: Command,
+    command: Box<Command>,
     name: String,
     log: PathBuf,
 }
@@ -113,7 +113,7 @@ impl Server {
         log: &Path,
     ) -> Result<Self, BenchError> {
         let name = name.into();
-        let mut command = Command::new(program);
+        let mut command = Box::new(Command::new(program));
         let child = Process::spawn_logged(command.args(arguments), log)
             .map_err(BenchError::io(format!("starting {name}")))?;
         Ok(Self { child, command, name, log: log.to_owned() })
