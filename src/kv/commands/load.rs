@@ -28,6 +28,7 @@ pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         Some(format @ (..2 | 5..)) if !space.rules().has_consumer_groups() => {
             Some((format, "2 to 4"))
         }
+        Some(format @ (..2 | 6..)) if !space.rules().packs_streams() => Some((format, "2 to 5")),
         _ => None,
     };
     if let Some((format, known)) = unknown {

@@ -40,8 +40,11 @@ pub(super) fn observe(
     if matches!(event, Silent) {
         return run(space);
     }
-    // Only one replica observes, so this must charge nothing. No stream is packed.
-    let length = |space: &Keyspace<'_>| space.entry(args[1])?.large_len();
+    // Only one replica observes, so this must charge nothing. Streams are always large.
+    let length = |space: &Keyspace<'_>| {
+        let large = space.entry(args[1]).filter(|it| it.large_len().is_some())?;
+        Some(large.collection()?.end_of_entries())
+    };
     // A new stream begins with its header.
     let before = matches!(event, Append(..)).then(|| length(space).unwrap_or(1));
     let expiry = matches!(event, StoreTimed(_)).then(|| space.expiry(args[1]));

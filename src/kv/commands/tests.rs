@@ -18,6 +18,8 @@ mod scopes;
 mod scripts;
 mod stage;
 mod states;
+mod stream_versions;
+mod stream_work;
 mod streams;
 mod whole;
 mod work;

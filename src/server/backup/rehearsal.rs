@@ -79,10 +79,12 @@ impl Rehearsal {
     }
 
     fn refusal(&self, slot: Slot, cause: &str) -> Failure {
-        let remedy = if self.machine.version().has_consumer_groups() {
+        let remedy = if self.machine.version().packs_streams() {
             "try an earlier cut"
+        } else if self.machine.version().has_consumer_groups() {
+            "format 6 needs cluster version 6: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
         } else if self.machine.version().has_long_values() {
-            "format 5 needs cluster version 5: upgrade all nodes, and raise --cluster-version-max"
+            "format 5 needs cluster version 5, and format 6 version 6: upgrade all nodes, and raise --cluster-version-max"
         } else {
             "long values, and long or empty keys, need cluster version 4: upgrade all nodes, and raise --cluster-version-max"
         };

@@ -29,7 +29,9 @@ pub(crate) use self::large::{Held, Large, Trail};
 pub use self::parts::{Form, Progress};
 pub(crate) use self::parts::{PART_MAX, hash_of_string, hash_under, part_of_string};
 pub(crate) use self::rdb_parts::{Parts, write_parts};
-pub use self::stream::{Consumer, ConsumerId, Counters, Delivery, Group, Header, Update};
+pub use self::stream::{
+    Consumer, ConsumerId, Counters, Delivery, EntryFields, Group, Header, StreamEntry, Update,
+};
 pub use self::timed::Field;
 pub(crate) use self::trail::Copied;
 pub use self::value::Collection;

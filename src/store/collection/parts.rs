@@ -4,6 +4,7 @@
 //! versions are found by walking both trees and skipping the nodes that they share.
 
 use sunstar_base::limits::VALUE_MAX;
+use sunstar_rdb::StreamId;
 
 use super::deadlines::{self, TIMED, is_timed};
 use super::element::{Element, Kind};
@@ -22,6 +23,8 @@ const PUT_CHUNK: u8 = 3;
 const REMOVE_CHUNK: u8 = 4;
 const PUT_TIMED: u8 = 5;
 const REMOVE_TIMED: u8 = 6;
+const PUT_PACKED: u8 = 7;
+const REMOVE_PACKED: u8 = 8;
 
 /// A part ends after so many bytes, and after so many pairs of leaves have been compared.
 const PART_BYTES: usize = 512 << 10;
@@ -115,6 +118,16 @@ impl Form {
                 .any(|it| matches!(it, Change::Put(item) if stream::is_of_groups(item.into()))),
             _ => false,
         }
+    }
+
+    /// Whether the value has a stream's packed entries, or records that came with them.
+    pub(crate) fn needs_version_6(self, value: &[u8]) -> bool {
+        matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
+            && changes(Kind::Stream, value).any(|change| match change {
+                Change::Put(item) => stream::is_of_version_6(item.into()),
+                Change::Remove(item) => stream::is_packed(item.name),
+                Change::Chunk(chunk) => chunk.outline.sizes[0] < size_of::<StreamId>(),
+            })
     }
 
     /// The form of a value from outside, if the value is well-formed.
@@ -389,12 +402,15 @@ const fn name_of(item: Item<'_>) -> Item<'_> {
 }
 
 fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
+    let is_packed = kind == Kind::Stream && stream::is_packed(item.name);
     out.push(match change {
+        PUT if is_packed => PUT_PACKED,
+        _ if is_packed => REMOVE_PACKED,
         _ if !is_timed(kind, item.order) => change,
         PUT => PUT_TIMED,
         _ => REMOVE_TIMED,
     });
-    if kind == Kind::List {
+    if kind == Kind::List || is_packed {
         out.extend_from_slice(&item.order.to_le_bytes());
     }
     packed::push(kind, item.into(), out);
@@ -413,7 +429,10 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
         *part = reader.0;
         return Some(Change::Chunk(chunk));
     }
+    let is_packed = matches!(change, PUT_PACKED | REMOVE_PACKED);
     let (change, label) = match (change, kind) {
+        (PUT_PACKED, Kind::Stream) => (PUT, reader.word().ok()?),
+        (REMOVE_PACKED, Kind::Stream) => (REMOVE, reader.word().ok()?),
         (PUT_TIMED, Kind::Hash) => (PUT, TIMED),
         (REMOVE_TIMED, Kind::Hash) => (REMOVE, TIMED),
         (_, Kind::List) => (change, reader.word().ok()?),
@@ -423,6 +442,7 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     let item = Some(item_of(kind, label, run.next()?)).filter(|item| !item.is_long())?;
     *part = run.rest;
     match change {
+        _ if kind == Kind::Stream && is_packed != stream::is_packed(item.name) => None,
         PUT if is_valid(kind, item) => Some(Change::Put(item)),
         REMOVE if matches!(kind, Kind::Stream | Kind::Hash) || is_valid(kind, item) => {
             Some(Change::Remove(item))
@@ -431,10 +451,11 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     }
 }
 
-/// The order follows from the element, except that of a list and a hash's bit for deadlines.
+/// The order follows from the element, except that of a list or a packed entry, and a hash's bit for deadlines.
 fn item_of(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
     let order = match kind {
         Kind::List => label,
+        Kind::Stream if stream::is_packed(name) => label,
         Kind::Hash => named(kind, element).order | label & TIMED,
         _ => named(kind, element).order,
     };
@@ -447,6 +468,6 @@ fn is_valid(kind: Kind, item: Item<'_>) -> bool {
         Kind::Set => item.value.is_empty(),
         Kind::SortedSet => score::is_valid(item.value),
         Kind::Hash => item.order < TIMED || deadlines::is_valid(item.value),
-        Kind::Stream => stream::is_valid(item.into()),
+        Kind::Stream => stream::is_valid(item),
     }
 }

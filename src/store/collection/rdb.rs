@@ -1,5 +1,7 @@
 //! Collections as Redis' serialization has them.
 
+use sunstar_base::ClusterVersion;
+use sunstar_base::call::arguments_of;
 use sunstar_rdb as rdb;
 use sunstar_rdb::{StreamId, Type};
 
@@ -38,12 +40,14 @@ impl Collection<'_> {
             }
             return out;
         }
-        let mut ranks = 0..self.len();
         if self.kind == Kind::Stream {
             out.push(&StreamId::ZERO.to_bytes(), &self.header().last.to_bytes());
-            ranks = self.entries();
+            for entry in self.entries_in(self.entries(), false) {
+                out.push(&entry.id.to_bytes(), &entry.fields.to_plain());
+            }
+            return out;
         }
-        for element in self.range(ranks) {
+        for element in self.iter() {
             match self.kind {
                 Kind::SortedSet => out.push(element.name, &element.score().to_le_bytes()),
                 _ => out.push(element.name, element.value),
@@ -58,6 +62,7 @@ impl Collection<'_> {
     /// The first error of `check`.
     pub fn from_rdb<E>(
         source: &rdb::Collection,
+        rules: ClusterVersion,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<Option<Self>, E> {
         let mut own = Self::new(match source.kind() {
@@ -76,15 +81,20 @@ impl Collection<'_> {
                     own.set_header(Header { last, ..Header::default() });
                 }
                 Kind::Hash => _ = own.put_until(name, value, deadline),
-                Kind::Set | Kind::Stream => _ = own.put(name, value),
+                Kind::Stream => {
+                    let texts = arguments_of(value).unwrap_or_default();
+                    own.add_entry(StreamId::from_bytes(name), &texts, rules);
+                }
+                Kind::Set => _ = own.put(name, value),
             }
             check(&own)?;
         }
-        if own.is_empty() || own.len() != source.elements().len() {
+        let len = if own.kind == Kind::Stream { own.end_of_entries() } else { own.len() };
+        if len == 0 || len != source.elements().len() {
             return Ok(None);
         }
         if *source.stream_state() != rdb::StreamState::default() {
-            own.add_state(source.stream_state(), check)?;
+            own.add_state(source.stream_state(), rules, check)?;
         }
         Ok(Some(own))
     }

@@ -2,13 +2,16 @@
 
 use std::io::{self, Write};
 
-use sunstar_rdb::{self as rdb, Outline, StreamId, Writer};
+use sunstar_rdb::{self as rdb, Outline, StreamState, Writer};
 
-use super::deadlines;
 use super::element::{Element, Kind};
 use super::parts::PartReader;
 use super::value::Collection;
+use super::{deadlines, stream};
 use crate::tree::Item;
+
+/// So many entries of a stream are unpacked at a time.
+const RUN_ENTRIES: usize = 4_096;
 
 /// Shows its argument all parts of one value in order, at each call.
 pub(crate) type Parts<'a> = &'a dyn Fn(&mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()>;
@@ -20,37 +23,77 @@ pub(crate) fn write_parts(
     (kind, parts): (Kind, Parts<'_>),
     ahead_ms: i64,
 ) -> io::Result<bool> {
-    let (mut outline, mut is_disputed) = (Outline::new(kind.to_rdb()), false);
-    // A stream's header and groups are small beside its entries, and the file has them in another order.
-    let (mut rest, mut reader) = (Collection::new(Kind::Stream), PartReader::new(kind));
-    parts(&mut |part| {
-        reader.read(part, |items| {
-            outline.add(elements(kind, items, ahead_ms));
-            if kind == Kind::Stream {
-                is_disputed |= elements(kind, items, ahead_ms).any(|it| it.is_disputed());
-                items.iter().filter(|it| !is_entry(it)).for_each(|&it| rest.enlarge().put(it));
-            }
-            Ok(())
+    if kind == Kind::Stream {
+        return write_stream(writer, (key, expiry_ms), parts);
+    }
+    let mut outline = Outline::new(kind.to_rdb());
+    read(kind, parts, &mut |items| {
+        outline.add(elements(kind, items, ahead_ms));
+        Ok(())
+    })?;
+    let state = StreamState::default();
+    let mut open = writer.begin_collection(key, (&outline, &state), expiry_ms);
+    read(kind, parts, &mut |items| {
+        let mut run = elements(kind, items, ahead_ms);
+        if kind != Kind::SortedSet {
+            return open.add(run);
+        }
+        run.try_for_each(|member| {
+            let score = Element { name: member.name, value: member.value }.score();
+            open.add([rdb::Element { value: &score.to_le_bytes(), ..member }].into_iter())
         })
+    })?;
+    open.end(&state).map(|()| false)
+}
+
+fn write_stream(
+    writer: &mut Writer<impl Write>,
+    (key, expiry_ms): (&[u8], Option<i64>),
+    parts: Parts<'_>,
+) -> io::Result<bool> {
+    // The header and the records are small beside the entries, which need the names of their fields from them.
+    let mut rest = Collection::new(Kind::Stream);
+    read(Kind::Stream, parts, &mut |items| {
+        let others = items.iter().filter(|it| !stream::is_entry(it.name));
+        others.for_each(|&it| rest.enlarge().put(it));
+        Ok(())
+    })?;
+    let (mut outline, mut is_disputed) = (Outline::new(rdb::Type::Stream), false);
+    read_entries(&rest, parts, &mut |run| {
+        outline.add(run.iter().copied());
+        is_disputed |= run.iter().any(rdb::Element::is_disputed);
+        Ok(())
     })?;
     outline.set_last(rest.header().last);
     let state = rest.stream_state();
-    drop(rest);
     let mut open = writer.begin_collection(key, (&outline, &state), expiry_ms);
-    reader = PartReader::new(kind);
-    parts(&mut |part| {
-        reader.read(part, |items| {
-            let mut run = elements(kind, items, ahead_ms);
-            if kind != Kind::SortedSet {
-                return open.add(run);
-            }
-            run.try_for_each(|member| {
-                let score = Element { name: member.name, value: member.value }.score();
-                open.add([rdb::Element { value: &score.to_le_bytes(), ..member }].into_iter())
-            })
-        })
-    })?;
+    read_entries(&rest, parts, &mut |run| open.add(run.iter().copied()))?;
     open.end(&state).map(|()| is_disputed)
+}
+
+fn read(
+    kind: Kind,
+    parts: Parts<'_>,
+    visit: &mut dyn FnMut(&[Item<'_>]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut reader = PartReader::new(kind);
+    parts(&mut |part| reader.read(part, &mut *visit))
+}
+
+/// Shows `visit` a stream's entries in runs. `rest` has its other elements.
+fn read_entries(
+    rest: &Collection<'_>,
+    parts: Parts<'_>,
+    visit: &mut dyn FnMut(&[rdb::Element<'_>]) -> io::Result<()>,
+) -> io::Result<()> {
+    read(Kind::Stream, parts, &mut |items| {
+        items.chunks(RUN_ENTRIES).try_for_each(|items| {
+            let plain: Vec<_> =
+                rest.entries_of(items).map(|it| (it.id.to_bytes(), it.fields.to_plain())).collect();
+            let run = plain.iter().map(|(name, value)| rdb::Element { name, value, deadline: 0 });
+            visit(&run.collect::<Vec<_>>())
+        })
+    })
 }
 
 /// Scores stay as they are stored.
@@ -59,15 +102,9 @@ fn elements<'a>(
     items: &[Item<'a>],
     ahead_ms: i64,
 ) -> impl Iterator<Item = rdb::Element<'a>> {
-    items.iter().filter(move |it| kind != Kind::Stream || is_entry(it)).map(move |&item| {
+    items.iter().map(move |&item| {
         let (Element { name, value }, deadline) =
             if kind == Kind::Hash { deadlines::split(item) } else { (item.into(), 0) };
         rdb::Element { name, value, deadline: rdb::postponed(deadline, ahead_ms) }
     })
-}
-
-/// Whether an item of a stream is neither its header nor a record of a group.
-fn is_entry(item: &Item<'_>) -> bool {
-    let header = StreamId::ZERO.to_bytes();
-    item.name.len() == header.len() && item.name != header
 }

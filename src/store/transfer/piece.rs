@@ -23,6 +23,9 @@ const LONG_FORMAT: u16 = 4;
 /// That of a piece with what came with cluster version 5.
 const FIFTH_FORMAT: u16 = 5;
 
+/// That of a piece with streams as cluster version 6 stores them.
+const SIXTH_FORMAT: u16 = 6;
+
 /// Where the flags stand.
 const FLAGS_AT: usize = 4;
 
@@ -49,7 +52,7 @@ pub enum PieceError {
     #[error("it is cut short")]
     Truncated,
     /// The format is another version's.
-    #[error("it has format {0}; this version reads formats {FORMAT} to {FIFTH_FORMAT}")]
+    #[error("it has format {0}; this version reads formats {FORMAT} to {SIXTH_FORMAT}")]
     Format(u16),
     /// There is no such slot.
     #[error("it is of slot {0}, which does not exist")]
@@ -119,7 +122,7 @@ impl Header {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
         let format = u16::from_le_bytes(reader.array()?);
-        if !(FORMAT..=FIFTH_FORMAT).contains(&format) {
+        if !(FORMAT..=SIXTH_FORMAT).contains(&format) {
             return Err(PieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.array()?);
@@ -266,6 +269,7 @@ impl<'a> Change<'a> {
         let value = reader.take(value_length)?;
         let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long(value));
         let form = form.filter(|form| format >= FIFTH_FORMAT || !form.needs_version_5(value));
+        let form = form.filter(|form| format >= SIXTH_FORMAT || !form.needs_version_6(value));
         let form = form.ok_or(PieceError::BadCollection)?;
         if matches!(form, Form::FirstBlocks | Form::NextBlocks) && !name.is_record {
             length(&mut Reader(value), LONG_VALUE_MAX)?;
@@ -276,6 +280,7 @@ impl<'a> Change<'a> {
     /// The oldest format that can hold it.
     fn format(&self) -> u16 {
         match *self {
+            Self::Put { form, value, .. } if form.needs_version_6(value) => SIXTH_FORMAT,
             Self::Put { form, value, .. } if form.needs_version_5(value) => FIFTH_FORMAT,
             _ if self.name().key.len() > KEY_MAX => LONG_FORMAT,
             Self::Put { form, value, .. } if form.is_long(value) => LONG_FORMAT,
@@ -342,7 +347,8 @@ impl<'a> Piece<'a> {
             FORMAT => ClusterVersion::FIRST,
             TYPED_FORMAT => ClusterVersion::THIRD,
             LONG_FORMAT => ClusterVersion::FOURTH,
-            _ => ClusterVersion::FIFTH,
+            FIFTH_FORMAT => ClusterVersion::FIFTH,
+            _ => ClusterVersion::SIXTH,
         }
     }
 

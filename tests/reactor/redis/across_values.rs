@@ -1,6 +1,6 @@
 //! Commands that take whole values from one group to another. `a`, `b` and `c` lie in three groups.
 
-use sunstar::base::{ConnectionId, NodeId};
+use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
 
 use super::across_scripts::{count_sent, eval, fill, three_groups};
 use super::across_time::{integers, skewed};
@@ -183,5 +183,18 @@ fn a_page_of_a_large_source_is_chosen_in_its_group() {
              EXISTS a => :0",
         );
         assert_eq!(count_sent(&door, b"\0PART"), 0);
+    }
+}
+
+#[test]
+fn a_script_gives_a_stream_the_form_of_the_version_in_force() {
+    for version in [ClusterVersion::FIFTH, ClusterVersion::NEWEST] {
+        let mut door = Door::atomic_of(3, version);
+        let client = door.connect_to(1);
+        let fill = "for i = 1, 50 do redis.call('xadd', KEYS[1], i, 'field', i) end";
+        door.call(client, &eval(fill, "c"));
+        door.call(client, &eval(&format!("{fill} redis.call('rename', 'a', 'b')"), "a b"));
+        assert_eq!(door.call(client, "XLEN b"), ":50");
+        assert_eq!(door.call(client, "MEMORY USAGE b"), door.call(client, "MEMORY USAGE c"));
     }
 }

@@ -27,14 +27,15 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Ok(());
     };
     let collection = space.without_due(args[1], collection, None);
-    if collection.size() > reply.room() {
+    let plain_size = collection.plain_size();
+    if plain_size > reply.room() {
         return Err(reply.too_long());
     }
     let has_state = collection.kind() == Kind::Stream && space.rules().has_consumer_groups();
     let pending = if has_state { pending_in(&collection) } else { 0 };
     work::check(collection.len().max(pending))?;
     // Two of elements, payload and reply are there at a time.
-    space.check_working_memory(2 * collection.size() + pending * PENDING_BYTES)?;
+    space.check_working_memory(2 * plain_size + pending * PENDING_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
     copy.postpone(space.date_ahead());
     let payload = payload::of_collection(&copy);
@@ -112,7 +113,9 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
             let check = |it: &Collection<'_>| {
                 space.check_working_memory(size(it.cost().by(space.rules())) + expansion)
             };
-            Collection::from_rdb(&collection, check)?.map(Decoded::Collection).ok_or(BAD_FORMAT)
+            Collection::from_rdb(&collection, rules, check)?
+                .map(Decoded::Collection)
+                .ok_or(BAD_FORMAT)
         }
         // How much it needs is not known, so the call asks for twice the room.
         Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {

@@ -88,6 +88,13 @@ pub(super) fn empty_state() -> State {
     state
 }
 
+/// Empty tables for the copies of keys. Their values may go to a group as they are, so they need forms that it knows.
+fn empty_copies(rules: ClusterVersion) -> State {
+    let mut state = empty_state();
+    state.tables.set_moment(Moment { rules, ..Moment::default() });
+    state
+}
+
 /// A keyspace on tables of the gateway's own, which may grow by `room`.
 pub(super) fn space_on(state: &mut State, dispatcher: Handler, room: usize) -> Keyspace<'_> {
     let before = state.tables.bytes();
@@ -110,16 +117,8 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
         let (keys, key_bytes, databases, growth, reads) = Default::default();
-        Self {
-            groups,
-            keys,
-            key_bytes,
-            copies: empty_state(),
-            databases,
-            growth,
-            reads,
-            is_carrying: false,
-        }
+        let copies = empty_copies(groups.setting.version);
+        Self { groups, keys, key_bytes, copies, databases, growth, reads, is_carrying: false }
     }
 
     /// Gives up its copies.
@@ -169,7 +168,8 @@ impl Run {
     /// With all slots locked no key needs its sign, and the scratch copies can tell of each again.
     pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
-            (self.keys, self.key_bytes, self.copies) = (BTreeMap::new(), 0, empty_state());
+            (self.keys, self.key_bytes, self.copies) =
+                (BTreeMap::new(), 0, empty_copies(self.groups.setting.version));
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) fn release(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     let (ids, mut released) = (ids::read_all(release.ids)?, 0);
     space.edit(args[1], Stream, |stream| {
         group.update(stream, &ids, &mut |stream, id, old| {
-            if old.is_none() && !(release.is_forced && stream.entry(id).is_some()) {
+            if old.is_none() && !(release.is_forced && stream.has_entry(id)) {
                 return Update::Keep;
             }
             released += 1;

@@ -1,9 +1,8 @@
 //! `XADD` and `XSETID`, which move a stream's last ID.
 
-use sunstar_base::call::call_of;
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::Header;
 use sunstar_store::collection::Kind::Stream;
+use sunstar_store::collection::{EntryFields, Header};
 
 use super::ids::{self, NewId};
 use super::lookup::{NO_KEY, date_ms};
@@ -19,12 +18,13 @@ use crate::calls::{Args, Outcome};
 pub(super) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (options, fields) = Options::read(args, space.rules())?;
     let id = options.id.filter(|_| !fields.is_empty() && fields.len() % 2 == 0);
-    let (id, fields) = (id.ok_or_else(|| wrong_arity(args[0]))?, call_of(fields));
+    let id = id.ok_or_else(|| wrong_arity(args[0]))?;
     if id == NewId::Exactly(StreamId::ZERO) {
         return Err(fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    space.check_length(fields.len())?;
-    let (date, has_groups) = (date_ms(space), space.rules().has_consumer_groups());
+    space.check_length(EntryFields::plain_size_of(fields.iter().copied()))?;
+    let (date, rules) = (date_ms(space), space.rules());
+    let has_groups = rules.has_consumer_groups();
     let added = space.edit(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {
             return Ok::<_, Failure>(None);
@@ -36,16 +36,17 @@ pub(super) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
             trimming::checked_first_excess(stream, &options)?;
         }
         stream.set_header(Header { last, ..header });
-        stream.put(&last.to_bytes(), &fields);
+        stream.add_entry(last, fields, rules);
         if has_groups {
-            trimming::apply(stream, &options)?;
+            trimming::apply(stream, &options, rules)?;
         } else {
             stream.remove_range(trimming::first_excess(stream, &options));
         }
-        Ok(Some(last.to_string()))
+        Ok(Some(last))
     })??;
     space.note_created(args[1], Stream);
-    reply.maybe_bulk(added.as_ref().map(String::as_bytes));
+    let mut text = [0; StreamId::TEXT_MAX];
+    reply.maybe_bulk(added.map(|id| id.write_text(&mut text)));
     Ok(())
 }
 
@@ -86,6 +87,10 @@ pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             _ => header.removed,
         };
         stream.set_header(Header { last, deleted: deleted.unwrap_or(header.deleted), removed });
+        if last < header.last {
+            // A group may be beyond the entries that come now.
+            stream.note_skipped(last);
+        }
         reply.ok();
         Ok(())
     })?

@@ -44,7 +44,10 @@ pub(super) fn claim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let ids: Vec<_> = args[5..].iter().map_while(|id| ids::read(id, 0).ok()).collect();
     claim.read_options(&args[5 + ids.len()..], date_ms(space))?;
     Member::act(space, [args[1], args[2], args[3]], group, |member, stream| {
-        member.group.last = member.group.last.max(claim.last);
+        if claim.last > member.group.last {
+            stream.note_skipped(member.group.last);
+            member.group.last = claim.last;
+        }
         claim.take(member, stream, &ids, reply)
     })?
 }
@@ -61,7 +64,7 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
         if attempts == count * ATTEMPTS || idle.len() + gone.len() == count {
             next = id;
             break;
-        } else if stream.entry(id).is_none() {
+        } else if !stream.has_entry(id) {
             gone.push(id);
         } else if is_idle(delivery, claim.idle_ms, date) {
             idle.push(id);
@@ -148,7 +151,7 @@ impl Claim {
         let new = Delivery { time_ms, count: (!self.omits_fields).into(), ..now };
         member.group.update(stream, ids, &mut |stream, id, old| {
             let old = match old {
-                _ if stream.entry(id).is_none() => return Update::Remove,
+                _ if !stream.has_entry(id) => return Update::Remove,
                 Some(old) if is_idle(old, self.idle_ms, now.time_ms) => old,
                 None if self.is_forced => now,
                 _ => return Update::Keep,

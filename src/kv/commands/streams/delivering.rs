@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, Group, Update};
+use sunstar_store::collection::{Collection, EntryFields, Group, Update};
 
 use super::lookup::{check_name, date_ms, no_group};
 use super::member::{Member, redelivered};
@@ -220,16 +220,16 @@ impl<'a> Reader<'a> {
         share: &mut Share<'_>,
         reply: &mut Reply,
     ) -> Outcome {
-        let mut newer = stream.range(stream.entries_above(share.group.last));
+        let mut newer = stream.entries_in(stream.entries_above(share.group.last), false);
         while self.takes_more(share, reply)
             && let Some(entry) = newer.next()
         {
             share.write(
-                (entry.id(), Some(entry.value)),
+                (entry.id, Some(entry.fields)),
                 self.query.idle_ms.map(|_| [0, 0]),
                 reply,
             )?;
-            share.new.push(entry.id());
+            share.new.push(entry.id);
         }
         Ok(())
     }
@@ -247,6 +247,9 @@ impl<'a> Reader<'a> {
                 old.map_or(Update::Keep, |old| redelivered(old, delivery))
             });
             if !share.new.is_empty() {
+                if self.query.forgets {
+                    stream.note_skipped(member.group.last);
+                }
                 let counters = stream.counters();
                 share.new.iter().for_each(|&id| counters.advance(&mut member.group, id));
             }
@@ -263,7 +266,7 @@ impl Share<'_> {
     /// With `CLAIM`, an entry also tells its `past`: how long it was idle, and how often it was delivered.
     fn write(
         &mut self,
-        (id, fields): (StreamId, Option<&[u8]>),
+        (id, fields): (StreamId, Option<EntryFields<'_>>),
         past: Option<[u64; 2]>,
         reply: &mut Reply,
     ) -> Outcome {

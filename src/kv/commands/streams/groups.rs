@@ -23,12 +23,12 @@ const BATCH: usize = 4_096;
 
 /// `CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
 pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let options = Options::read(args)?;
+    let (options, rules) = (Options::read(args)?, space.rules());
     space.edit(args[2], Stream, |stream| {
         if stream.is_empty() && !options.makes_stream {
             return Err(NEEDS_KEY);
         }
-        let (last, entries_read) = options.position(stream, args)?;
+        let position = options.position(stream, args)?;
         if stream.group(args[3]).is_some() {
             return Err(fixed("BUSYGROUP Consumer Group name already exists"));
         }
@@ -36,7 +36,7 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         if stream.is_empty() {
             stream.set_header(Header::default());
         }
-        stream.add_group(args[3], last, entries_read);
+        stream.add_group(args[3], position, rules);
         reply.ok();
         Ok(())
     })?
@@ -47,7 +47,11 @@ pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let options = Options::read(args)?;
     edit(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
-        (group.last, group.entries_read) = options.position(stream, args)?;
+        let (last, entries_read) = options.position(stream, args)?;
+        if last > group.last {
+            stream.note_skipped(group.last);
+        }
+        (group.last, group.entries_read) = (last, entries_read);
         stream.put_group(args[3], &group);
         reply.ok();
         Ok(())

@@ -75,7 +75,7 @@ pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     }
     field("groups", reply).count(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
-        match stream.walk(stream.entries(), reverse).next() {
+        match stream.entries_in(stream.entries(), reverse).next() {
             Some(entry) => replies::entry(entry, field(name, reply))?,
             None => field(name, reply).null(),
         }
@@ -95,7 +95,8 @@ impl Full<'_> {
     fn write(&self, reply: &mut Reply) -> Outcome {
         let (stream, ranks) = (self.stream, self.stream.entries());
         field("entries", reply).array(ranks.len().min(self.count));
-        stream.range(ranks).take(self.count).try_for_each(|entry| replies::entry(entry, reply))?;
+        let mut entries = stream.entries_in(ranks, false).take(self.count);
+        entries.try_for_each(|entry| replies::entry(entry, reply))?;
         field("groups", reply).array(stream.group_count());
         stream.groups().try_for_each(|(name, group)| self.write_group(name, &group, reply))
     }

@@ -24,6 +24,13 @@ pub(super) fn announce(space: &mut Keyspace<'_>, key: &[u8], event: &'static str
     space.tables_mut().recorder_mut().add_key((b't', event), database, key);
 }
 
+/// The command has changed only what no client sees, so it sends no keyspace event.
+pub(super) fn withhold_event(space: &mut Keyspace<'_>) {
+    let recorder = space.tables_mut().recorder_mut();
+    let touches = recorder.replace_touches(None);
+    recorder.replace_touches(touches.map(|_| Vec::new()));
+}
+
 /// The group of `COMMAND key group …`.
 pub(super) fn group(stream: &Collection<'_>, args: Args<'_>) -> Result<Group, Failure> {
     stream.group(args[2]).ok_or_else(|| no_group([args[1], args[2]], ""))

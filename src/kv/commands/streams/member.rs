@@ -23,9 +23,12 @@ impl Member {
         work: impl FnOnce(&mut Self, &mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
         check_name(name)?;
-        let seen_ms = date_ms(space);
+        let (seen_ms, rules) = (date_ms(space), space.rules());
         let (is_new, result) = space.edit(key, Stream, |stream| {
             let (mut changed, known) = (group, group.consumer(stream, name));
+            if rules.searches_pending_entries() {
+                changed.make_searchable_if_small(stream);
+            }
             let consumer = known.unwrap_or_else(|| changed.add_consumer(stream, name, seen_ms));
             let mut member = Self { group: changed, consumer: Consumer { seen_ms, ..consumer } };
             let result = work(&mut member, stream);

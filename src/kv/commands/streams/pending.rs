@@ -1,5 +1,6 @@
 //! `XPENDING`.
 
+use sunstar_base::ClusterVersion;
 use sunstar_base::decimal::Decimal;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
@@ -28,9 +29,10 @@ pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     let filter = (args.len() > 3).then(|| Filter::read(&args.all[3..])).transpose()?;
     let stream = space.look_up_collection(args[1], Stream)?;
     let group = lookup::group(&stream, args)?;
-    let Some(filter) = filter else { return summarise(&stream, &group, reply) };
+    let Some(filter) = filter else { return summarise(&stream, &group, space.rules(), reply) };
     let (date, mut rows, mut count) = (date_ms(space), space.inner_reply(Vec::new()), 0);
-    let mut candidates = filter.candidates(&stream, group).take_while(|it| it.0 <= filter.last);
+    let mut candidates =
+        filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last);
     while count < filter.count
         && let Some((id, delivery)) = candidates.next()
     {
@@ -51,7 +53,12 @@ pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     reply.check()
 }
 
-fn summarise(stream: &Collection<'_>, group: &Group, reply: &mut Reply) -> Outcome {
+fn summarise(
+    stream: &Collection<'_>,
+    group: &Group,
+    rules: ClusterVersion,
+    reply: &mut Reply,
+) -> Outcome {
     reply.array(4);
     replies::number(group.pending_count(stream), reply);
     let first = group.pending_from(stream, StreamId::ZERO).next();
@@ -63,8 +70,15 @@ fn summarise(stream: &Collection<'_>, group: &Group, reply: &mut Reply) -> Outco
     };
     replies::id(first, reply);
     replies::id(last, reply);
-    let counts = group.consumers(stream).map(|(name, it)| (name, group.owned_count(stream, it.id)));
-    let owners: Vec<_> = counts.filter(|it| it.1 > 0).collect();
+    let mut owners = Vec::new();
+    if rules.searches_pending_entries() {
+        owners.extend(group.owners(stream).map(|(id, count)| (group.name_of(stream, id), count)));
+        work::sort_by(&mut owners, Ord::cmp);
+    } else {
+        let all =
+            group.consumers(stream).map(|(name, it)| (name, group.owned_count(stream, it.id)));
+        owners.extend(all.filter(|it| it.1 > 0));
+    }
     reply.array(owners.len());
     owners.into_iter().try_for_each(|(name, count)| {
         reply.array(2);
@@ -86,19 +100,19 @@ impl<'a> Filter<'a> {
         Ok(Self { idle_ms, first, last, count, consumer: rest.first().copied() })
     }
 
-    /// The group's or the consumer's pending entries, from the first ID on.
+    /// The group's or the consumer's pending entries from the first ID on, without some that are not idle at this date.
     fn candidates<'s>(
         &self,
         stream: &'s Collection<'s>,
         group: Group,
+        date_ms: u64,
     ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 's> {
-        match self.consumer.map(|name| group.consumer(stream, name)) {
-            None => Box::new(group.pending_from(stream, self.first)),
-            Some(None) => Box::new(std::iter::empty()),
-            Some(Some(consumer)) => {
-                let owned = group.owned_from(stream, consumer.id, self.first);
-                Box::new(owned.filter_map(move |id| Some((id, group.delivery(stream, id)?))))
-            }
-        }
+        let owner = match self.consumer.map(|name| group.consumer(stream, name)) {
+            Some(None) => return Box::new(std::iter::empty()),
+            consumer => consumer.flatten().map(|it| it.id),
+        };
+        let time_ms =
+            (self.idle_ms > 0).then(|| date_ms.saturating_sub(self.idle_ms.cast_unsigned()));
+        group.pending_since(stream, (owner, self.first), time_ms)
     }
 }

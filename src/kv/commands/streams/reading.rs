@@ -42,7 +42,7 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     } else {
         reply.array(count.min(ranks.len()));
     }
-    stream.walk(ranks, reverse).take(count).try_for_each(|entry| replies::entry(entry, reply))
+    stream.entries_in(ranks, reverse).take(count).try_for_each(|entry| replies::entry(entry, reply))
 }
 
 /// `XREAD`. Its caller goes on from the last ID that it got, so a reply may be cut short rather than refused.
@@ -54,7 +54,7 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let (stream, position) = source(space, &query, at)?;
         positions.push(position);
         let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
-        let mut newer = stream.range(stream.entries_above(position)).take(query.count);
+        let mut newer = stream.entries_in(stream.entries_above(position), false).take(query.count);
         let bytes_max = if is_short {
             SHORT_BYTES.saturating_sub(found.len())
         } else {
@@ -104,8 +104,8 @@ fn source<'s>(
     let position = match query.ids[at] {
         b"$" => Ok(stream.header().last),
         b"+" if space.rules().has_consumer_groups() => {
-            let newest = stream.range(stream.entries()).next_back();
-            Ok(newest.map_or(StreamId::ZERO, |it| StreamId(it.id().0 - 1)))
+            let newest = stream.ids_in(stream.entries(), true).next();
+            Ok(newest.map_or(StreamId::ZERO, |it| StreamId(it.0 - 1)))
         }
         b">" => Err(fixed(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \

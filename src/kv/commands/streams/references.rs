@@ -1,8 +1,11 @@
 //! What a stream's groups have to say when entries are removed.
 
+use std::ops::Range;
+
+use sunstar_base::ClusterVersion;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::{Collection, Group};
+use sunstar_store::collection::{Collection, Counters, Group};
 
 use super::options::Policy;
 use crate::calls::failure::Failure;
@@ -32,20 +35,60 @@ impl References {
         self.protecting.iter().any(|it| id > it.last || it.delivery(stream, id).is_some())
     }
 
-    /// The first `count` entries below the rank `end` that need not stay. One pass goes through each group's pending IDs.
-    pub(super) fn unprotected(
+    /// The first `count` entries below the rank `end` that need not stay, which the caller removes.
+    pub(super) fn take_unprotected(
         &self,
-        stream: &Collection<'_>,
-        end: usize,
-        count: usize,
+        stream: &mut Collection<'_>,
+        (end, count): (usize, usize),
+        rules: ClusterVersion,
     ) -> Result<Vec<StreamId>, Failure> {
         let read = self.protecting.iter().map(|it| it.last).min().unwrap_or(StreamId::MAX);
-        let (ranks, first) =
-            (stream.entries().start..end.min(stream.rank_above(read)), stream.counters().first);
+        let (start, unread) = (stream.entries().start, stream.rank_above(read));
+        let Counters { first, header, .. } = stream.counters();
+        let mut found = Vec::new();
+        if !rules.searches_pending_entries() || self.protecting.is_empty() {
+            self.walk(stream, (start..end.min(unread), first), count, &mut found)?;
+            return Ok(found);
+        }
+        // Records stand behind the entries, so the ranks stay.
+        self.protecting.iter().for_each(|group| group.settle(stream));
+        let id_at = |stream: &Collection<'_>, rank| {
+            stream.ids_in(rank..stream.end_of_entries(), false).next()
+        };
+        let (bound, mut looked_at) = (id_at(stream, end), Vec::new());
+        for id in stream.loose().take_while(|&id| bound.is_none_or(|it| id < it)) {
+            if found.len() == count {
+                break;
+            }
+            work::check(found.len())?;
+            looked_at.push(id);
+            found.extend((stream.has_entry(id) && !self.protect(stream, id)).then_some(id));
+        }
+        let first = first.max(stream.frontier());
+        let ranks = stream.rank_from(first)..end.min(unread);
+        let reached = self.walk(stream, (ranks, first), count, &mut found)?;
+        // Later entries are protected too, unless all groups are ahead of the stream.
+        let frontier = match id_at(stream, reached).filter(|_| reached < unread) {
+            None if read <= header.last => StreamId::MAX,
+            id => id.unwrap_or(header.last),
+        };
+        stream.note_protected(&looked_at, frontier);
+        Ok(found)
+    }
+
+    /// Adds the unprotected entries of these ranks to `found`, until that has `count`. Returns the rank at which it has
+    /// stopped. One pass goes through each group's pending IDs from `first` on.
+    fn walk(
+        &self,
+        stream: &Collection<'_>,
+        (ranks, first): (Range<usize>, StreamId),
+        count: usize,
+        found: &mut Vec<StreamId>,
+    ) -> Result<usize, Failure> {
         let pending_of =
             |group: &Group| group.pending_from(stream, first).map(|it| it.0).peekable();
         let mut pending: Vec<_> = self.protecting.iter().map(pending_of).collect();
-        let (mut ids, mut found) = (stream.range(ranks).map(|it| it.id()), Vec::new());
+        let (mut reached, mut ids) = (ranks.start, stream.ids_in(ranks, false));
         while found.len() < count
             && let Some(id) = ids.next()
         {
@@ -56,8 +99,9 @@ impl References {
                 pending.peek() == Some(&id)
             });
             found.extend((!is_pending).then_some(id));
+            reached += 1;
         }
-        Ok(found)
+        Ok(reached)
     }
 
     /// These entries are being removed.

@@ -1,8 +1,7 @@
 //! IDs and entries in replies.
 
-use sunstar_base::call::arguments_of;
 use sunstar_rdb::StreamId;
-use sunstar_store::collection::{Collection, Element};
+use sunstar_store::collection::{Collection, EntryFields, StreamEntry};
 
 use crate::calls::Outcome;
 use crate::calls::reply::Reply;
@@ -11,10 +10,10 @@ pub(super) fn id(id: StreamId, reply: &mut Reply) {
     reply.bulk(id.write_text(&mut [0; StreamId::TEXT_MAX]));
 }
 
-pub(super) fn entry(entry: Element<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
     reply.array(2);
-    id(entry.id(), reply);
-    fields(Some(entry.value), reply)
+    id(entry.id, reply);
+    fields(Some(entry.fields), reply)
 }
 
 /// The entry of a pending ID, which may have been deleted.
@@ -24,14 +23,16 @@ pub(super) fn entry_of(stream: &Collection<'_>, pending: StreamId, reply: &mut R
     fields(stream.entry(pending), reply)
 }
 
-pub(super) fn fields(stored: Option<&[u8]>, reply: &mut Reply) -> Outcome {
-    let Some(stored) = stored else {
+pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outcome {
+    let Some(fields) = fields else {
         reply.null_array();
         return reply.check();
     };
-    let fields = arguments_of(stored).expect("checked when it was stored");
-    reply.array(fields.len());
-    fields.into_iter().try_for_each(|text| reply.element(text))
+    reply.array(2 * fields.count());
+    fields.pairs().try_for_each(|[name, value]| {
+        reply.element(name)?;
+        reply.element(value)
+    })
 }
 
 /// A count or a time, which Redis keeps in 64 bits and reports with a sign.

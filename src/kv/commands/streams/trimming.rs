@@ -5,10 +5,11 @@
 
 use std::ops::Range;
 
-use sunstar_base::call::arguments_of;
+use sunstar_base::ClusterVersion;
 use sunstar_store::collection::Kind::Stream;
-use sunstar_store::collection::{Collection, Header};
+use sunstar_store::collection::{Collection, EntryFields, Header};
 
+use super::lookup::withhold_event;
 use super::options::{Keep, Options, Policy};
 use super::references::References;
 use crate::calls::failure::Failure;
@@ -34,18 +35,25 @@ pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let (options, _) = Options::read(args, rules)?;
     let count = space.edit(args[1], Stream, |stream| {
         if rules.has_consumer_groups() {
-            return apply(stream, &options);
+            return apply(stream, &options, rules);
         }
         let excess = checked_first_excess(stream, &options)?;
         stream.remove_range(excess.clone());
         Ok(excess.len())
     })??;
+    if count == 0 {
+        withhold_event(space);
+    }
     reply.count(count);
     Ok(())
 }
 
 /// Returns how many entries it has removed.
-pub(super) fn apply(stream: &mut Collection<'_>, options: &Options) -> Result<usize, Failure> {
+pub(super) fn apply(
+    stream: &mut Collection<'_>,
+    options: &Options,
+    rules: ClusterVersion,
+) -> Result<usize, Failure> {
     let Some(keep) = options.keep else { return Ok(0) };
     let all = stream.entries();
     let (excess, limit) = (excess_of(stream, &all, keep), limit_of(options));
@@ -64,17 +72,16 @@ pub(super) fn apply(stream: &mut Collection<'_>, options: &Options) -> Result<us
     if policy == Policy::Acknowledged {
         // Younger entries go in place of those that are protected, until the stream is short enough.
         let end = if matches!(keep, Keep::Newest(_)) { all.end } else { all.start + excess };
-        let ids = references.unprotected(stream, end, count)?;
+        let ids = references.take_unprotected(stream, (end, count), rules)?;
         count = ids.into_iter().filter(|&id| stream.remove_entry(id)).count();
     } else {
         let ranks = all.start..all.start + count;
         work::check_cut(stream, count)?;
         for start in ranks.clone().step_by(BATCH).filter(|_| policy == Policy::DeleteReferences) {
-            let ids: Vec<_> =
-                stream.range(start..ranks.end).take(BATCH).map(|it| it.id()).collect();
+            let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(BATCH).collect();
             references.forget(stream, &ids)?;
         }
-        stream.remove_range(ranks);
+        stream.remove_entries(ranks);
     }
     if count > 0 {
         stream
@@ -86,7 +93,8 @@ pub(super) fn apply(stream: &mut Collection<'_>, options: &Options) -> Result<us
 /// How many blocks a stream has, going by its first entry.
 pub(super) fn block_count(stream: &Collection<'_>) -> usize {
     let all = stream.entries();
-    stream.range(all.clone()).next().map_or(0, |it| all.len().div_ceil(block_length(it.value)))
+    let first = stream.entries_in(all.clone(), false).next();
+    first.map_or(0, |it| all.len().div_ceil(block_length(it.fields)))
 }
 
 /// The ranks to remove before cluster version 5, when every block had 100 entries.
@@ -129,20 +137,20 @@ fn whole_blocks(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count
         return all.len();
     }
     // The block that is cut decides, so a large entry never stays for the sake of small ones before it.
-    let length = block_length(stream.at(all.start + count - 1).value) as u64;
+    let length = block_length(stream.entry_at(all.start + count - 1).fields) as u64;
     let beyond = removed.wrapping_add(count as u64) % length;
     count.saturating_sub(usize::try_from(beyond).expect("less than a block"))
 }
 
 /// How many entries with such fields fill a node. It holds their names once, and is full when the next might not fit.
-fn block_length(fields: &[u8]) -> usize {
-    if fields.len() >= 2 * BLOCK_BYTES {
+fn block_length(fields: EntryFields<'_>) -> usize {
+    if fields.stored_size() >= 2 * BLOCK_BYTES {
         return 1;
     }
     let packed =
         |text: &[u8]| text.len() + 2 + usize::from(text.len() > 63) + usize::from(text.len() > 125);
     let (mut fixed, mut each) = (NODE_OVERHEAD, ENTRY_OVERHEAD);
-    for [name, value] in arguments_of(fields).unwrap_or_default().as_chunks().0 {
+    for [name, value] in fields.pairs() {
         fixed += packed(name) + name.len() + value.len();
         each += packed(value);
     }

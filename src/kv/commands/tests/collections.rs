@@ -77,7 +77,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
             );
             earlier = later;
         }
-        assert_eq!(taker.version(), ClusterVersion::THIRD);
+        assert_eq!(taker.version(), ClusterVersion::SIXTH, "it has taken packed entries");
         let (export, mut target, mut sum) = (backup.to_restore(1, None), Host::new(), 0_u64);
         for piece in pieces(export.contents(Index::ZERO)) {
             sum = sum.wrapping_add(PieceSummary::of(&piece).unwrap().puts);

@@ -187,7 +187,7 @@ fn the_fourth_version_knows_nothing_of_groups() {
     let (image, mut newest) = (busy().machine.image(), Host::new());
     let piece = image.pieces(slot(), None).next_piece(1 << 20).unwrap();
     let load = [&b"LOADSLOT"[..], b"0", &piece];
-    assert!(host.call(&load).starts_with("-ERR bad piece: it has format 5"));
+    assert!(host.call(&load).starts_with("-ERR bad piece: it has format 6"));
     newest.call(&load);
     assert_eq!(newest.say(FULL), busy().say(FULL));
 }

@@ -3,6 +3,7 @@
 //! Both are found by name, and are known by a number everywhere else: a name is stored once or twice, however many
 //! entries are pending.
 
+use sunstar_base::ClusterVersion;
 use sunstar_rdb::StreamId;
 
 use super::records::{self, GROUPS, Section, Topic, numbers_in};
@@ -20,8 +21,20 @@ pub struct Group {
     consumers_made: u64,
     /// The serial number of the newest delivery, which orders those of one millisecond. Increases.
     pub(super) deliveries_made: u64,
-    /// Whether its pending entries are also sorted by time. They are from the first use of that order on.
-    pub(super) is_sorted_by_time: bool,
+    pub(super) layout: Layout,
+    /// How many rows the table by ID has gained, if it is searchable. Wraps.
+    pub(super) added: u64,
+}
+
+/// Which tables a group has for its pending entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// Those by ID and by consumer, as cluster version 5 makes them.
+    Plain = 0,
+    /// Also that by time, from the first use of that order on.
+    SortedByTime = 1,
+    /// Those by ID and by consumer have summaries, and acknowledgements are listed. From cluster version 6 on.
+    Searchable = 2,
 }
 
 /// A consumer's number in its group.
@@ -65,9 +78,19 @@ impl Collection<'_> {
     }
 
     /// Adds a group of a new name to a stream that has its header.
-    pub fn add_group(&mut self, name: &[u8], last: StreamId, entries_read: Option<u64>) -> Group {
+    pub fn add_group(
+        &mut self,
+        name: &[u8],
+        (last, entries_read): (StreamId, Option<u64>),
+        rules: ClusterVersion,
+    ) -> Group {
         let number = records::group_of(self.at(self.len() - 1)).saturating_add(1);
-        let group = Group { last, entries_read, number, ..Group::decode(&[]) };
+        let layout =
+            if rules.searches_pending_entries() { Layout::Searchable } else { Layout::Plain };
+        let group = Group { last, entries_read, number, layout, ..Group::decode(&[]) };
+        if group.is_searchable() && last == StreamId::ZERO {
+            self.note_protected(&[], StreamId::MAX);
+        }
         // With this record, which stays, the stream's last element always has the highest number in use.
         group.section(Topic::Counts).put_numbers(self, &ConsumerId::NOBODY.key(), &[0]);
         self.put_group(name, &group);
@@ -76,19 +99,19 @@ impl Collection<'_> {
 
     /// Stores a group that has changed.
     pub fn put_group(&mut self, name: &[u8], group: &Group) {
-        let Group { number, consumers_made, deliveries_made, .. } = *group;
+        let Group { number, consumers_made, deliveries_made, added, .. } = *group;
         let ([ms, sequence], read) = (group.last.parts(), stored(group.entries_read));
-        let flags = group.is_sorted_by_time.into();
-        let numbers = [number, ms, sequence, read, consumers_made, deliveries_made, flags];
-        GROUPS.put_numbers(self, name, &numbers);
+        let layout = group.layout as u64;
+        let numbers = [number, ms, sequence, read, consumers_made, deliveries_made, layout, added];
+        GROUPS.put_numbers(self, name, &numbers[..7 + usize::from(group.is_searchable())]);
     }
 
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8], group: &Group) {
-        let [first, last] =
-            [Topic::Directory, Topic::ByTime].map(|it| group.section(it).ranks(self));
+        let [first, last] = [Topic::Directory, Topic::Last].map(|it| group.section(it).ranks(self));
         self.remove_range(first.start..last.end);
         GROUPS.remove(self, name);
+        self.note_unprotected_from(StreamId::ZERO);
     }
 }
 
@@ -142,21 +165,32 @@ impl Group {
 
     /// Removes a consumer that has no pending entries.
     pub fn remove_consumer(&self, stream: &mut Collection<'_>, name: &[u8], id: ConsumerId) {
+        // Its count would come back with the rows that are still to go.
+        self.settle(stream);
         self.section(Topic::Directory).remove(stream, name);
         self.section(Topic::Names).remove(stream, &id.key());
         self.section(Topic::Counts).remove(stream, &id.key());
+    }
+
+    /// Whether its pending entries can be searched by their dates.
+    pub const fn is_searchable(&self) -> bool {
+        matches!(self.layout, Layout::Searchable)
     }
 
     pub(super) const fn section(&self, topic: Topic) -> Section {
         Section::of(self.number, topic)
     }
 
-    fn decode(value: &[u8]) -> Self {
-        let [number, ms, sequence, read, consumers_made, deliveries_made, flags] =
+    pub(super) fn decode(value: &[u8]) -> Self {
+        let [number, ms, sequence, read, consumers_made, deliveries_made, layout, added] =
             numbers_in(value);
         let (last, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
-        let is_sorted_by_time = flags != 0;
-        Self { last, entries_read, number, consumers_made, deliveries_made, is_sorted_by_time }
+        let layout = match layout {
+            0 => Layout::Plain,
+            1 => Layout::SortedByTime,
+            _ => Layout::Searchable,
+        };
+        Self { last, entries_read, number, consumers_made, deliveries_made, layout, added }
     }
 }
 

@@ -25,7 +25,7 @@ impl Collection<'_> {
     pub fn counters(&self) -> Counters {
         let ranks = self.entries();
         let length = ranks.len() as u64;
-        let first = self.range(ranks).next().map_or(StreamId::ZERO, |it| it.id());
+        let first = self.ids_in(ranks, false).next().unwrap_or(StreamId::ZERO);
         Counters { header: self.header(), first, length }
     }
 }

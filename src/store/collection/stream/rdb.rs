@@ -1,5 +1,6 @@
 //! A stream's counters and groups as Redis' serialization has them.
 
+use sunstar_base::ClusterVersion;
 use sunstar_rdb::{self as rdb, ConsumerGroup, PendingEntry, StreamId, StreamState};
 
 use super::entries::Header;
@@ -41,17 +42,18 @@ impl Collection<'_> {
     pub(crate) fn add_state<E>(
         &mut self,
         state: &StreamState,
+        rules: ClusterVersion,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
         self.set_header(Header { deleted: state.deleted, removed: state.removed, ..self.header() });
         state.groups.iter().try_for_each(|group| {
-            self.import(group);
+            self.import(group, rules);
             check(self)
         })
     }
 
-    fn import(&mut self, source: &ConsumerGroup) {
-        let mut group = self.add_group(&source.name, source.last, source.entries_read);
+    fn import(&mut self, source: &ConsumerGroup, rules: ClusterVersion) {
+        let mut group = self.add_group(&source.name, (source.last, source.entries_read), rules);
         let mut owners = Vec::new();
         for &rdb::Consumer { ref name, seen_ms, active_ms } in &source.consumers {
             let consumer = Consumer { active_ms, ..group.add_consumer(self, name, seen_ms) };

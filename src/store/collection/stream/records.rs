@@ -1,4 +1,4 @@
-//! The elements of a stream that belong to its groups: how they are named, and the numbers that they hold.
+//! The elements of a stream behind its entries: how they are named, and the numbers that they hold.
 //!
 //! A restore can load any record. So every value reads as something, and nothing panics on records that disagree.
 
@@ -7,6 +7,7 @@ use std::ops::Range;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::StreamId;
 
+use super::group::Group;
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
 use crate::collection::value::Collection;
@@ -18,6 +19,11 @@ const PREFIX_BYTES: usize = TOPIC_AT + 1;
 
 /// The groups by name. No group has the number 0.
 pub(super) const GROUPS: Section = Section::of(0, Topic::Directory);
+
+/// What else belongs to no group: the names of fields, and what is known of protected entries.
+pub(super) const PAGES: Section = Section::numbered(0, 1);
+pub(super) const FRONTIER: Section = Section::numbered(0, 2);
+pub(super) const LOOSE: Section = Section::numbered(0, 3);
 
 /// What a group's records are about.
 #[derive(Clone, Copy)]
@@ -32,6 +38,14 @@ pub(super) enum Topic {
     ById = 3,
     ByConsumer = 4,
     ByTime = 5,
+    /// The latest acknowledgements.
+    Acknowledged = 6,
+    /// Pending entries by consumer, with their dates. Its summaries have the odd topics that follow.
+    ByConsumerDated = 7,
+    /// The first summary of the table by ID. Further ones have the even topics that follow.
+    ByIdSummary = 8,
+    /// No summary has a higher topic.
+    Last = 254,
 }
 
 /// The records of one group and topic, which are neighbours and sorted by their keys.
@@ -40,11 +54,22 @@ pub(super) struct Section([u8; PREFIX_BYTES]);
 
 impl Section {
     pub(super) const fn of(group: u64, topic: Topic) -> Self {
+        Self::numbered(group, topic as u8)
+    }
+
+    const fn numbered(group: u64, topic: u8) -> Self {
         let mut prefix = [0xFF; PREFIX_BYTES];
         let (number, last) = prefix.split_at_mut(GROUP_AT).1.split_at_mut(TOPIC_AT - GROUP_AT);
         number.copy_from_slice(&group.to_be_bytes());
-        last[0] = topic as u8;
+        last[0] = topic;
         Self(prefix)
+    }
+
+    /// Where the summary of this table is. Each level takes at least twice the writes of the last, so topics do not run out.
+    pub(super) fn above(mut self) -> Option<Self> {
+        let topic = self.0[TOPIC_AT].checked_add(2).filter(|&it| it <= Topic::Last as u8)?;
+        self.0[TOPIC_AT] = topic;
+        Some(self)
     }
 
     pub(super) const fn prefix(&self) -> &[u8] {
@@ -53,6 +78,12 @@ impl Section {
 
     pub(super) fn get<'a>(self, stream: &'a Collection<'_>, key: &[u8]) -> Option<&'a [u8]> {
         self.with_name(key, |name| stream.get(name))
+    }
+
+    /// The same without a charge, for records that calls of earlier versions look for in vain.
+    pub(super) fn peek<'a>(self, stream: &'a Collection<'_>, key: &[u8]) -> Option<&'a [u8]> {
+        let items = stream.tree()?;
+        self.with_name(key, |name| items.get((u64::MAX, name))).map(|it| it.value)
     }
 
     pub(super) fn put(self, stream: &mut Collection<'_>, key: &[u8], value: &[u8]) {
@@ -88,7 +119,7 @@ impl Section {
         later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
     }
 
-    fn rank(self, stream: &Collection<'_>, key: &[u8]) -> usize {
+    pub(super) fn rank(self, stream: &Collection<'_>, key: &[u8]) -> usize {
         self.with_name(key, |name| stream.rank_of(large::key_of(Kind::Stream, name)))
     }
 
@@ -109,9 +140,17 @@ pub(super) fn is_name(name: &[u8]) -> bool {
     (PREFIX_BYTES..=VALUE_MAX).contains(&name.len()) && StreamId::from_bytes(name) == StreamId::MAX
 }
 
+/// Whether cluster version 5 does not know a record.
+pub(super) fn is_of_version_6(record: Element<'_>) -> bool {
+    match (group_of(record), record.name[TOPIC_AT]) {
+        (0, 0) => Group::decode(record.value).is_searchable(),
+        (group, topic) => group == 0 || topic > Topic::ByTime as u8,
+    }
+}
+
 /// The number of the group that an element belongs to; 0 if there is none.
 pub(super) fn group_of(element: Element<'_>) -> u64 {
-    let number = element.name[GROUP_AT..].first_chunk();
+    let number = element.name.get(GROUP_AT..).and_then(<[u8]>::first_chunk);
     number.map_or(0, |number| u64::from_be_bytes(*number))
 }
 

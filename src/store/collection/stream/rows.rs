@@ -4,7 +4,7 @@
 //! *block* of about thirty rows, each stored as its small differences from the block's *base*:
 //!
 //! ```text
-//! key:    the highest key that the block may hold; all ones for the last block
+//! key:    the highest key that the block may hold; all ones for the open block
 //! value:  base  (bytes of the row, row − base)*
 //! ```
 //!
@@ -16,6 +16,7 @@ use std::ops::Range;
 use sunstar_meter as meter;
 
 use super::records::{Section, push_number, take_number};
+use super::summaries::Ages;
 use crate::collection::value::Collection;
 
 /// A block is split beyond so many bytes for each column. That is more than a base and one row can take.
@@ -24,9 +25,16 @@ const COLUMN_BYTES: usize = 48;
 /// Instructions to decode or encode a row.
 const ROW_WORK: u64 = 4;
 
+/// Each number in the key of the *open* block, which takes all rows behind the others.
+pub(super) const OPEN: u64 = u64::MAX;
+
 /// Rows of `N` numbers, of which the first `K` are a unique key.
 #[derive(Clone, Copy)]
-pub(super) struct Table<const K: usize, const N: usize>(pub(super) Section);
+pub(super) struct Table<const K: usize, const N: usize> {
+    pub(super) section: Section,
+    /// `None` if it has no summary.
+    pub(super) ages: Option<Ages<N>>,
+}
 
 /// Changes rows. While their keys ascend, each block is read and written once.
 pub(super) struct Cursor<const K: usize, const N: usize> {
@@ -46,21 +54,44 @@ struct Block<const K: usize, const N: usize> {
     sought: [u64; K],
     place: Range<usize>,
     is_changed: bool,
+    /// Whether its oldest row may be another than the summary has.
+    has_aged: bool,
 }
 
 impl<const K: usize, const N: usize> Table<K, N> {
+    /// One without a summary.
+    pub(super) const fn plain(section: Section) -> Self {
+        Self { section, ages: None }
+    }
+
     /// The rows from this key on.
     pub(super) fn rows_from<'a>(
         self,
         stream: &'a Collection<'a>,
         key: [u64; K],
     ) -> impl Iterator<Item = [u64; N]> + use<'a, K, N> {
-        let blocks = self.0.records_from(stream, key.map(u64::to_be_bytes).as_flattened());
+        let blocks = self.section.records_from(stream, key.map(u64::to_be_bytes).as_flattened());
         blocks.flat_map(|block| rows_in::<N>(block.value)).filter(move |row| row[..K] >= key[..])
     }
 
-    pub(super) fn last(self, stream: &Collection<'_>) -> Option<[u64; N]> {
-        rows_in(stream.range(self.0.ranks(stream)).next_back()?.value).last()
+    /// The last row that is wanted.
+    pub(super) fn last(
+        self,
+        stream: &Collection<'_>,
+        is_wanted: impl Fn(&[u64; N]) -> bool,
+    ) -> Option<[u64; N]> {
+        let mut blocks = stream.range(self.section.ranks(stream)).rev();
+        blocks.find_map(|block| rows_in(block.value).filter(&is_wanted).last())
+    }
+
+    /// The rows of the block that has this key.
+    pub(super) fn block<'a>(
+        self,
+        stream: &'a Collection<'a>,
+        bound: [u64; K],
+    ) -> impl Iterator<Item = [u64; N]> + use<'a, K, N> {
+        let key = bound.map(u64::to_be_bytes);
+        rows_in(self.section.get(stream, key.as_flattened()).unwrap_or_default())
     }
 
     pub(super) const fn cursor(self) -> Cursor<K, N> {
@@ -68,24 +99,26 @@ impl<const K: usize, const N: usize> Table<K, N> {
     }
 
     fn open(self, stream: &Collection<'_>, key: [u64; K]) -> Block<K, N> {
-        let found = self.0.records_from(stream, key.map(u64::to_be_bytes).as_flattened()).next();
+        let found =
+            self.section.records_from(stream, key.map(u64::to_be_bytes).as_flattened()).next();
         let (name, value) = found.map(|it| (it.name, it.value)).unwrap_or_default();
         let word =
-            |at: usize| name.as_chunks().0.get(at).map_or(u64::MAX, |it| u64::from_be_bytes(*it));
+            |at: usize| name.as_chunks().0.get(at).map_or(OPEN, |it| u64::from_be_bytes(*it));
         let (bound, mut rows) = (std::array::from_fn(word), value);
         let base = std::array::from_fn(|_| take_number(&mut rows));
         let (start, mut bytes) =
             (value.len() - rows.len(), Vec::with_capacity(2 * N * COLUMN_BYTES));
         bytes.extend_from_slice(value);
-        Block { bound, base, bytes, start, sought: key, place: start..start, is_changed: false }
+        let (place, is_changed, has_aged) = (start..start, false, false);
+        Block { bound, base, bytes, start, sought: key, place, is_changed, has_aged }
     }
 
     fn store(self, stream: &mut Collection<'_>, bound: [u64; K], bytes: &[u8]) {
         let key = bound.map(u64::to_be_bytes);
         if bytes.is_empty() {
-            self.0.remove(stream, key.as_flattened());
+            self.section.remove(stream, key.as_flattened());
         } else {
-            self.0.put(stream, key.as_flattened(), bytes);
+            self.section.put(stream, key.as_flattened(), bytes);
         }
     }
 
@@ -96,9 +129,12 @@ impl<const K: usize, const N: usize> Table<K, N> {
         let (left, right) =
             rows.split_at(if is_at_end { rows.len().saturating_sub(1) } else { rows.len() / 2 });
         if let Some(last) = left.last() {
-            self.store(stream, std::array::from_fn(|at| last[at]), &block_of(left));
+            let bound = std::array::from_fn(|at| last[at]);
+            self.store(stream, bound, &block_of(left));
+            self.summarise(stream, bound, &mut left.iter().copied());
         }
         self.store(stream, block.bound, &block_of(right));
+        self.summarise(stream, block.bound, &mut right.iter().copied());
     }
 }
 
@@ -113,7 +149,15 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
 
     /// Sets or removes the row of the key that was just sought.
     pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
-        self.block.as_mut().expect("a key was sought").set(row);
+        let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
+        if table.ages.is_some() && !block.has_aged && block.bound != [OPEN; K] {
+            // Most rows that are added are younger than any, so one comparison spares the summary.
+            let first =
+                take_row(&mut &block.bytes[block.start..]).filter(|_| block.place.is_empty());
+            let ages = first.map(|it| decoded(it, &block.base)).zip(row);
+            block.has_aged = ages.is_none_or(|(first, new)| table.age(&new) < table.age(&first));
+        }
+        block.set(row);
         let is_full = |it: &mut Block<K, N>| row.is_some() && it.bytes.len() > N * COLUMN_BYTES;
         if let Some(full) = self.block.take_if(is_full) {
             self.table.split(stream, &full);
@@ -124,6 +168,9 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
     pub(super) fn close(&mut self, stream: &mut Collection<'_>) {
         if let Some(block) = self.block.take().filter(|it| it.is_changed) {
             self.table.store(stream, block.bound, &block.bytes);
+            if block.has_aged {
+                self.table.summarise(stream, block.bound, &mut rows_in(&block.bytes));
+            }
         }
     }
 }

@@ -1,25 +1,31 @@
-//! Pending entries against a plain map.
+//! Entries and pending entries against plain maps.
 
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use sunstar_base::ClusterVersion;
 use sunstar_rdb::StreamId;
 
-use super::records::{Section, Topic};
+use super::keys::{PACKED_END_MS, ShortKey};
+use super::records::{LOOSE, PAGES, Section, Topic};
 use super::{ConsumerId, Delivery, Group, Header, Update};
-use crate::collection::{Collection, Kind};
+use crate::collection::{Collection, Form, Kind, Progress};
+use crate::tree::Item;
 
-fn stream_with_group() -> (Collection<'static>, Group) {
+const FIFTH: ClusterVersion = ClusterVersion::FIFTH;
+const SIXTH: ClusterVersion = ClusterVersion::SIXTH;
+
+fn stream_with_group(rules: ClusterVersion) -> (Collection<'static>, Group) {
     let mut stream = Collection::new(Kind::Stream);
     stream.set_header(Header::default());
-    let group = stream.add_group(b"g", StreamId::ZERO, None);
+    let group = stream.add_group(b"g", (StreamId(1), None), rules);
     (stream, group)
 }
 
 fn some_ids(random: &mut Rng) -> Vec<StreamId> {
     let part = |number: u64| if number.is_multiple_of(7) { u64::MAX - number } else { number };
     let count = random.usize(..60);
-    let mut id = |_| StreamId::new(part(random.u64(..30)), part(random.u64(..20)));
+    let mut id = |_| StreamId::new(part(random.u64(1..60)), part(random.u64(..30)));
     let mut ids: Vec<_> = (0..count).map(&mut id).collect();
     if random.bool() {
         ids.sort();
@@ -28,7 +34,8 @@ fn some_ids(random: &mut Rng) -> Vec<StreamId> {
 }
 
 fn some_update(random: &mut Rng, removals: u8) -> Update {
-    let (owner, time_ms) = (ConsumerId(random.u64(..4)), random.u64(..5) << 40);
+    let owner = ConsumerId(random.u64(..40).div_ceil(13));
+    let time_ms = if owner == ConsumerId::NOBODY { 0 } else { random.u64(..200) << 30 };
     match random.u8(..10) {
         0 => Update::Keep,
         draw if draw <= removals => Update::Remove,
@@ -36,16 +43,54 @@ fn some_update(random: &mut Rng, removals: u8) -> Update {
     }
 }
 
+fn some_bytes(random: &mut Rng, max: usize) -> Vec<u8> {
+    let length = random.usize(..max) >> random.u8(..8);
+    (0..length).map(|_| random.u8(..) >> random.u8(..8)).collect()
+}
+
+/// Each pending entry with the serial number of its delivery.
+type Pending = BTreeMap<StreamId, (Delivery, u64)>;
+
+fn compare(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut Rng) {
+    let (first, owner) = (StreamId::new(random.u64(..9), 3), ConsumerId(random.u64(..4)));
+    let later = || model.range(first..).map(|(&id, it)| (id, it.0));
+    assert!(group.pending_from(stream, first).eq(later()));
+    let its = later().filter(|it| it.1.owner == owner).map(|it| it.0);
+    assert!(group.owned_from(stream, owner, first).eq(its));
+    assert_eq!(group.pending_count(stream), model.len() as u64);
+    assert_eq!(group.last_pending(stream), model.keys().next_back().copied());
+    let count = |owner| model.values().filter(|it| it.0.owner == owner).count() as u64;
+    let owners = (1..4).map(|it| (ConsumerId(it), count(ConsumerId(it))));
+    assert!(group.owners(stream).eq(owners.filter(|it| it.1 > 0)));
+    let time_ms = random.u64(..40) << 30;
+    for owner in [None, Some(owner)] {
+        let is_old = |it: &(StreamId, Delivery)| it.1.time_ms <= time_ms;
+        let found = group.pending_since(stream, (owner, first), Some(time_ms));
+        let its = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
+        assert!(found.filter(is_old).eq(its.filter(is_old)));
+    }
+    if group.is_sorted_by_time() {
+        let by_time: BTreeMap<_, _> = model
+            .iter()
+            .map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)))
+            .collect();
+        assert!(group.oldest(stream).eq(by_time.into_values()));
+    }
+}
+
 #[test]
 fn all_orders_of_pending_entries_agree_with_a_map() {
-    for seed in 0..4 {
-        let ((mut stream, mut group), random) = (stream_with_group(), &mut Rng::with_seed(seed));
-        let neighbour = stream.add_group(b"h", StreamId::ZERO, None);
-        let (mut model, mut serial) = (BTreeMap::<StreamId, (Delivery, u64)>::new(), 0);
-        for round in 0..150 {
+    for (seed, rules) in (0..4).zip([FIFTH, SIXTH].into_iter().cycle()) {
+        println!("seed {seed}");
+        let ((mut stream, mut group), random) =
+            (stream_with_group(rules), &mut Rng::with_seed(seed));
+        stream.add_entry(StreamId(1), &[b"", b""], rules);
+        let neighbour = stream.add_group(b"h", (StreamId::ZERO, None), rules);
+        let (mut model, mut serial) = (Pending::new(), 0);
+        for round in 0..200 {
             group.update(&mut stream, &some_ids(random), &mut |_, id, old| {
-                assert_eq!(old, model.get(&id).map(|it| it.0), "seed {seed}");
-                let update = some_update(random, if round < 60 { 2 } else { 9 });
+                assert_eq!(old, model.get(&id).map(|it| it.0));
+                let update = some_update(random, if round < 80 { 2 } else { 9 });
                 serial += 1;
                 match update {
                     Update::Keep => {}
@@ -54,58 +99,165 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
                 }
                 update
             });
-            let (first, owner) = (StreamId::new(random.u64(..9), 3), ConsumerId(random.u64(..4)));
-            let later = || model.range(first..).map(|(&id, it)| (id, it.0));
-            assert!(group.pending_from(&stream, first).eq(later()), "seed {seed}");
-            let its = later().filter(|it| it.1.owner == owner).map(|it| it.0);
-            assert!(group.owned_from(&stream, owner, first).eq(its), "seed {seed}");
-            assert_eq!(group.pending_count(&stream), model.len() as u64, "seed {seed}");
-            assert_eq!(group.last_pending(&stream), model.keys().next_back().copied());
-            if round >= 30 {
-                group.sort_by_time(&mut stream);
-                let by_time: BTreeMap<_, _> = model
-                    .iter()
-                    .map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)))
-                    .collect();
-                assert!(group.oldest(&stream).eq(by_time.into_values()), "seed {seed}");
+            for ids in some_ids(random).chunks(random.usize(1..12)).take(4) {
+                let count = ids.iter().filter_map(|id| model.remove(id)).count();
+                assert_eq!(group.acknowledge(&mut stream, ids), count);
             }
+            match round {
+                30 => group.sort_by_time(&mut stream),
+                90 if seed == 0 => group.make_searchable_if_small(&mut stream),
+                _ => {}
+            }
+            compare(&stream, group, &model, random);
         }
+        assert_eq!(group.is_searchable(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
-        assert_eq!(stream.len(), 1, "only the header stays");
+        assert_eq!(stream.len() - PAGES.ranks(&stream).len(), 2, "the header and the entry stay");
     }
 }
 
 #[test]
 fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
-    let (mut stream, mut group) = stream_with_group();
-    let ids: Vec<_> = (0..10_000).map(|it| StreamId::new((1 << 40) + it / 50, it % 50)).collect();
-    for (batch, number) in ids.chunks(5).zip(0..) {
-        let delivery =
-            Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
-        group.update(&mut stream, batch, &mut |_, _, _| Update::Set(delivery));
+    for (rules, records) in [(FIFTH, 11), (SIXTH, 12)] {
+        let (mut stream, mut group) = stream_with_group(rules);
+        let ids: Vec<_> =
+            (0..10_000).map(|it| StreamId::new((1 << 40) + it / 50, it % 50)).collect();
+        for (batch, number) in ids.chunks(5).zip(0..) {
+            let delivery =
+                Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
+            group.update(&mut stream, batch, &mut |_, _, _| Update::Set(delivery));
+        }
+        assert!(stream.cost().actual < 25 * 10_000, "{:?}", stream.cost());
+        assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
+        assert_eq!(stream.len(), 1 + records, "the group, ten counts and the acknowledgements");
     }
-    assert!(stream.cost().actual < 25 * 10_000, "{:?}", stream.cost());
-    assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
-    assert_eq!(stream.len(), 12, "the header, the group and ten counts");
+}
+
+type Entries = BTreeMap<StreamId, Vec<Vec<u8>>>;
+
+fn some_texts(random: &mut Rng) -> Vec<Vec<u8>> {
+    let name = |random: &mut Rng| match random.u8(..20) {
+        0 => vec![b'n'; random.usize(..3_000)],
+        1..10 => some_bytes(random, 20),
+        _ => b"name".to_vec(),
+    };
+    (0..random.u8(1..4)).flat_map(|_| [name(random), some_bytes(random, 300)]).collect()
+}
+
+fn compare_entries(stream: &Collection<'_>, model: &Entries, probe: StreamId) {
+    let owned = |fields: super::EntryFields<'_>| {
+        assert_eq!(fields.count(), fields.pairs().count());
+        fields.pairs().flatten().map(<[u8]>::to_vec).collect::<Vec<_>>()
+    };
+    let all = stream.entries_in(stream.entries(), true).map(|it| (it.id, owned(it.fields)));
+    assert!(all.eq(model.clone().into_iter().rev()));
+    assert_eq!(stream.entry(probe).map(owned).as_ref(), model.get(&probe));
+    assert_eq!(stream.rank_from(probe), 1 + model.range(..probe).count());
+}
+
+/// The version goes back and forth, as it does for a stream that transactions take from group to group.
+#[test]
+fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
+    for (seed, first_ms) in (0..6).zip([0, 1 << 60, PACKED_END_MS - 9].into_iter().cycle()) {
+        println!("seed {seed}");
+        let (mut stream, random) = (Collection::new(Kind::Stream), &mut Rng::with_seed(seed));
+        stream.set_header(Header::default());
+        let (mut model, mut ids) = (Entries::new(), vec![StreamId::new(first_ms, 0)]);
+        for round in 0..600 {
+            let last = ids[ids.len() - 1];
+            let id = match random.u8(..40) {
+                0 => StreamId::new(last.parts()[0] + 1, 0),
+                _ => StreamId(last.0 + (1 << (random.u32(..56) >> random.u8(..6)))),
+            };
+            let (texts, rules) = (some_texts(random), [FIFTH, SIXTH][round / 20 % 2]);
+            stream.add_entry(id, &texts.iter().map(Vec::as_slice).collect::<Vec<_>>(), rules);
+            model.insert(id, texts);
+            ids.push(id);
+            let probe = StreamId(ids[random.usize(..ids.len())].0 + random.u128(..8) / 7);
+            if round % 100 == 99 {
+                let count = random.usize(..model.len() / 2);
+                stream.remove_entries(1..1 + count);
+                (0..count).for_each(|_| _ = model.pop_first());
+            } else if random.bool() {
+                assert_eq!(stream.remove_entry(probe), model.remove(&probe).is_some());
+            }
+            if round % 10 == 0 {
+                compare_entries(&stream, &model, ids[random.usize(..ids.len())]);
+            }
+        }
+        assert!(stream.newest_page() > 1);
+        let mut left: Vec<_> = model.into_keys().collect();
+        random.shuffle(&mut left);
+        assert!(left.into_iter().all(|id| stream.remove_entry(id)));
+        assert_eq!(stream.len(), 2, "the header and the newest page");
+    }
 }
 
 #[test]
-fn malformed_records_cause_no_panic() {
-    for seed in 0..200 {
-        println!("seed {seed}");
-        let ((mut stream, mut group), random) = (stream_with_group(), &mut Rng::with_seed(seed));
-        for topic in [Topic::Directory, Topic::Counts, Topic::ById, Topic::ByConsumer].repeat(2) {
-            let [key, value]: [Vec<u8>; 2] = [40, 400].map(|max| {
-                let length = random.usize(..max) >> random.u8(..8);
-                (0..length).map(|_| random.u8(..) >> random.u8(..8)).collect()
-            });
-            Section::of(1, topic).put(&mut stream, &key, &value);
+fn entries_share_their_names_and_lose_little_if_those_never_repeat() {
+    let size_of_each = |rules, step: u128, sets: u128| {
+        let mut stream = Collection::new(Kind::Stream);
+        for number in 1..=10_000 {
+            let name = format!("sensor{}", number % sets);
+            let texts = [name.as_bytes(), b"57", b"temperature", b"21.5", b"humidity", b"55"];
+            stream.add_entry(StreamId((1 << 104) + number * step), &texts, rules);
         }
+        stream.cost().actual / 10_000
+    };
+    for step in [1, 1 << 64] {
+        for sets in [1, 12] {
+            assert!(size_of_each(SIXTH, step, sets) <= 40, "{}", size_of_each(SIXTH, step, sets));
+        }
+        assert!(size_of_each(SIXTH, step, 10_000) < size_of_each(FIFTH, step, 10_000));
+    }
+}
+
+#[test]
+fn a_part_is_refused_unless_its_packed_entries_are_named_as_their_ids_say() {
+    let mut stream = Collection::new(Kind::Stream);
+    stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], SIXTH);
+    let (form, part, _) = stream.enlarge().part(None, Progress::default(), 1_000);
+    assert_eq!(part[..15], *b"\x07\x07\0\0\0\0\0\0\0\x02\xF1\x09\x02\x01v");
+    assert!(form.needs_version_6(&part[..15]) && form.needs_version_6(&part[15..]));
+    assert_eq!(Form::checked(form.flags(), &part), Some(form));
+    // The change, the millisecond, the length of the sequence number, and a zero before that.
+    for (at, byte) in [(0, 1), (8, 0xF0), (10, 0xF2), (10, 1), (11, 0)] {
+        let mut changed = part.clone();
+        changed[at] = byte;
+        assert_eq!(Form::checked(form.flags(), &changed), None, "byte {at}");
+    }
+}
+
+#[test]
+fn malformed_records_and_entries_cause_no_panic() {
+    for (seed, rules) in (0..400).zip([FIFTH, SIXTH].into_iter().cycle()) {
+        println!("seed {seed}");
+        let ((mut stream, mut group), random) =
+            (stream_with_group(rules), &mut Rng::with_seed(seed));
+        let topics = [Topic::Directory, Topic::Counts, Topic::ById, Topic::ByConsumer];
+        let further = [Topic::Acknowledged, Topic::ByConsumerDated, Topic::ByIdSummary];
+        let sections = topics.into_iter().chain(further).map(|it| Section::of(1, it));
+        for section in sections.chain([PAGES, LOOSE]).flat_map(|it| [it; 2]) {
+            section.put(&mut stream, &some_bytes(random, 40), &some_bytes(random, 400));
+        }
+        for short in some_ids(random).into_iter().filter_map(ShortKey::of) {
+            let ((order, name), value) = (short.key(), some_bytes(random, 40));
+            stream.enlarge().put(Item { order, name, value: &value });
+        }
+        stream.note_protected(&[], StreamId::MAX);
         group.sort_by_time(&mut stream);
         group.update(&mut stream, &some_ids(random), &mut |_, _, _| some_update(random, 3));
-        assert_eq!(stream.stream_state().groups.len(), 1);
+        for id in some_ids(random) {
+            group.acknowledge(&mut stream, &[id]);
+            stream.remove_entry(id);
+        }
+        group.oldest(&stream).for_each(drop);
+        group.pending_since(&stream, (None, StreamId::ZERO), Some(1 << 40)).for_each(drop);
+        stream.add_entry(StreamId::new(99, 0), &[b"f", b"v"], rules);
+        assert!(stream.entries_in(stream.entries(), false).all(|it| it.fields.count() > 0));
+        assert_eq!(stream.to_rdb().stream_state().groups.len(), 1);
         stream.remove_group(b"g", &group);
-        assert_eq!(stream.len(), 1);
+        assert_eq!(super::records::group_of(stream.at(stream.len() - 1)), 0);
     }
 }

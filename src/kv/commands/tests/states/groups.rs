@@ -232,7 +232,11 @@ impl Groups {
                 let order = self.machine(slot).tables().order(slot);
                 let database = (0..DATABASES).find(|&it| entry.is_key_in(order.stored(it)));
                 let (elements, dump) = match entry.collection() {
-                    Some(all) => (all.len(), payload::of_collection(&all.to_rdb())),
+                    // A stream's further records depend on its past, which a payload does not carry.
+                    Some(all) => {
+                        let copy = all.to_rdb();
+                        (copy.elements().len(), payload::of_collection(&copy))
+                    }
                     None => (0, entry.text().unwrap().to_vec()),
                 };
                 let dump = dump.escape_ascii().to_string();

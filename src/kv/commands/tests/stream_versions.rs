@@ -1,0 +1,164 @@
+//! Streams as cluster version 6 stores them reply as those of version 5 do, also where both forms are mixed.
+
+use fastrand::Rng;
+use sunstar_store::effects::Event;
+use sunstar_store::transfer::Piece;
+
+use super::*;
+
+const FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
+
+/// A command on a stream whose last ID is about `last`.
+fn some_command(random: &mut Rng, last: &mut u64) -> String {
+    let (group, consumer) = (random.u8(..5) / 4, random.u8(..4));
+    let id = |random: &mut Rng| {
+        let number = last.saturating_sub(random.u64(..600) >> random.u8(..6));
+        format!("{}-{}", number / 7, number % 7)
+    };
+    let (one, other, count, idle) = (id(random), id(random), random.u8(1..12), random.u32(..900));
+    let policy = ["KEEPREF", "DELREF", "ACKED", "ACKED", "ACKED"][random.usize(..5)];
+    let kept = if policy == "ACKED" { random.u32(..300) } else { random.u32(200..500) };
+    let read = format!("XREADGROUP GROUP g{group} c{consumer} COUNT {count}");
+    match random.u16(..1_000) {
+        0..400 => {
+            *last += 1;
+            let name = random.u16(..) >> random.u8(8..16);
+            let trim =
+                if count == 1 { format!("{policy} MAXLEN ~ {kept} ") } else { String::new() };
+            format!("XADD {{t}}s {trim}{}-{} n{name} {idle} f v", *last / 7, *last % 7)
+        }
+        400..510 => format!("{read} STREAMS {{t}}s >"),
+        510..515 => format!("{read} NOACK STREAMS {{t}}s >"),
+        515..530 => format!("{read} CLAIM {idle} STREAMS {{t}}s >"),
+        530..540 => format!("{read} STREAMS {{t}}s {one}"),
+        540..750 => format!("XACK {{t}}s g{group} {one} {other}"),
+        750..770 => format!("XCLAIM {{t}}s g{group} c{consumer} 5 {one} {other} IDLE {idle} FORCE"),
+        770..773 => format!("XCLAIM {{t}}s g{group} c{consumer} 0 {one} LASTID {other}"),
+        773..790 => format!("XAUTOCLAIM {{t}}s g{group} c{consumer} {idle} {one} COUNT {count}"),
+        790..800 => format!("XNACK {{t}}s g{group} FAIL IDS 1 {one}"),
+        800..820 => format!("XPENDING {{t}}s g{group} IDLE {idle} {one} + {count}"),
+        820..840 => format!("XPENDING {{t}}s g{group} IDLE {idle} - {one} {count} c{consumer}"),
+        840..850 => format!("XPENDING {{t}}s g{group}"),
+        850..860 => format!("XDEL {{t}}s {one}"),
+        860..875 => format!("XACKDEL {{t}}s g{group} {policy} IDS 2 {one} {other}"),
+        875..915 => format!("XTRIM {{t}}s MAXLEN {kept} {policy}"),
+        915..930 => format!("XTRIM {{t}}s MINID {one} ACKED"),
+        930..945 => format!("XRANGE {{t}}s {one} {other} COUNT {count}"),
+        945..960 => format!("XREVRANGE {{t}}s {one} - COUNT {count}"),
+        960..970 => "XINFO GROUPS {t}s".into(),
+        970..975 => format!("XINFO CONSUMERS {{t}}s g{group}"),
+        975..979 => format!("XGROUP SETID {{t}}s g{group} {one}"),
+        979..981 => format!("XGROUP DELCONSUMER {{t}}s g{group} c{consumer}"),
+        981 => format!("XGROUP DESTROY {{t}}s g{group}"),
+        982..990 => format!("XGROUP CREATE {{t}}s g{group} 0"),
+        _ => format!("XGROUP CREATE {{t}}s g{group} {one}"),
+    }
+}
+
+/// The reply and the keyspace events.
+fn outcome(host: &mut Host, command: &str) -> (String, Vec<Event>) {
+    host.now_ms += 1;
+    (host.say(command), host.machine.take_events())
+}
+
+fn payload_of(host: &Host) -> Vec<u8> {
+    let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
+    reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
+}
+
+/// A stream with a group, and both forms of entry if the version is raised in between.
+fn mixed(is_raised: bool) -> Host {
+    let (mut host, mut last) = (Host::of_version(ClusterVersion::FIFTH), 0);
+    let random = &mut Rng::with_seed(1);
+    host.say("XGROUP CREATE {t}s g0 0 MKSTREAM");
+    for round in 0..600 {
+        if round == 300 && is_raised {
+            host.machine.raise(ClusterVersion::SIXTH);
+        }
+        outcome(&mut host, &some_command(random, &mut last));
+    }
+    host
+}
+
+#[test]
+fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
+    for (seed, raised_at) in (0..4).zip([0, 1_500].into_iter().cycle()) {
+        let (random, mut last) = (&mut Rng::with_seed(seed), 0);
+        let [mut old, mut new] = [ClusterVersion::FIFTH; 2].map(Host::of_version);
+        for round in 0..5_000 {
+            if round == raised_at {
+                new.machine.raise(ClusterVersion::SIXTH);
+            }
+            if round % 1_000 == 0 {
+                new.check();
+                new = new.restored();
+                for host in [&mut old, &mut new] {
+                    host.machine.record_events(Some(u128::MAX));
+                    outcome(host, "XGROUP CREATE {t}s g0 0 MKSTREAM");
+                }
+                assert_eq!(payload_of(&old), payload_of(&new), "seed {seed}");
+            }
+            let command = some_command(random, &mut last);
+            assert_eq!(
+                outcome(&mut old, &command),
+                outcome(&mut new, &command),
+                "seed {seed}: {command}"
+            );
+        }
+        assert_eq!(old.say(FULL), new.say(FULL), "seed {seed}");
+    }
+}
+
+/// The numbers are those of the release that closed version 5.
+#[test]
+fn the_fifth_version_keeps_its_state_and_its_charges() {
+    let (mut host, mut last, mut work) = (Host::of_version(ClusterVersion::FIFTH), 0, 0_u64);
+    let random = &mut Rng::with_seed(0);
+    host.say("XGROUP CREATE {t}s g0 0 MKSTREAM");
+    for _ in 0..5_000 {
+        outcome(&mut host, &some_command(random, &mut last));
+        work = work.wrapping_mul(31).wrapping_add(sunstar_meter::used());
+    }
+    let payload = payload_of(&host);
+    let dumping = sunstar_meter::used();
+    host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload]);
+    let found =
+        [work, dumping, sunstar_meter::used(), host.machine.bytes(), host.machine.state_hash()];
+    assert_eq!(found, [3_489_405_607_732_431_469, 12_687, 56_005, 57_817, 574_321_629_067_108_509]);
+}
+
+/// A group that takes in a piece goes by that version from then on.
+#[test]
+fn only_a_piece_with_new_forms_needs_the_sixth_version() {
+    let version_of = |host: &Host| {
+        let piece = host.machine.image().pieces(slot(), None).next_piece(1 << 20).unwrap();
+        Piece::parse(&piece).unwrap().version()
+    };
+    for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
+        let mut host = mixed(false);
+        host.machine.raise(ClusterVersion::SIXTH);
+        assert_eq!(version_of(&host), ClusterVersion::FIFTH);
+        host.say(command);
+        assert_eq!(version_of(&host), ClusterVersion::SIXTH, "{command}");
+    }
+}
+
+#[test]
+fn mixed_entries_survive_payloads_copies_and_backups() {
+    let (mut host, expected) = (mixed(true), mixed(false).say(FULL));
+    let piece = host.machine.image().pieces(slot(), None).next_piece(1 << 20).unwrap();
+    let (load, payload) = ([&b"LOADSLOT"[..], b"0", &piece], payload_of(&host));
+    assert_eq!(
+        Host::of_version(ClusterVersion::FIFTH).call(&load),
+        "-ERR bad piece: it has format 6; this version reads formats 2 to 5"
+    );
+    let mut loaded = Host::new();
+    let relabelled = [&[5], &piece[1..]].concat();
+    assert!(loaded.call(&[load[0], load[1], &relabelled]).ends_with("a malformed collection"));
+    loaded.call(&load);
+    assert_eq!(loaded.say(FULL), expected);
+    host.script("COPY {t}s {t}copy => :1\nDEL {t}s => :1\nRENAME {t}copy {t}s => +OK");
+    assert_eq!(host.say(FULL), expected);
+    assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}s", b"0", &payload, b"REPLACE"]), "+OK");
+    assert_eq!(host.say(FULL), expected);
+}
