@@ -33,6 +33,10 @@ pub(super) const LOOKUP_WORK: u64 = 50;
 /// Instructions to add or remove an item in one tree.
 const CHANGE_WORK: u64 = 120;
 
+/// Instructions to hash an item besides its bytes, and to copy the paths to both ends of a cut.
+const HASH_WORK: u64 = 4;
+const CUT_WORK: u64 = 1_000;
+
 /// Bytes that trimming copies, unless they are a small part of the collection.
 const COPY_BYTES_MAX: usize = 8 << 20;
 
@@ -257,6 +261,30 @@ impl Large {
             let old_cost = old.counts();
             trail.rebuilt((old, old_cost), self.counts());
             self.trailing.0 = Some(trail);
+        }
+    }
+
+    /// Removes ranks of a collection without an index, but not all. It only hashes what goes, or what stays if that is less.
+    pub(super) fn cut(&mut self, ranks: Range<usize>) {
+        let old = self.clone();
+        let sum = |ranks| {
+            old.items.items(ranks).fold((0_u64, 0), |(hash, size), item| {
+                meter::charge_bytes(HASH_WORK, item.size());
+                (hash.wrapping_add(hash_of(item)), size + item.size())
+            })
+        };
+        (self.totals.hash, self.totals.size) = if ranks.len() <= self.len() / 2 {
+            let (hash, size) = sum(ranks.clone());
+            (old.totals.hash.wrapping_sub(hash), old.size() - size)
+        } else {
+            let [before, behind] = [0..ranks.start, ranks.end..self.len()].map(sum);
+            (before.0.wrapping_add(behind.0), before.1 + behind.1)
+        };
+        meter::charge(CUT_WORK);
+        self.items.cut(ranks);
+        let costs = [old.counts(), self.counts()];
+        if let Some(trail) = &mut self.trailing.0 {
+            trail.cut(old, costs);
         }
     }
 

@@ -16,6 +16,9 @@ use crate::tree::{Item, ShortBytes};
 /// What a step costs besides an item's bytes, about.
 const STEP_BYTES: u64 = 64;
 
+/// The nodes that a cut and the writes after it copy, about.
+const PATHS_BYTES: u64 = 16 << 10;
+
 /// A call that has recorded fewer bytes does not look for repeats, so ordinary writes do not pay for the search.
 const SEARCHED_FROM: u64 = 1 << 20;
 
@@ -50,7 +53,7 @@ pub(super) enum Step<C> {
     Dropped { order: u64, name_size: usize, bytes: Saved },
     /// An item that is [`Copied`] was replaced by one of the same size.
     Repeated { size: usize },
-    /// All items were replaced by copies of some.
+    /// All items were replaced by some of them.
     Rebuilt(Box<C>),
 }
 
@@ -108,6 +111,12 @@ impl<C> Trail<C> {
         let (old_cost, new_cost) = (old_cost.by(self.rules), new_cost.by(self.rules));
         let went = old_cost.saturating_sub(new_cost);
         self.bytes += STEP_BYTES + went + new_cost.saturating_sub(went / 7);
+        self.push(Step::Rebuilt(Box::new(old)));
+    }
+
+    /// What stays is shared with `old`, but for some paths.
+    pub(super) fn cut(&mut self, old: C, [old_cost, new_cost]: [Bytes; 2]) {
+        self.bytes += PATHS_BYTES + old_cost.by(self.rules).saturating_sub(new_cost.by(self.rules));
         self.push(Step::Rebuilt(Box::new(old)));
     }
 

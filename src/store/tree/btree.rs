@@ -15,7 +15,7 @@ use super::leaf::Leaf;
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
     pub(super) root: Option<Node>,
-    len: usize,
+    pub(super) len: usize,
 }
 
 /// An item to be put.

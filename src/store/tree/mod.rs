@@ -3,6 +3,7 @@
 mod block;
 mod branch;
 mod btree;
+mod cut;
 mod item;
 mod lazy_free;
 mod leaf;

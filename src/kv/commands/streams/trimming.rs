@@ -81,7 +81,7 @@ pub(super) fn apply(
             let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(BATCH).collect();
             references.forget(stream, &ids)?;
         }
-        stream.remove_entries(ranks);
+        stream.remove_entries(ranks, rules);
     }
     if count > 0 {
         stream

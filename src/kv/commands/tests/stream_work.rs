@@ -1,6 +1,7 @@
 //! Commands on consumer groups cost what their results do, however many entries are pending or consumers there are.
 
 use super::*;
+use crate::Limits;
 
 /// A hundred times the size may add some levels to a search, and no more.
 fn assert_alike(make: fn(usize) -> Host, commands: &[&str]) {
@@ -83,6 +84,22 @@ fn trimming_passes_over_protected_entries() {
             "XDELEX {t}s ACKED IDS 1 150",
         ],
     );
+}
+
+#[test]
+fn trimming_most_of_a_backlog_copies_nothing_and_can_be_undone() {
+    let mut host = backlog(20_000);
+    let before = (host.machine.data(), host.say("SLOTHASH"));
+    host.machine.set_limits(Limits { work_max: 2_000, ..Limits::STANDARD });
+    assert!(host.say("XTRIM {t}s MAXLEN 10").starts_with("-ERR too much work"));
+    host.machine.set_limits(Limits::STANDARD);
+    assert_eq!((host.machine.data(), host.say("SLOTHASH")), before);
+    for (kept, count) in [(19_000, 1_000), (10, 18_990)] {
+        assert_eq!(host.say(&format!("XTRIM {{t}}s MAXLEN {kept}")), format!(":{count}"));
+        assert!(sunstar_meter::used() < 10 * count, "{}", sunstar_meter::used());
+        host.check();
+    }
+    host.restored().script("XRANGE {t}s - + COUNT 1 => *1 *2 $7 19991-0 *2 $1 f $1 v");
 }
 
 #[test]

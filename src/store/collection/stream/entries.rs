@@ -25,6 +25,9 @@ const ID_BYTES: usize = 16;
 const SHORT_HEADER: usize = 2 * ID_BYTES;
 const LONG_HEADER: usize = SHORT_HEADER + 8;
 
+/// Fewer entries are removed one by one, which copies no nodes.
+const CUT_MIN: usize = 256;
+
 /// What a stream knows of entries that may be gone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Header {
@@ -147,11 +150,17 @@ impl Collection<'_> {
     }
 
     /// Removes the entries of these ranks. The header is left to the caller.
-    pub fn remove_entries(&mut self, ranks: Range<usize>) {
-        if !ranks.is_empty() {
-            self.remove_range(ranks.clone());
-            self.remove_pages_before(|_| ranks.start);
+    pub fn remove_entries(&mut self, ranks: Range<usize>, rules: ClusterVersion) {
+        match ranks.len() {
+            0 => return,
+            // The alternative copies what stays, and that includes all pending entries.
+            count @ CUT_MIN.. if rules.packs_streams() && count < self.len() => {
+                self.is_changed = true;
+                self.enlarge().cut(ranks.clone());
+            }
+            _ => self.remove_range(ranks.clone()),
         }
+        self.remove_pages_before(|_| ranks.start);
     }
 
     /// The ranks of all entries.

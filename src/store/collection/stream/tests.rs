@@ -177,7 +177,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
             let probe = StreamId(ids[random.usize(..ids.len())].0 + random.u128(..8) / 7);
             if round % 100 == 99 {
                 let count = random.usize(..model.len() / 2);
-                stream.remove_entries(1..1 + count);
+                stream.remove_entries(1..1 + count, rules);
                 (0..count).for_each(|_| _ = model.pop_first());
             } else if random.bool() {
                 assert_eq!(stream.remove_entry(probe), model.remove(&probe).is_some());
