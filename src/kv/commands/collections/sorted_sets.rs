@@ -59,10 +59,14 @@ struct Options {
 pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let mut options = Options { increments: args.id() == Id::ZINCRBY, ..Options::default() };
     let words = args[2..].iter().take_while(|word| options.take(word)).count();
-    let (pairs @ [_, ..], []) = args[2 + words..].as_chunks() else { return Err(SYNTAX) };
+    let (pairs @ [[first, _], further @ ..], []) = args[2 + words..].as_chunks() else {
+        return Err(SYNTAX);
+    };
     options.check(pairs.len())?;
-    let scores: Option<Vec<f64>> = pairs.iter().map(|[score, _]| float::read(score)).collect();
-    let scores = scores.ok_or(NOT_A_FLOAT)?;
+    // All scores are checked before the first is set. A single one needs no allocation.
+    let first = float::read(first).ok_or(NOT_A_FLOAT)?;
+    let further: Option<Vec<f64>> = further.iter().map(|[score, _]| float::read(score)).collect();
+    let scores = std::iter::once(first).chain(further.ok_or(NOT_A_FLOAT)?);
     space.edit(args[1], SortedSet, |set| {
         let (mut count, mut new) = (0, None);
         for ([_, member], given) in pairs.iter().zip(scores) {
