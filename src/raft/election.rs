@@ -25,6 +25,7 @@ use super::progress::Progress;
 use super::quorum::{self, Tally};
 use super::read_index::ReadRounds;
 use super::role::{Candidacy, Leader, Role};
+use super::witnesses::Witnesses;
 use super::{Entry, EntryKind, HardState, Message, MessageBody, Output, Raft, RoleKind};
 
 impl Raft {
@@ -308,6 +309,7 @@ impl Raft {
             quiet: false,
             lease: Hold::default(),
             reads: ReadRounds::default(),
+            witnesses: Witnesses::default(),
         });
         let noop = Entry {
             term: self.hard_state.term,

@@ -132,6 +132,7 @@ mod staging;
 mod timers;
 mod transfer;
 mod waiters;
+mod witnesses;
 
 pub use config::{Configuration, RaftConfig};
 pub use configuration_bytes::ConfigurationError;

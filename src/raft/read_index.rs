@@ -15,6 +15,7 @@
 //! - Rounds are numbered by the leader, within its term. Answers are matched by that number, never
 //!   by anything a client chose: an answer to an old round must not confirm a new one (etcd#20418).
 //! - While the leader holds a lease, nobody need be asked (`lease`).
+//! - A round need not go to everybody (`witnesses`).
 //! - One answer confirms all rounds up to its own: the follower gave it later than it got those.
 //!
 //! Source: thesis, section 6.4.
@@ -112,10 +113,11 @@ impl Raft {
 
     fn begin_round(&mut self, now: Time, origin: Origin, output: &mut Output) {
         self.wake(now);
+        self.review_witnesses(now);
         let index = self.known_anywhere();
         let Some((leader, sender)) = self.as_leader() else { return };
         let round = leader.reads.begin(now, index, origin);
-        for peer in &mut leader.peers {
+        for peer in leader.peers.iter_mut().filter(|peer| leader.witnesses.include(peer.node)) {
             sender.send_heartbeat(peer, now, round, output);
         }
         self.confirm_reads(output);
@@ -153,6 +155,7 @@ impl Raft {
             if promised.is_some_and(|promised| read.round <= promised) {
                 self.renew_lease(read.begun_at);
             }
+            self.choose_witnesses(read.round, read.begun_at);
             self.finish_read(&read, true, output);
         }
     }
@@ -254,6 +257,12 @@ impl ReadRounds {
     pub(super) fn begun_at(&self, round: u64) -> Option<Time> {
         let at = self.pending.binary_search_by_key(&round, |read| read.round).ok()?;
         Some(self.pending[at].begun_at)
+    }
+
+    /// Since when the oldest read waits whose round is `first_round` or a later one.
+    pub(super) fn waiting_since(&self, first_round: u64) -> Option<Time> {
+        let at = self.pending.partition_point(|read| read.round < first_round);
+        self.pending.get(at).map(|read| read.begun_at)
     }
 
     /// Forgets what a follower asked: it has given up by itself.

@@ -1,7 +1,7 @@
 //! The replica: its state, and the entry point that passes each input to its rule. Messages go on to
 //! `receiving`, ticks to `timers`.
 
-use sunstar_base::{Index, NodeId, Term, Time, WallTime};
+use sunstar_base::{Index, Micros, NodeId, Term, Time, WallTime};
 
 use super::contacts::Contacts;
 use super::doubt::Doubting;
@@ -48,6 +48,9 @@ pub struct Raft {
     /// The number of the last read sent to a leader; outlives roles, so that a late answer never
     /// fits a new question.
     pub(super) read_requests: u64,
+    /// How long a read waits for a quorum before all followers are asked; `None`: all are asked at once. Set by
+    /// `ask_quorum_first` alone.
+    pub(super) read_patience: Option<Micros>,
     /// What was submitted here and has its place in some log.
     pub(super) waiters: Waiters,
     /// What was submitted here and has no place yet; what others forwarded here.
@@ -120,6 +123,7 @@ impl Raft {
             doubting: None,
             life: None,
             read_requests: 0,
+            read_patience: None,
             waiters: Waiters::default(),
             forwarding: Forwarding::new(0, hard_state.term),
             barred: false,

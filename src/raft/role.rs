@@ -8,6 +8,7 @@ use super::planted::Bug;
 use super::progress::Progress;
 use super::read_index::{ForwardedReads, ReadRounds};
 use super::transfer::Transfer;
+use super::witnesses::Witnesses;
 use super::{HardState, Output, Raft, RoleKind};
 
 /// A replica's role in its current term. What a role knows ends with it.
@@ -71,6 +72,8 @@ pub(super) struct Leader {
     pub(super) lease: Hold,
     /// Reads that wait for a quorum to confirm the leadership.
     pub(super) reads: ReadRounds,
+    /// Whom their rounds go to.
+    pub(super) witnesses: Witnesses,
 }
 
 impl Follower {

@@ -29,6 +29,7 @@ impl Raft {
                 let interval = self.config.heartbeat_interval;
                 let due = leader.peers.iter().map(|peer| peer.heartbeat_due(interval, round));
                 let given_up = leader.transfer.map_or(NEVER, |transfer| transfer.deadline);
+                let due = due.chain(self.reads_late_at());
                 due.fold(self.lost_quorum_at(leader).min(given_up), Time::min)
             }
         }
@@ -61,6 +62,7 @@ impl Raft {
                     return self.become_follower(now, None, output);
                 }
                 if !self.maybe_fall_silent(now) {
+                    self.ask_others_if_late(now, output);
                     self.send_due_heartbeats(now, output);
                 }
             }

@@ -185,6 +185,7 @@ pub(crate) fn settings(random: &mut fastrand::Rng, world: &mut World, seed: u64)
     // they allow for there are none.
     let rates = if random.u8(0..4) == 0 { 500..2_000 } else { 900..1_100 };
     let some_promise_nothing = random.u8(0..4) == 0;
+    let read_patience = [None, Some(1), Some(30)][(seed % 3) as usize].map(Micros::from_millis);
     for node in &mut world.nodes {
         node.clock_rate = random.u64(rates.clone());
         node.disk_held = random.u8(0..4) > 0;
@@ -196,6 +197,7 @@ pub(crate) fn settings(random: &mut fastrand::Rng, world: &mut World, seed: u64)
             // Not everyone need promise what others count on.
             node.config.lease = None;
         }
+        node.read_patience = read_patience;
         node.config.in_flight_bytes_max = 4 * common.message_bytes_max;
     }
 }

@@ -9,6 +9,7 @@
 //! - `paper`: what the Raft paper says, sentence by sentence.
 //! - `matrix`: scenarios of replication, each with and without drops, pre-vote, a shared failure
 //!   detector, and disks and state machines that take their time.
+//! - `witnesses`: a leader that asks only a quorum to confirm its reads.
 //! - `planted`: storms or scripts must find every mistake made on purpose.
 
 mod calm;
@@ -29,4 +30,5 @@ mod storm;
 mod storms;
 mod submissions;
 mod tally;
+mod witnesses;
 mod world;

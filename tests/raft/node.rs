@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::disk::{Disk, Write};
 use crate::notation;
-use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term, Time};
+use sunstar_base::{GroupId, Incarnation, Index, Micros, NodeId, Term, Time};
 use sunstar_raft::{
     Configuration, Doubt, Entry, Lease, Message, Raft, RaftConfig, ReadState, SnapshotMeta,
 };
@@ -40,6 +40,8 @@ pub(crate) struct Node {
     pub(crate) lives: u64,
     /// Whether the host has no randomness: it calls `Raft::new` with one seed, and its clock begins at 0 at every start.
     pub(crate) plain: bool,
+    /// What the host passes to `Raft::ask_quorum_first`, if it calls that.
+    pub(crate) read_patience: Option<Micros>,
     /// When, by the world's clock, this node's showed 0.
     clock_origin: Time,
 }
@@ -63,6 +65,7 @@ impl Node {
             clock_rate: 1_000,
             lives: 0,
             plain: false,
+            read_patience: None,
             clock_origin: Time(0),
         }
     }
@@ -84,13 +87,16 @@ impl Node {
         self.lives += 1;
         self.applied = self.disk.snapshot.clone();
         let (config, stored) = (self.config.clone(), self.disk.recover());
-        self.raft = Some(if self.plain {
+        let raft = self.raft.insert(if self.plain {
             self.clock_origin = now;
             Raft::new(self.clock(now), config, stored)
         } else {
             let life = config.seed ^ (self.lives << 20);
             Raft::with_life(self.clock(now), config, stored, life)
         });
+        if let Some(patience) = self.read_patience {
+            raft.ask_quorum_first(patience);
+        }
     }
 
     /// Stops at once. Of the writes under way the first `survivors` reached the disk, though
