@@ -44,3 +44,4 @@ mod storm;
 mod transfers;
 mod users;
 mod versions;
+mod witnesses;

@@ -16,7 +16,7 @@ impl Core {
 
         let until_tick = Wait { events: 1, at_most: self.ticks.next().since(self.now) };
         let mut wait = self.gather.wait(self.now).unwrap_or(until_tick);
-        if let Some(due) = self.reactor.write_due() {
+        for due in [self.reactor.write_due(), self.reactor.reads_due()].into_iter().flatten() {
             wait.at_most = wait.at_most.min(due.since(self.now));
         }
         let has_work = self.stepped

@@ -30,6 +30,8 @@ pub(crate) struct Host {
     pub queued: Vec<usize>,
     /// When each replica wants a tick.
     pub timers: Timers,
+    /// The ticks among those that reads wait for: `replicas[i].reads_timer`.
+    pub reads_timers: Timers,
     /// What the lanes and the states among the replicas have to say to each other.
     pub merges: Merges,
 }
@@ -43,6 +45,7 @@ impl Host {
             touched: Vec::new(),
             queued: Vec::new(),
             timers: Timers::default(),
+            reads_timers: Timers::default(),
             merges: Merges::default(),
         };
         for replica in replicas {
@@ -97,6 +100,21 @@ impl Host {
         let replica = &mut self.replicas[i];
         replica.timer = replica.raft.deadline();
         self.timers.insert(replica.timer, i);
+    }
+
+    /// Notes when a replica's reads are late, if any wait. Those that are answered must wake the core no more.
+    pub(crate) fn rearm_reads(&mut self, i: usize) {
+        let replica = &mut self.replicas[i];
+        let late_at = replica.raft.reads_late_at();
+        if late_at == replica.reads_timer {
+            return;
+        }
+        if let Some(at) = std::mem::replace(&mut replica.reads_timer, late_at) {
+            self.reads_timers.remove(at, i);
+        }
+        if let Some(at) = late_at {
+            self.reads_timers.insert(at, i);
+        }
     }
 
     /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.

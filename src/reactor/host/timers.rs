@@ -1,4 +1,4 @@
-//! The core's one timer table: when each replica wants a tick.
+//! A timer table of the core: when each replica wants a tick.
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ pub(crate) mod lost_quorum;
 use std::collections::BTreeMap;
 
 use sunstar_base::collections::{VecMap, VecSet};
-use sunstar_base::{ClusterVersion, GroupId, Index, NodeId, SlotSet, Time};
+use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Machine;
 use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
 use sunstar_raft::{
@@ -42,6 +42,10 @@ const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of entries that a replica applies in one turn, about: some milliseconds' work.
 const APPLY_BYTES_MAX: usize = 1 << 20;
+
+/// How long a read waits for the quickest followers before the others are asked too. Where round trips are longer, all
+/// are asked each time, and no read is slower for it.
+const READ_PATIENCE: Micros = Micros::from_millis(2);
 
 /// Builds the replicas whose home is this core.
 pub(crate) fn recover(
@@ -263,7 +267,7 @@ pub(crate) fn vacant(
     let mut raft_config = raft_config(config, group, None);
     raft_config.seed ^= salt << 40;
     let (stored, life) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
-    let raft = Raft::with_life(now, raft_config, stored, life);
+    let raft = start_raft(now, raft_config, stored, life);
     let machine = first_state(group);
     let mut replica = Replica::new(group, raft, machine);
     replica.membership.become_absent();
@@ -308,7 +312,7 @@ fn replica(
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The host draws the seed anew for each start of the process.
     let life = raft_config.seed;
-    let raft = Raft::with_life(now, raft_config, stored, life);
+    let raft = start_raft(now, raft_config, stored, life);
     let mut replica = Replica::new(info.id, raft, machine);
     replica.take_place(cut);
     Ok(replica)
@@ -351,6 +355,12 @@ fn first_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta {
     let first = log.reset.is_none();
     let configuration = if first { first_configuration(info) } else { Configuration::default() };
     SnapshotMeta { configuration, ..Default::default() }
+}
+
+fn start_raft(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Raft {
+    let mut raft = Raft::with_life(now, config, stored, life);
+    raft.ask_quorum_first(READ_PATIENCE);
+    raft
 }
 
 fn raft_config(

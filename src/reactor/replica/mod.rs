@@ -57,6 +57,8 @@ pub(crate) struct Replica {
     pub apply_deferred: bool,
     /// The deadline as it stands in the core's timer table.
     pub timer: Time,
+    /// When its reads are late, as it stands in the core's table of those.
+    pub reads_timer: Option<Time>,
 
     // The topics' own state.
     pub requests: Requests,
@@ -99,6 +101,7 @@ impl Replica {
             touched: false,
             apply_deferred: false,
             timer,
+            reads_timer: None,
             reception: Reception::default(),
             time: GroupTime::default(),
             leadership: Leadership::default(),

@@ -204,6 +204,7 @@ impl Reactor {
         }
         let deadlines = [
             self.host.timers.next(),
+            self.host.reads_timers.next(),
             self.host.core.deadline(),
             self.alarms.deadline(),
             self.reviews.deadline(),
@@ -260,6 +261,10 @@ impl Reactor {
     }
 
     fn tick(&mut self, now: Time) {
+        // These only have the core woken in time: the same deadlines are among the timers.
+        while let Some(i) = self.host.reads_timers.pop_reached(now) {
+            self.host.replicas[i].reads_timer = None;
+        }
         while let Some(i) = self.host.timers.pop_reached(now) {
             // A timer is not moved when a deadline moves away, only when it is reached: most are
             // pushed back by every heartbeat.
@@ -316,6 +321,7 @@ impl Reactor {
                 self.host.timers.remove(replica.timer, i);
                 self.host.rearm(i);
             }
+            self.host.rearm_reads(i);
             self.note(now, i);
         }
         if looks {

@@ -182,6 +182,11 @@ impl Reactor {
         self.host.core.persistence.write_due()
     }
 
+    /// When more followers are to be asked to confirm a read that waits. It should not wait for a coarse timer either.
+    pub fn reads_due(&self) -> Option<Time> {
+        self.host.reads_timers.next()
+    }
+
     /// The epoch of the map that this core goes by.
     pub fn map_epoch(&self) -> u64 {
         self.host.core.map.epoch

@@ -1,0 +1,71 @@
+//! Reads are confirmed by a majority, which need not be everybody.
+
+use sunstar::base::{GroupId, NodeId};
+use sunstar::wire::client::{OperationKind, Outcome};
+
+use super::client::{Client, key_of};
+use super::cluster::Cluster;
+
+const GROUP: GroupId = GroupId(1);
+
+struct Reader {
+    cluster: Cluster,
+    client: Client,
+    leader: NodeId,
+    key: String,
+}
+
+impl Reader {
+    fn new(seed: u64) -> Self {
+        let mut cluster = Cluster::new(3, 1, 1 << 20, seed);
+        cluster.run_until(4_000, |cluster| cluster.sleeps());
+        let (mut client, key) =
+            (Client::open(&mut cluster, 1, GROUP), key_of(&cluster, GROUP, "k"));
+        client.write(&mut cluster, OperationKind::Put, &key, b"v");
+        cluster.run_until(4_000, |cluster| cluster.sleeps());
+        let leader = cluster.leader(GROUP).expect("settled");
+        Self { cluster, client, leader, key }
+    }
+
+    /// Reads once. Returns the milliseconds that it took.
+    fn read(&mut self) -> u64 {
+        let began = self.cluster.now;
+        let reply = self.client.read(&mut self.cluster, self.leader, &self.key);
+        assert_eq!((reply.outcome, &reply.answers[0].1[..]), (Outcome::Ok, &b"v"[..]));
+        self.cluster.now.since(began).0 / 1_000
+    }
+
+    /// The followers and the bytes that each was sent, fewest first.
+    fn sent(&self) -> Vec<(u64, NodeId)> {
+        let followers = self.cluster.ids().into_iter().filter(|&node| node != self.leader);
+        let sent = |node| self.cluster.sent.get(&(self.leader, node)).copied().unwrap_or(0);
+        let mut all: Vec<_> = followers.map(|node| (sent(node), node)).collect();
+        all.sort_unstable();
+        all
+    }
+}
+
+#[test]
+fn one_follower_confirms_most_reads() {
+    let mut reader = Reader::new(71);
+    reader.read();
+    reader.cluster.sent.clear();
+    for _ in 0..100 {
+        reader.read();
+        assert_eq!(reader.cluster.reactor(reader.leader).reads_due(), None, "nothing waits");
+    }
+    let sent = reader.sent();
+    assert!(sent[0].0 > 0 && 3 * sent[0].0 < 2 * sent[1].0, "{sent:?}");
+}
+
+#[test]
+fn a_follower_that_falls_silent_delays_one_read() {
+    let mut reader = Reader::new(72);
+    let usual = reader.read();
+    reader.cluster.sent.clear();
+    assert_eq!(reader.read(), usual);
+    let [(0, _), (_, witness)] = reader.sent()[..] else { panic!("{:?}", reader.sent()) };
+    reader.cluster.cuts.insert((witness, reader.leader));
+    assert_eq!(reader.read(), usual + 2);
+    assert!((0..100).all(|_| reader.read() == usual));
+}
