@@ -42,7 +42,8 @@ fn shrink(path: &Path, stop: &Flag) -> io::Result<()> {
     let mut length = file.metadata()?.len();
     let clock = Clock::start();
     while length > STEP && !stop.is_raised() {
-        length -= STEP;
+        // A cut within a block would have that block read, and written again with zeros at its end.
+        length = (length - 1) / STEP * STEP;
         let began = clock.now();
         file.set_len(length)?;
         let took = clock.now().since(began);

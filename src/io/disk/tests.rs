@@ -113,7 +113,7 @@ fn a_file_loses_its_name_before_its_end() {
                 assert!(file.metadata().unwrap().len() == length || !path.join(name).exists());
             }
         });
-        assert_eq!(file.metadata().unwrap().len(), 5, "it was shortened step by step");
+        assert_eq!(file.metadata().unwrap().len(), STEP, "it was shortened by whole steps");
         assert_eq!(fs::read_dir(path).unwrap().count(), 0);
     });
 }
