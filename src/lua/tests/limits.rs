@@ -87,6 +87,14 @@ fn each_limit_is_named() {
     assert!(endless.unwrap_err().contains("instructions"));
 }
 
+/// As in the releases, whose nodes must compile the same scripts.
+#[test]
+fn syntax_nests_197_levels() {
+    let nested = |levels| eval(&format!("return {}1{}", "(".repeat(levels), ")".repeat(levels)));
+    assert_eq!(nested(197), ":1|");
+    assert!(nested(198).contains("too many syntax levels"));
+}
+
 #[test]
 fn the_deepest_reply_fits_into_a_transaction() {
     let reply = crate::run(&invocation("local t = {} t[1] = t return t"), &mut Fixture::default());

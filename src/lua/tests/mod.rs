@@ -4,6 +4,7 @@ mod advisories;
 mod anchors;
 mod corpus;
 mod garbage;
+mod generations;
 mod limits;
 mod prices;
 mod replicas;

@@ -1,0 +1,94 @@
+//! A run's objects are freed when it ends (`vm/generation.c`), and cached chunks stay.
+
+use std::rc::Rc;
+
+use super::{
+    Case, Fixture, Interpreter, Invocation, LIMITS, Limits, Source, invocation, show, told,
+};
+
+const NEWEST: Limits = Limits { collects_garbage: true, has_clock: true, ..LIMITS };
+
+/// Each leaves objects that refer to each other, or that Lua links in another place than the rest.
+const UNTIDY: &[&str] = &[
+    "local t = {KEYS, ARGV} t.self, KEYS.t, ARGV[3] = t, t, 'new' .. math.random(1e9) return t[1]",
+    "local get = {} for i = 1, 9 do coroutine.wrap(function() local t = {i .. 'x'}
+     get[i] = function() return t end coroutine.yield() end)() end return get[9]()",
+    "return loadstring('local a = ... return function() return a .. 1 end', '=name' .. 1)('b' .. 2)()",
+    "local t = {} local function f() return t end error({err = 'E ' .. #f()})",
+    "return cjson.new().encode(setmetatable({a = redis.call('hgetall')}, {__mode = 'v'}))",
+];
+
+fn stressed(limits: Limits) -> Interpreter {
+    let mut interpreter = Interpreter::new(limits);
+    interpreter.stress();
+    interpreter
+}
+
+fn run(case: &Case, interpreter: &mut Interpreter) -> String {
+    show(&case.run(interpreter, &mut Fixture::default()))
+}
+
+#[test]
+fn a_run_leaves_nothing_behind() {
+    // The second overwrites what it frees, and does not collect while a script runs.
+    for mut interpreter in [Interpreter::new(NEWEST), stressed(LIMITS)] {
+        for source in UNTIDY {
+            let library = format!(
+                "#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)"
+            );
+            for case in [Case::script(source), Case { is_library: true, ..Case::script(&library) }]
+            {
+                let (reply, used) = (run(&case, &mut interpreter), interpreter.used_memory());
+                for _ in 0..3 {
+                    assert_eq!(run(&case, &mut interpreter), reply);
+                    assert_eq!(interpreter.used_memory(), used, "{source}");
+                }
+            }
+        }
+        // A full collection would meet whatever still refers to a freed object.
+        let many_strings = Case::script("for i = 1, 20000 do local _ = 'x' .. i end return 1");
+        assert_eq!(run(&many_strings, &mut interpreter), ":1|");
+        assert!(interpreter.used_memory() < 1 << 20);
+        assert_eq!(run(&Case::script(UNTIDY[0]), &mut interpreter), "*1|$3|key|");
+    }
+}
+
+/// Freeing a run's objects without marking is right only if this holds.
+#[test]
+fn no_older_table_can_be_changed() {
+    let source = "local seen, count = {[KEYS] = true, [ARGV] = true}, 0
+        local function visit(t)
+            if type(t) ~= 'table' or seen[t] then return end
+            seen[t], count = true, count + 1
+            assert(not pcall(rawset, t, 'x', {}) and not pcall(table.insert, t, {}) and not pcall(setmetatable, t, {}))
+            visit(getmetatable(t))
+            for key, value in pairs(t) do visit(key) visit(value) end
+        end
+        visit(_G) visit(getmetatable('')) return count";
+    let library =
+        format!("#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)");
+    for case in [Case::script(source), Case { is_library: true, ..Case::script(&library) }] {
+        assert_eq!(run(&case, &mut Interpreter::new(NEWEST)), ":13|");
+    }
+}
+
+/// The sources are freed by their owner at once, and exceed the cache several times.
+#[test]
+fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
+    let (mut interpreter, padding) = (Interpreter::new(NEWEST), " ".repeat(100_000));
+    let lasting: Rc<[u8]> = b"return 'lasting'"[..].into();
+    for number in 100..250 {
+        let passing: Rc<[u8]> = format!("return {number}{padding}").as_bytes().into();
+        for _ in 0..3 {
+            for (source, expected) in
+                [(&passing, &*format!(":{number}|")), (&lasting, "$7|lasting|")]
+            {
+                let invocation = Invocation { source: Source::Shared(source), ..invocation("") };
+                assert_eq!(
+                    show(&told(interpreter.run(&invocation, &mut Fixture::default()))),
+                    expected
+                );
+            }
+        }
+    }
+}
