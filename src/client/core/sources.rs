@@ -1,15 +1,17 @@
 //! Sends a script's source only to a group that has asked for it (`schema/scripts.md`).
 //!
 //! ```text
-//! submitted with its sources ─▶ sent with their names ─▶ executed
+//! its sources are held ───────▶ sent with their names ─▶ executed
 //!                                      └─▶ put off, with all behind it ─▶ sent again with the sources ─▶ executed
 //! ```
 //!
 //! A call that is put off had no effect, and keeps its place among its caller's others, as when it lacks memory.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
 
+use sunstar_base::collections::Map;
 use sunstar_base::sources::{self, Name};
 
 use super::stray::Stray;
@@ -18,9 +20,9 @@ use super::stray::Stray;
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     /// Each with how often `users` names it.
-    held: BTreeMap<Name, (Box<[u8]>, usize)>,
-    /// By ticket.
-    users: BTreeMap<u64, Vec<Name>>,
+    held: Map<Name, (Arc<[u8]>, usize)>,
+    /// By ticket: the first name, and the others, which only a transaction has.
+    users: Map<u64, (Name, Vec<Name>)>,
 }
 
 impl Sources {
@@ -28,9 +30,10 @@ impl Sources {
     #[inline]
     pub(super) fn withhold(&mut self, ticket: u64, call: &[u8]) -> Option<Vec<u8>> {
         let (list, rest) = sources::split(call)?;
-        for (name, source) in sources::read(list).filter(|(_, source)| !source.is_empty()) {
-            self.held.entry(*name).or_insert_with(|| (source.into(), 0)).1 += 1;
-            self.users.entry(ticket).or_default().push(*name);
+        let mut brought = sources::read(list).filter(|(_, source)| !source.is_empty()).peekable();
+        brought.peek()?;
+        for (name, source) in brought {
+            self.hold(ticket, name, || source.into());
         }
         let mut call = Vec::new();
         sources::write(sources::read(list).map(|(name, _)| (name, &[][..])), &mut call);
@@ -38,10 +41,26 @@ impl Sources {
         Some(call)
     }
 
+    /// Holds a source until the ticket is released.
+    pub(super) fn hold(&mut self, ticket: u64, name: &Name, source: impl FnOnce() -> Arc<[u8]>) {
+        self.held.entry(*name).or_insert_with(|| (source(), 0)).1 += 1;
+        self.users
+            .entry(ticket)
+            .and_modify(|(_, more)| more.push(*name))
+            .or_insert((*name, Vec::new()));
+    }
+
     /// The command of this ticket has its outcome.
     #[inline]
     pub(super) fn release(&mut self, ticket: u64) {
-        for name in self.users.remove(&ticket).into_iter().flatten() {
+        if !self.users.is_empty() {
+            self.release_held(ticket);
+        }
+    }
+
+    fn release_held(&mut self, ticket: u64) {
+        let Some((first, more)) = self.users.remove(&ticket) else { return };
+        for name in std::iter::once(first).chain(more) {
             if let Entry::Occupied(mut held) = self.held.entry(name) {
                 held.get_mut().1 -= 1;
                 if held.get().1 == 0 {

@@ -7,6 +7,8 @@
 //!
 //! A SHA-1 always means the same source, so the cache is never wrong. A function's name does not: `functions`.
 
+use std::rc::Rc;
+
 use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
@@ -33,16 +35,13 @@ pub(crate) struct Script {
     /// Whether it may write.
     pub(crate) way: Way,
     /// If the call only names it.
-    pub(crate) source: Option<Source>,
+    pub(crate) source: Option<Rc<Source>>,
 }
 
 impl Script {
     /// The work that is this script's call, on the keys of these slots and perhaps on others.
     pub(super) fn into_work(self, call: Rope, slots: Vec<Slot>) -> Work {
-        let mut work = Work::command(call, slots, self.way == Way::Read);
-        work.may_divert = true;
-        self.source.into_iter().for_each(|source| work.sources.add(0, source));
-        work
+        Work::script(call, slots, self.way, self.source)
     }
 
     /// Puts the source before a call that has this script and no other.
@@ -64,14 +63,23 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if gateway.cx.postponed.pause.is_some_and(|pause| pause.holds(way == Way::Write, now)) {
         return gateway.cx.postpone(state);
     }
-    let slot = match keys::slot_of(declared_keys(command, args)) {
-        _ if gateway.router.spreads_scripts(&gateway.cx, state) => {
-            let mut slots: Vec<_> = declared_keys(command, args).map(Slot::of_key).collect();
-            slots.extend(slots.is_empty().then(|| gateway.cx.any_slot(state.mode())));
-            let work =
-                script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
-            return gateway.router.spread(&mut gateway.cx, state, command, work);
+    if gateway.router.spreads_scripts(&gateway.cx, state) {
+        let anywhere = declared_keys(command, args)
+            .next()
+            .is_none()
+            .then(|| gateway.cx.any_slot(state.mode()));
+        let slots = || declared_keys(command, args).map(Slot::of_key).chain(anywhere);
+        let (router, cx, own) =
+            (&mut gateway.router, &mut gateway.cx, (command, way, script.source.as_ref()));
+        if let Some(verdict) = router.maybe_send_script(cx, state, own, slots(), args.within(2)) {
+            return verdict;
         }
+        let slots = slots().collect();
+        let work =
+            script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
+        return gateway.router.spread(&mut gateway.cx, state, command, work);
+    }
+    let slot = match keys::slot_of(declared_keys(command, args)) {
         Ok(Some((_, slot))) => match gateway.cx.moved(state, slot, way) {
             Some(moved) => return gateway.cx.reject(state, command, &moved),
             None => slot,
@@ -89,6 +97,12 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if !state.takes(way.at(slot)) {
         return Verdict::Wait;
     }
+    if let Some(source) = &script.source
+        && let Some(verdict) =
+            gateway.cx.maybe_begin_lending(state, command, (way, slot), source, args.within(2))
+    {
+        return verdict;
+    }
     script.precede(&mut gateway.cx.calls.buffer);
     gateway.cx.begin_with(state, command, (way, slot), args.within(2))
 }
@@ -102,7 +116,7 @@ pub(super) fn write_script_call(
     command: &Command,
     args: Args<'_>,
 ) -> Result<Script, Unresolved> {
-    let Program { source, name, function, flags } = program_of(gateway, state, command, args)?;
+    let Program { source, function, flags } = program_of(gateway, state, command, args)?;
     if flags.no_cluster && !state.mode().forwards() {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
@@ -110,14 +124,14 @@ pub(super) fn write_script_call(
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
     let reads = command.reads() || flags.no_writes;
-    let is_named = source.len() > INLINE_MAX && gateway.cx.version.keeps_scripts();
+    let is_named = source.text.len() > INLINE_MAX && gateway.cx.version.keeps_scripts();
     let words = flags_of(gateway, state, flags.allow_oom);
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
         &words,
         gateway.access.grants_for(state),
         function.as_deref().unwrap_or_default().as_bytes(),
-        if is_named { &name } else { &source },
+        if is_named { &source.name } else { &source.text },
     ];
     gateway.cx.calls.buffer.clear();
     Scope::of(database).write(&mut gateway.cx.calls.buffer);
@@ -125,7 +139,7 @@ pub(super) fn write_script_call(
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
     let way = if reads { Way::Read } else { Way::Write };
-    Ok(Script { way, source: is_named.then_some(Source { name, text: source }) })
+    Ok(Script { way, source: is_named.then_some(source) })
 }
 
 /// The flags of a script's call. Only a user who lacks some right can be denied one, and so needs its client named.

@@ -69,7 +69,7 @@ pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'
 
 pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match script_by_sha(gateway, state, args.at(2)) {
-        Ok(program) => state.reply(|writer| writer.bulk(&program.source)),
+        Ok(program) => state.reply(|writer| writer.bulk(&program.source.text)),
         Err(Unresolved::Error(error)) if error == NO_SCRIPT => {
             state.fail("NOSCRIPT No matching script.")
         }

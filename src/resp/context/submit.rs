@@ -15,7 +15,7 @@ use sunstar_commands::{Command, Id};
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
 use crate::node::{Assignment, Parameter};
-use crate::plan::{Reach, Watched, Way};
+use crate::plan::{Reach, Source, Watched, Way};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
 /// In the sign of a key that is not there, and in no other.
@@ -166,6 +166,38 @@ impl Context {
             state.keep_alone();
         }
         verdict
+    }
+
+    /// [`Self::begin_with`] for a script that names its source. `None`: the call must bring the source, because it is deferred
+    /// or staged.
+    pub(crate) fn maybe_begin_lending(
+        &mut self,
+        state: &mut Connection,
+        command: &'static Command,
+        (way, slot): (Way, Slot),
+        source: &Source,
+        args: Args<'_>,
+    ) -> Option<Verdict> {
+        let size = self.calls.buffer.len() + args.size() + source.bytes();
+        if self.is_staged(size)
+            || args.is_long()
+            || way == Way::Write && state.burst.defers(way.at(slot))
+        {
+            return None;
+        }
+        let mut head = std::mem::take(&mut self.calls.buffer);
+        head.splice(..0, source.named_head().iter().copied());
+        let ticket = self.submit_arguments((slot, None), &head, args, way == Way::Read);
+        self.calls.buffer = head;
+        if let Ok(ticket) = ticket {
+            self.lend(ticket, source);
+        }
+        Some(self.begin_submitted(state, command, (way.at(slot), Shape::Reply), ticket))
+    }
+
+    /// Gives the client core a source that the call of this ticket names, in case its group lacks it.
+    pub(crate) fn lend(&mut self, ticket: usize, source: &Source) {
+        self.calls.core.lend_source(ticket as u64, &source.name, &source.text);
     }
 
     /// Whether a command that is one call is to be left to the sequencer. Mostly its bytes need not be counted.

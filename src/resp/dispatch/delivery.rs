@@ -39,7 +39,7 @@ impl Gateway {
         let at = self.cx.wall_time();
         // Commands that came together mostly end together, and need one lookup.
         let mut current: Option<&mut Connection> = None;
-        while let Some(completion) = self.cx.calls.core.poll_completion() {
+        while let Some(mut completion) = self.cx.calls.core.poll_completion() {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
@@ -92,6 +92,7 @@ impl Gateway {
                 self.tell(pending, Err(NO_ROOM.to_owned()));
                 continue;
             }
+            self.router.maybe_end_script(&mut pending, &mut completion.outcome);
             if matches!(pending.shape, Shape::Step { .. } | Shape::Sequenced(_)) {
                 let outcome = reply_of(&completion.outcome);
                 let outcome = outcome.map(|it| Shared::charged(it.to_vec(), &self.cx.budget));

@@ -11,7 +11,7 @@ mod watch;
 
 pub(crate) use reach::{Reach, Reached, Way};
 pub(crate) use reply::ExecReply;
-pub(crate) use sources::{Source, Sources};
+pub(crate) use sources::{Source, Sources, named_head_of};
 pub(crate) use split::{ABORTED, Split, Work, has_dependencies};
 pub(crate) use spread::Spread;
 pub(crate) use steps::{Merged, Request, Step, Steps};

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use sunstar_base::sources::{self, Name};
 
@@ -10,17 +11,19 @@ use sunstar_base::sources::{self, Name};
 const OVERHEAD: usize = 64;
 
 /// A script or a library.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) name: Name,
-    pub(crate) text: Rc<[u8]>,
+    /// Shared with the client core, which other drivers move between threads.
+    pub(crate) text: Arc<[u8]>,
+    named_head: Vec<u8>,
 }
 
 /// Those of a command, or of the commands of a transaction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sources {
     /// By the number of the command that names it.
-    by_command: BTreeMap<usize, Source>,
+    by_command: BTreeMap<usize, Rc<Source>>,
     names: BTreeSet<Name>,
     /// Of each source once, and of each as often as it is named.
     bytes: usize,
@@ -28,15 +31,31 @@ pub(crate) struct Sources {
 }
 
 impl Source {
-    /// What precedes a call that names only this one.
+    pub(crate) fn new(text: &[u8]) -> Rc<Self> {
+        let (name, mut named_head) = (sunstar_lua::name_of(text), Vec::new());
+        sources::write([(&name, &[][..])], &mut named_head);
+        Rc::new(Self { name, text: text.into(), named_head })
+    }
+
+    /// What precedes a call that uses only this one, and brings it.
     pub(crate) fn head(&self) -> Vec<u8> {
         head_of([self])
+    }
+
+    /// What precedes the same call if the source is lent to the client core.
+    pub(crate) fn named_head(&self) -> &[u8] {
+        &self.named_head
+    }
+
+    /// Bytes of [`Self::head`], or a few more.
+    pub(crate) fn bytes(&self) -> usize {
+        self.text.len() + OVERHEAD
     }
 }
 
 impl Sources {
-    pub(crate) fn add(&mut self, command: usize, source: Source) {
-        let size = source.text.len() + OVERHEAD;
+    pub(crate) fn add(&mut self, command: usize, source: Rc<Source>) {
+        let size = source.bytes();
         self.bytes += if self.names.insert(source.name) { size } else { 0 };
         self.repeated_bytes += size;
         self.by_command.insert(command, source);
@@ -62,13 +81,26 @@ impl Sources {
 
     /// What precedes a call of all the commands.
     pub(crate) fn head(&self) -> Vec<u8> {
-        head_of(self.by_command.values())
+        head_of(self.by_command.values().map(Rc::as_ref))
     }
 
-    /// The same of some of them.
-    pub(crate) fn head_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
-        head_of(commands.filter_map(|command| self.by_command.get(&command)))
+    /// Each source once, in the order of [`Self::head`].
+    pub(crate) fn distinct(&self) -> Vec<Rc<Source>> {
+        let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
+        by_name.into_values().cloned().collect()
     }
+
+    /// What precedes a call of some of the commands.
+    pub(crate) fn head_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
+        head_of(commands.filter_map(|command| self.by_command.get(&command)).map(Rc::as_ref))
+    }
+}
+
+/// What precedes a call that uses these sources, if they are lent to the client core.
+pub(crate) fn named_head_of(lent: &[Rc<Source>]) -> Vec<u8> {
+    let mut head = Vec::new();
+    sources::write(lent.iter().map(|it| (&it.name, &[][..])), &mut head);
+    head
 }
 
 fn head_of<'a>(named: impl IntoIterator<Item = &'a Source>) -> Vec<u8> {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::rc::Rc;
 use std::{iter, mem};
 
 use sunstar_base::call::push_argument;
@@ -14,7 +15,8 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
-use super::sources::Sources;
+use super::reach::Way;
+use super::sources::{Source, Sources};
 use super::steps::{Step, Steps};
 use super::watch::{Watched, exec_call};
 use crate::protocol::{Charge, NO_ROOM, Rope, Shared, UNREADABLE};
@@ -111,6 +113,18 @@ impl Work {
         Self { calls: call, key_counts: vec![slots.len()], slots, reads, ..Self::default() }
     }
 
+    /// The call of a script, on the keys of these slots and perhaps on others. `source`: if the call only names it.
+    pub(crate) fn script(
+        call: Rope,
+        slots: Vec<Slot>,
+        way: Way,
+        source: Option<Rc<Source>>,
+    ) -> Self {
+        let mut work = Self { may_divert: true, ..Self::command(call, slots, way == Way::Read) };
+        source.into_iter().for_each(|source| work.sources.add(0, source));
+        work
+    }
+
     /// Takes note of its last command, whose keys it has by now.
     pub(crate) fn note_command(&mut self, command: &Command) {
         let slots = &self.slots[self.slots.len() - self.key_counts.last().unwrap_or(&0)..];
@@ -136,7 +150,12 @@ impl Work {
 
     /// Whether its parts are too much to be sent at once.
     pub(crate) fn needs_pacing(&self) -> bool {
-        self.calls.len() + self.sources.repeated_bytes() + self.slots.len() * PART_OVERHEAD > WINDOW
+        self.needs_pacing_with(self.calls.len() + self.sources.repeated_bytes())
+    }
+
+    /// Whether they would be, if its calls and sources had so many bytes.
+    pub(crate) const fn needs_pacing_with(&self, bytes: usize) -> bool {
+        bytes + self.slots.len() * PART_OVERHEAD > WINDOW
     }
 
     /// All of it as one call, without its sources and a scope.

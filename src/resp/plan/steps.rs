@@ -1,11 +1,13 @@
 //! The calls that a multi-step command asks for.
 
+use std::rc::Rc;
+
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
 
-use super::sources::Sources;
+use super::sources::{Source, Sources};
 use crate::node::{Mode, View};
 use crate::protocol::{NO_ROOM, Rope, Shared};
 
@@ -53,6 +55,8 @@ pub(crate) struct Request {
     pub(crate) step: Step,
     pub(crate) call: Rope,
     pub(crate) reads: bool,
+    /// The sources that the call only names.
+    pub(crate) lent: Vec<Rc<Source>>,
     /// It is sent after so long. An empty call only ends then.
     pub(crate) pause: Micros,
     /// If it is no call of one slot, but a transaction across groups that may be merged with others.
@@ -122,24 +126,25 @@ impl<'a> Steps<'a> {
 
     /// A call that has its scope.
     pub(crate) fn send(&mut self, step: Step, call: impl Into<Rope>, reads: bool) {
-        self.requests.push(Request {
-            step,
-            call: call.into(),
-            reads,
-            pause: Micros(0),
-            merged: None,
-        });
+        self.send_after(Micros(0), step, call.into(), reads);
     }
 
     /// The same of one that is to wait first.
     pub(crate) fn send_after(&mut self, pause: Micros, step: Step, call: Rope, reads: bool) {
-        self.requests.push(Request { step, call, reads, pause, merged: None });
+        self.requests.push(Request { step, call, reads, lent: Vec::new(), pause, merged: None });
     }
 
     /// A whole transaction across groups, which may share its rounds with others on the same keys.
     pub(crate) fn merge(&mut self, call: Rope, merged: Merged) {
         let (step, merged) = (Step { slot: merged.slots[0], part: 0 }, Some(Box::new(merged)));
-        self.requests.push(Request { step, call, reads: false, pause: Micros(0), merged });
+        self.requests.push(Request {
+            step,
+            call,
+            reads: false,
+            lent: Vec::new(),
+            pause: Micros(0),
+            merged,
+        });
     }
 
     pub(crate) fn last_request(&mut self) -> Option<&mut Request> {

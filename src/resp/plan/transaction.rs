@@ -18,6 +18,7 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
@@ -96,7 +97,7 @@ impl Transaction {
     }
 
     /// The call that is added next names this source.
-    pub(crate) fn add_source(&mut self, source: Source) {
+    pub(crate) fn add_source(&mut self, source: Rc<Source>) {
         self.work.sources.add(self.work.key_counts.len(), source);
     }
 

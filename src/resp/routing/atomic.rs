@@ -22,7 +22,7 @@ use super::merger::APART;
 
 use super::state::EncodedMultiStep;
 use crate::connection::Connection;
-use crate::plan::{ExecReply, Merged, Split, Spread, Step, Steps, Way, Work};
+use crate::plan::{ExecReply, Merged, Split, Spread, Step, Steps, Way, Work, named_head_of};
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
 
@@ -78,22 +78,30 @@ struct Peek {
 
 impl Atomic {
     pub(super) fn begin(shared: Rc<Coordination>, spread: Spread, steps: &mut Steps<'_>) -> Self {
-        let mut atomic =
-            Self { shared, spread, phase: Phase::Local, has_reply: false, has_strayed: false };
+        let mut atomic = Self::sent(shared, spread);
         let work = &atomic.spread.work;
         if atomic.spread.is_pipelined {
             atomic.cross(steps);
         } else if atomic.spread.is_local {
-            let mut call = Rope::from([work.sources.head(), Kind::Local.head()].concat());
+            // A call that is staged cannot be sent again with the sources, so it brings them.
+            let lent = if atomic.spread.is_paced { Vec::new() } else { work.sources.distinct() };
+            let head = if lent.is_empty() { work.sources.head() } else { named_head_of(&lent) };
+            let mut call = Rope::from([head, Kind::Local.head()].concat());
             call.end().extend(atomic.head());
             let is_across = work.is_wide || work.slots.iter().any(|&slot| slot != work.slots[0]);
             Scope { is_across, ..Scope::default() }.write(call.end());
             call.append(&work.bare());
             steps.send(Step { slot: work.slots[0], part: 0 }, call, work.reads);
+            steps.last_request().expect("sent just now").lent = lent;
         } else if !atomic.peek(0, steps) {
             atomic.cross(steps);
         }
         atomic
+    }
+
+    /// Work whose one call to its group is in flight already.
+    pub(super) const fn sent(shared: Rc<Coordination>, spread: Spread) -> Self {
+        Self { shared, spread, phase: Phase::Local, has_reply: false, has_strayed: false }
     }
 
     /// What its client is to be told, from when that is known until it is finished.

@@ -7,6 +7,7 @@ mod crossing;
 mod flushing;
 mod fourth_version;
 mod keyed;
+mod local_scripts;
 mod merger;
 mod merging;
 mod multi_step;

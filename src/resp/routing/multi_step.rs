@@ -92,7 +92,9 @@ impl Router {
         outcome: Result<Shared, String>,
         pending: Pending,
     ) {
-        let mut in_flight = self.multi_steps.remove(&number).expect("a step is awaited");
+        let in_flight = self.multi_steps.remove(&number);
+        let mut in_flight =
+            in_flight.or_else(|| self.promote_script(number, step)).expect("a step is awaited");
         in_flight.awaited -= 1;
         let mut steps = cx.steps(in_flight.mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
@@ -178,11 +180,14 @@ fn note_rest(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
 }
 
 fn submit(cx: &mut Context, number: u64, request: Request, pending: Pending) -> Result<(), String> {
-    let Request { step, call, reads, .. } = request;
+    let Request { step, call, reads, lent, .. } = request;
     if call.is_empty() {
         return Err(String::new());
     }
     let ticket = cx.submit_call(step.slot, call, reads).map_err(|error| format!("ERR {error}"))?;
+    for source in lent {
+        cx.lend(ticket, &source);
+    }
     let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
     cx.put_in_flight(ticket, Pending { shape: Shape::Step { number, step }, reach, ..pending });
     Ok(())

@@ -22,7 +22,7 @@ use crate::blocking::block;
 use crate::connection::{Connection, Order};
 use crate::context::{Context, rope_of};
 use crate::node::Mode;
-use crate::plan::{ABORTED, ExecReply, Split, Spread, Step, Steps, Way, Work};
+use crate::plan::{ABORTED, ExecReply, Reach, Split, Spread, Step, Steps, Way, Work};
 use crate::protocol::{
     Args, CROSS_SLOT, Rope, Shared, Verdict, elements_in, is_unknown_call, keys,
 };
@@ -119,22 +119,36 @@ impl Router {
             way.into()
         };
         Some(Spread {
-            may_merge: may_merge(&work),
-            is_pipelined: false,
             is_local: work.woken.is_none() && self.is_local(cx, &work),
-            work,
-            reach,
             stops_chain: is_chained && cx.version.stops_chains(),
             is_atomic,
             falls_back: may_split && is_alone,
-            is_proven: self.is_proven.clone(),
-            is_queued: false,
             tells_reads,
             is_paced,
             split,
+            ..self.atomic_plan(work, reach)
+        })
+    }
+
+    /// The plan of atomic work of which nothing more is known.
+    pub(super) fn atomic_plan(&self, work: Work, reach: Reach) -> Spread {
+        Spread {
+            may_merge: may_merge(&work),
+            is_pipelined: false,
+            is_local: false,
+            work,
+            reach,
+            stops_chain: false,
+            is_atomic: true,
+            falls_back: false,
+            is_proven: self.is_proven.clone(),
+            is_queued: false,
+            tells_reads: false,
+            is_paced: false,
+            split: None,
             outcome: None,
             reply: None,
-        })
+        }
     }
 
     /// Whether work is expected to be one call, which may go with the other commands for its group.

@@ -10,6 +10,7 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
 use super::coordination::Coordination;
+use super::local_scripts::LocalScripts;
 use super::merger::Merger;
 use super::sequencer::Sequencer;
 use crate::connection::{Connection, Order, Pending, Popped};
@@ -23,6 +24,7 @@ use crate::protocol::{Shared, UNREADABLE};
 pub(crate) struct Router {
     /// By number.
     pub(super) multi_steps: BTreeMap<u64, InFlight>,
+    pub(super) local_scripts: LocalScripts,
     /// Multi-step commands so far.
     pub(super) begun: u64,
     /// Steps that wait for their time, each with the number of its command.
@@ -58,6 +60,7 @@ impl Router {
     pub(crate) fn new(cx: &Context) -> Self {
         Self {
             multi_steps: BTreeMap::new(),
+            local_scripts: LocalScripts::default(),
             begun: 0,
             delayed: BTreeMap::new(),
             popped: Vec::new(),
@@ -82,7 +85,7 @@ impl Router {
 
     /// Whether no command has calls left to send.
     pub(crate) fn is_idle(&self) -> bool {
-        self.multi_steps.is_empty() && self.sequencer.is_idle()
+        self.multi_steps.is_empty() && self.local_scripts.is_empty() && self.sequencer.is_idle()
     }
 
     /// How the next burst keeps its order.

@@ -1,11 +1,12 @@
 //! The scripts that this core has seen.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use sunstar_base::collections::Map;
 use sunstar_base::sources::Name;
 
 use super::program::Program;
+use crate::plan::Source;
 
 /// Past so many bytes the cache begins anew. The registry still has the scripts.
 const BYTES_MAX: usize = 16 << 20;
@@ -16,7 +17,7 @@ const SCRIPT_OVERHEAD: usize = 256;
 pub(crate) struct Cache {
     pub(crate) by_sha: Map<Name, Program>,
     /// Saves `EVAL` the SHA-1.
-    pub(crate) by_source: Map<Rc<[u8]>, Program>,
+    pub(crate) by_source: Map<Arc<[u8]>, Program>,
     bytes: usize,
 }
 
@@ -39,14 +40,13 @@ impl Cache {
             self.clear();
         }
         let program = Program {
-            source: source.into(),
-            name: sunstar_lua::name_of(source),
+            source: Source::new(source),
             function: None,
             flags: sunstar_lua::flags_of(source)?,
         };
         self.bytes += source.len() + SCRIPT_OVERHEAD;
-        self.by_sha.insert(program.name, program.clone());
-        self.by_source.insert(program.source.clone(), program.clone());
+        self.by_sha.insert(program.source.name, program.clone());
+        self.by_source.insert(program.source.text.clone(), program.clone());
         Ok(program)
     }
 }

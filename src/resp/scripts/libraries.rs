@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::describing::Described;
 use super::program::Program;
+use crate::plan::Source;
 
 /// One state of the cluster's libraries.
 #[derive(Debug, Default)]
@@ -37,11 +38,10 @@ impl Libraries {
     pub(crate) fn new(tag: &[u8], all: Vec<Described>) -> Self {
         let mut libraries = Self { tag: tag.to_vec(), ..Self::default() };
         for (library, source) in all {
-            let name = sunstar_lua::name_of(&source);
+            let named = Source::new(&source);
             for it in &library.functions {
                 let program = Program {
-                    source: source.clone(),
-                    name,
+                    source: named.clone(),
                     function: Some(it.name[..].into()),
                     flags: it.flags,
                 };

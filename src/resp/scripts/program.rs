@@ -2,15 +2,14 @@
 
 use std::rc::Rc;
 
-use sunstar_base::sources::Name;
 use sunstar_lua::Flags;
+
+use crate::plan::Source;
 
 /// Something to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
-    pub(crate) source: Rc<[u8]>,
-    /// Of the source.
-    pub(crate) name: Name,
+    pub(crate) source: Rc<Source>,
     /// Of a library.
     pub(crate) function: Option<Rc<str>>,
     pub(crate) flags: Flags,

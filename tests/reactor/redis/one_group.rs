@@ -174,6 +174,21 @@ fn a_write_waits_behind_one_whose_slot_has_left() {
     }
 }
 
+/// A script is sent as a plain call, and the gateway makes a transaction of it only when its group lacks a key.
+#[test]
+fn a_script_that_strays_keeps_its_source_its_database_and_its_place() {
+    let (mut door, client) = deserted();
+    let source = format!(
+        "redis.call('incr', KEYS[1]) return redis.call('incr', ARGV[1]) --{}",
+        ".".repeat(99)
+    );
+    let eval = |key| format!("EVAL \"{source}\" 1 a {key}");
+    assert_eq!(door.say(client, "SELECT 2\r\nSET d x"), "+OK +OK");
+    let heard = door.say(client, &["c", "b", "a", "b", "d"].map(eval).join("\r\n"));
+    assert!(heard.starts_with(":1 :1 :4 :2 -ERR value is not an integer"), "{heard}");
+    assert_eq!(door.say(client, "GET a\r\nSELECT 0\r\nMGET a b"), "$1 6 +OK *2 $1 0 $1 0");
+}
+
 #[test]
 fn a_read_is_not_older_than_one_before_it_whose_slot_has_left() {
     let (mut door, client) = deserted();

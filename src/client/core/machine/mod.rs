@@ -11,9 +11,11 @@ mod tests;
 mod transfers;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_base::sources::Name;
 use sunstar_base::{ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
@@ -162,6 +164,13 @@ impl Core {
             self.transfer(ticket, &[fields]);
         }
         Ok(())
+    }
+
+    /// Holds a source that the call of this ticket names without bringing it, until the call has its outcome. The call must
+    /// not be [long](Self::is_long) even with its sources.
+    #[doc(hidden)]
+    pub fn lend_source(&mut self, ticket: u64, name: &Name, source: &Arc<[u8]>) {
+        self.shared.sources.hold(ticket, name, || source.clone());
     }
 
     /// Takes commands that happen all or not at all, on keys of one slot; the outcome of each will
