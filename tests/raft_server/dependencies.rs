@@ -27,7 +27,7 @@ fn the_sunstar_program_does_not_build_the_raft_server() {
     let built = built_for("sunstar", &[]);
     assert!(built.contains("sunstar-raft") && !built.contains(SERVER), "{built:?}");
     // It does build what a reader is spared, which shows that the test above would notice those crates.
-    for name in ["mlua", "sunstar-resp", "rustls", "object_store"] {
+    for name in ["sunstar-lua", "sunstar-resp", "rustls", "object_store"] {
         assert!(unwanted(&built).contains(&&name.to_owned()), "{name}");
     }
 }
