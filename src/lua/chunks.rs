@@ -18,6 +18,9 @@ pub(crate) enum Kind {
     Library,
 }
 
+/// A chunk, and the shared source by whose address it is found.
+type Pinned = (Kept, Rc<[u8]>);
+
 /// A cache: whether it has a chunk changes no result and no charge.
 pub(crate) struct Chunks {
     /// By kind.
@@ -25,7 +28,7 @@ pub(crate) struct Chunks {
     text_bytes: usize,
     /// The same chunks by the address of a shared source, so that a call need not read it. Holding the source keeps the
     /// address from being reused. A SHA-1 would not do: two sources can have the same, and replicas have different pasts.
-    by_address: [Map<usize, (Kept, Rc<[u8]>)>; 2],
+    by_address: [Map<usize, Pinned>; 2],
     address_bytes: usize,
     /// The state keeps the chunks after this value.
     last_permanent: Kept,

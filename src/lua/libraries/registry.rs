@@ -75,7 +75,7 @@ fn named<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<Registered> {
             b"function_name" => name = Some(text(meter, value, NAME)?),
             b"description" => description = Some(text(meter, value, DESCRIPTION)?),
             b"callback" if matches!(value, Value::Function(_)) => {
-                callback = Some(meter.heap.keep(value))
+                callback = Some(meter.heap.keep(value));
             }
             b"callback" => return Err(refuse(CALLBACK)),
             b"flags" => flags = read_flags(meter, value)?,

@@ -77,7 +77,7 @@ fn scripts_show_and_cost_what_they_did_in_the_releases() {
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
     let mut columns = Vec::from([LIMITS, fourth, fifth].map(|rules| {
         let tight = tight.map(|(work, memory)| Limits { work, memory, ..rules });
-        Vec::from_iter([rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)))
+        [rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)).collect::<Vec<_>>()
     }));
     let patient = Limits { work: 1 << 40, ..fifth };
     columns.push(vec![(Interpreter::new(patient), patient)]);
