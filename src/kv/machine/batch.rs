@@ -6,7 +6,7 @@ use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MA
 use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, sources};
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{AHEAD, Intent, fetch};
+use sunstar_store::slots::{AHEAD, Intent, fetch_for_calls};
 use sunstar_store::table::Located;
 use sunstar_txn::{FOREIGN, Step};
 
@@ -166,7 +166,11 @@ impl<'a> Batch<'a> {
                 count += 1;
             }
             if count > 1 {
-                fetch(&self.state.tables, &located[..count], Intent::Write);
+                let call_at = |at: usize| match next[at] {
+                    Some(Command { operation: Operation::Call { call, .. }, .. }) => call,
+                    _ => &[],
+                };
+                fetch_for_calls(&self.state.tables, &located[..count], Intent::Write, &call_at);
             }
             for (command, at) in next[..count].iter().zip(&located) {
                 tell(*command, self.apply_at(place, *command, *at));

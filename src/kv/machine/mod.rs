@@ -18,7 +18,7 @@ use sunstar_base::{
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    AHEAD, HasTables, Intent, Moment, Ownership, SlotState, SlotTables, fetch,
+    AHEAD, HasTables, Intent, Moment, Ownership, SlotState, SlotTables, fetch, fetch_for_calls,
 };
 use sunstar_store::table::records::WAITER;
 use sunstar_store::table::{Entry, Located, Name};
@@ -367,10 +367,12 @@ impl Machine {
 
     /// Has the processor fetch the keys of the first few calls together. Returns how many those were.
     pub fn prefetch_calls<'c>(&self, calls: impl Iterator<Item = (Slot, &'c [u8])>) -> usize {
-        let mut located = [Located::default(); AHEAD];
-        let places = located.iter_mut().zip(calls);
-        let count = places.map(|(at, (slot, call))| *at = Located::in_call(slot, call)).count();
-        fetch(self.tables(), &located[..count], Intent::Read);
+        let (mut located, mut next) = ([Located::default(); AHEAD], [&[][..]; AHEAD]);
+        let places = located.iter_mut().zip(&mut next).zip(calls);
+        let count = places
+            .map(|((at, next), (slot, call))| (*at, *next) = (Located::in_call(slot, call), call))
+            .count();
+        fetch_for_calls(self.tables(), &located[..count], Intent::Read, &|at| next[at]);
         count
     }
 

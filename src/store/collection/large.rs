@@ -23,7 +23,7 @@ use super::element::{Element, Kind};
 use super::trail::Step;
 use super::{deadlines, score, trail};
 use crate::encoding::content_hash;
-use crate::tree::{Item, Key, LazyFree, Leaf, New, Tree, Unfinished, hash_of_name};
+use crate::tree::{Item, Key, LazyFree, Leaf, New, Search, Tree, Unfinished, hash_of_name};
 
 const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 
@@ -175,6 +175,11 @@ impl Large {
 
     pub(crate) fn discard_into(&mut self, lazy_free: LazyFree) {
         self.lazy_free = lazy_free;
+    }
+
+    /// The beginning of a search for the element of this name, in a hash, a set or a sorted set.
+    pub(crate) fn search_for<'a>(&'a self, name: &'a [u8]) -> Option<Search<'a>> {
+        Search::begin(&self.items, key_of(self.kind, name))
     }
 
     /// The tree whose ranks are those that commands mean.

@@ -34,7 +34,7 @@ pub(crate) use self::overwritten::of_table;
 pub use self::overwritten::{IMAGE_PAGES, Overwritten};
 pub use self::ownership::{Arrival, Ownership, SlotCounts, SlotState, hash_of_state};
 pub use self::page::{PAGE_SLOTS, PAGES, Page, Pages};
-pub use self::prefetch::{AHEAD, Intent, fetch};
+pub use self::prefetch::{AHEAD, Intent, fetch, fetch_for_calls};
 pub use self::reclaimer::Reclaimer;
 pub use self::tables::{HasTables, SlotTables};
 pub use self::undo::Savepoint;

@@ -14,8 +14,9 @@ use sunstar_base::Slot;
 
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
-use crate::collection::Large;
-use crate::table::{Entry, Located};
+use crate::collection::{Kind, Large};
+use crate::table::{Entry, Located, arguments_in};
+use crate::tree::Search;
 
 /// So many keys are looked up together: about as many reads as a processor has under way.
 pub const AHEAD: usize = 16;
@@ -23,6 +24,12 @@ pub const AHEAD: usize = 16;
 /// Bytes of a cache line, and how many lines of a value are asked for. The processor fetches further ones by itself.
 const LINE: usize = 64;
 const LINES: usize = 3;
+
+/// A collection of up to so many elements stays in the cache while it is used, and a second search would gain nothing.
+const CACHED_MAX: usize = 8 << 10;
+
+/// A longer name takes more time to hash than its element to fetch.
+const NAME_MAX: usize = 256;
 
 /// What is going to be done to keys that are fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +45,18 @@ pub enum Intent {
 /// Each level is read in a loop that does nothing else, so that all its reads fit the processor's window.
 #[inline]
 pub fn fetch(tables: &SlotTables, keys: &[Located], intent: Intent) {
+    fetch_for_calls(tables, keys, intent, &|_| &[]);
+}
+
+/// The same for the keys of calls, which `call_at` gives by position. Of a very large collection it also fetches the
+/// element that the call probably means.
+#[inline]
+pub fn fetch_for_calls<'c>(
+    tables: &SlotTables,
+    keys: &[Located],
+    intent: Intent,
+    call_at: &dyn Fn(usize) -> &'c [u8],
+) {
     let mut found = [None; AHEAD];
     for (found, at) in found.iter_mut().zip(keys) {
         *found = tables.table(at.slot).map(|table| (table, at.hash));
@@ -60,6 +79,26 @@ pub fn fetch(tables: &SlotTables, keys: &[Located], intent: Intent) {
     if large.iter().any(Option::is_some) {
         read(&large, Large::len);
         read_lines(&large.map(|it| it?.only_block()));
+        fetch_elements(&entries, call_at);
+    }
+}
+
+#[inline(never)]
+fn fetch_elements<'c>(entries: &[Option<&Entry>; AHEAD], call_at: &dyn Fn(usize) -> &'c [u8]) {
+    let mut searches: [_; AHEAD] = std::array::from_fn(|at| {
+        let entry = entries[at]?;
+        let large = entry.large().filter(|large| large.len() > CACHED_MAX)?;
+        let mut behind_key = arguments_in(call_at(at)).skip_while(|it| *it != entry.key()).skip(1);
+        let name = match large.kind() {
+            Kind::Hash | Kind::Set => behind_key.next()?,
+            Kind::SortedSet => behind_key.last()?,
+            Kind::List | Kind::Stream => return None,
+        };
+        large.search_for(Some(name).filter(|name| name.len() <= NAME_MAX)?)
+    });
+    while searches.iter().any(Option::is_some) {
+        searches.iter().flatten().for_each(Search::fetch);
+        searches = searches.map(|it| it?.descend());
     }
 }
 

@@ -25,15 +25,20 @@ impl Located {
     }
 
     /// Where a key of a call for `slot` probably is: the first argument that hashes to the slot. Only good for prefetching.
-    pub fn in_call(slot: Slot, mut call: &[u8]) -> Self {
-        let next = || {
-            let (length, rest) = call.split_first_chunk()?;
-            let argument;
-            (argument, call) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-            Some(argument)
-        };
-        let mut arguments = std::iter::from_fn(next).take(ARGUMENTS_MAX).skip(1);
+    pub fn in_call(slot: Slot, call: &[u8]) -> Self {
+        let mut arguments = arguments_in(call).skip(1);
         let key = arguments.find(|it| it.len() <= KEY_BYTES_MAX && Slot::of_key(it) == slot);
         Self { slot, hash: key.map_or(0, |key| Name::of_key(key).hash()) }
     }
+}
+
+/// The first arguments of a call, as far as they are whole.
+pub(crate) fn arguments_in(mut call: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let next = move || {
+        let (length, rest) = call.split_first_chunk()?;
+        let argument;
+        (argument, call) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        Some(argument)
+    };
+    std::iter::from_fn(next).take(ARGUMENTS_MAX)
 }

@@ -33,6 +33,7 @@ pub(crate) use self::deadlines::{Deadlines, Due};
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
 pub use self::footprint::{cost_of, nominal_cost_of};
 pub use self::located::Located;
+pub(crate) use self::located::arguments_in;
 
 /// Keys that fit one block.
 const FEW: usize = 8;

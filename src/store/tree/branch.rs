@@ -3,6 +3,7 @@
 //! A search reads only the orders of a branch's bounds, and a rank only its counts. So each lie side by side, in four
 //! cache lines.
 
+use std::hint::black_box;
 use std::rc::Rc;
 
 use super::block::Block;
@@ -116,6 +117,12 @@ impl Branch {
     #[inline]
     pub(super) const fn count(&self, at: usize) -> usize {
         self.counts[at]
+    }
+
+    /// Has the processor fetch all that [`Self::child_for`] reads.
+    #[inline]
+    pub(super) fn fetch(&self) {
+        black_box(self.orders.iter().step_by(LINE).fold(self.len() as u64, |sum, it| sum ^ it));
     }
 
     /// Items under the children before `at`.

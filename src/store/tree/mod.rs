@@ -8,6 +8,7 @@ mod item;
 mod lazy_free;
 mod leaf;
 mod long_item;
+mod search;
 mod short_bytes;
 
 pub(crate) use self::btree::{Items, New, Tree};
@@ -15,6 +16,7 @@ pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
 pub(crate) use self::long_item::{Chunk, Outline, Unfinished, hash_of_name};
+pub(crate) use self::search::Search;
 pub(crate) use self::short_bytes::ShortBytes;
 
 #[cfg(test)]
