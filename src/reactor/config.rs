@@ -40,7 +40,8 @@ pub struct ReactorConfig {
     /// Log writes in flight at once, at most. More let a slow disk overlap flushes; fewer let
     /// batches grow.
     pub log_writes_in_flight_max: usize,
-    /// Live segments past which the groups that hold the oldest are made to take a snapshot.
+    /// Live segments past which the groups that hold the oldest are made to take a snapshot. A core with a larger
+    /// state may have more: see [`Reactor::note_free_space`](crate::Reactor::note_free_space).
     pub live_segments_max: usize,
     /// Bytes of applied entries kept in memory for followers a little behind; those further behind
     /// have entries read back from the log.

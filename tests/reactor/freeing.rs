@@ -67,3 +67,31 @@ fn the_frames_of_one_turn_may_exceed_a_segment() {
     cluster.run_until(5_000, Cluster::is_settled_and_up);
     assert_eq!(client.get(&mut cluster, &key), Some(value));
 }
+
+#[test]
+fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
+    let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
+    cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+    let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
+    let keys: Vec<_> = (0..100).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
+    // The state has 12 segments. Returns the snapshots that writing it four times takes, and the most segments in use.
+    let mut overwrite = |cluster: &mut Cluster, free_bytes| {
+        let (before, mut segments) = (cluster.status(id).snapshots, 0);
+        for key in keys.iter().cycle().take(4 * keys.len()) {
+            cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(free_bytes);
+            client.write(cluster, OperationKind::Put, key, &vec![7; 32_000]);
+            segments = segments.max(cluster.status(id).log_segments);
+        }
+        (cluster.status(id).snapshots - before, segments)
+    };
+    let (scarce, ample) = (cluster.memory_max, 2 * cluster.memory_max);
+    let (often, short) = overwrite(&mut cluster, scarce);
+    let (seldom, long) = overwrite(&mut cluster, ample);
+    assert!((3..=6).contains(&seldom) && often >= 2 * seldom, "{often}, then {seldom} snapshots");
+    assert!(short < 12 && (13..12 + short).contains(&long), "{short}, then {long} segments");
+    overwrite(&mut cluster, scarce);
+    assert!(cluster.status(id).log_segments <= short, "it is cut once room is scarce");
+    cluster.restart_all();
+    cluster.run_until(5_000, Cluster::is_settled_and_up);
+    assert_eq!(client.get(&mut cluster, &keys[99]), Some(vec![7; 32_000]));
+}

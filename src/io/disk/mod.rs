@@ -24,8 +24,8 @@ pub(super) use self::creation::create_first_segment;
 use self::files::open_segment;
 pub(super) use self::files::{segment_name, snapshot_name};
 pub use self::files::{segment_of, snapshot_of};
-use sunstar_base::GroupId;
 use sunstar_base::collections::VecMap;
+use sunstar_base::{GroupId, Micros, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, SegmentId, WriteId};
 
@@ -37,6 +37,9 @@ use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
 /// Buffers of finished transfers that are kept for the next ones, and the size of each, at most.
 const SPARES_MAX: usize = 16;
 const SPARE_BYTES_MAX: usize = 1 << 20;
+
+/// The free space of the volume is measured so often.
+const SPACE_PERIOD: Micros = Micros::from_secs(1);
 
 /// One core's files.
 pub(super) struct Disk {
@@ -50,6 +53,8 @@ pub(super) struct Disk {
     remover: Worker<SegmentId>,
     snapshots: Worker<Task>,
     snapshots_done: Receiver<Input<'static>>,
+    /// When the free space is measured next.
+    space_due: Time,
     pub(super) timer: WriteTimer,
 }
 
@@ -80,6 +85,7 @@ impl Disk {
                 done.post(snapshots.run(task, stop));
             })?,
             snapshots_done,
+            space_due: Time(0),
             timer: WriteTimer::new(),
         })
     }
@@ -92,6 +98,13 @@ impl Disk {
         self.creator.note_written(bytes.len());
         self.timer.begin(write);
         self.queued.push(transfer);
+    }
+
+    /// The free bytes of the volume, if it is time to measure them; 0 if they cannot be told. That reads no block.
+    pub(super) fn maybe_measure_space(&mut self, now: Time) -> Option<u64> {
+        let file = self.files.values().next().filter(|_| now >= self.space_due)?;
+        self.space_due = now + SPACE_PERIOD;
+        Some(rustix::fs::fstatvfs(&**file).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize)))
     }
 
     /// Queues a read of the log.

@@ -239,6 +239,9 @@ impl Core {
         // What failed for want of descriptors or disk space is tried again.
         self.take_rare_events();
         self.pump_exports();
+        if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
+            self.reactor.note_free_space(free_bytes);
+        }
         if self.purging.is_period_over(self.now)
             && self.purging.is_due(self.now, self.meters.busy(), self.reactor.held_bytes())
         {

@@ -22,6 +22,7 @@
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
 
+use super::length::is_too_long;
 use super::replay::cover_costly;
 use super::skipped::cover_skipped;
 use crate::core::Core;
@@ -58,7 +59,7 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     }
     let can_make = host.core.snapshots.can_make(now);
     let log = host.core.persistence.log();
-    let enough = log.live_segments() <= host.core.config.live_segments_max;
+    let enough = !is_too_long(host);
     if host.core.retention.rewriting.is_some() {
         go_on_rewriting(host);
     } else if let Some(oldest) = log.oldest_segment()

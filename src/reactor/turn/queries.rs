@@ -1,4 +1,4 @@
-//! What the reactor's driver may ask between turns, and what it may set before the first.
+//! What the reactor's driver may ask or tell between turns, and what it may set before the first.
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::DATABASES;
@@ -18,6 +18,7 @@ use crate::state::movement::state::runs_of;
 use crate::state::skipping::{CommandId, Skips};
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
+use crate::storage::length;
 use crate::time::stamps::{restart_log_time, wall_clock_lag};
 
 impl Reactor {
@@ -25,6 +26,12 @@ impl Reactor {
     pub const fn held_bytes(&self) -> u64 {
         let core = &self.host.core;
         core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
+    }
+
+    /// The volume has so many bytes free. While that is ample, the log may grow as large as the core's state before
+    /// snapshots cut it. To be said about once a second, or never.
+    pub fn note_free_space(&mut self, free_bytes: u64) {
+        length::note_free_space(&mut self.host, free_bytes);
     }
 
     /// How many replicas keep a long reply or a scratch copy for a later read.
