@@ -121,7 +121,9 @@ impl Work {
         source: Option<Rc<Source>>,
     ) -> Self {
         let mut work = Self { may_divert: true, ..Self::command(call, slots, way == Way::Read) };
-        source.into_iter().for_each(|source| work.sources.add(0, source));
+        if let Some(source) = source {
+            work.sources.add(0, source);
+        }
         work
     }
 

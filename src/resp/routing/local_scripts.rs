@@ -148,7 +148,9 @@ impl Router {
             self.local_scripts.release(part);
             return None;
         };
-        source.into_iter().for_each(|source| cx.lend(ticket, source));
+        if let Some(source) = source {
+            cx.lend(ticket, source);
+        }
 
         let (number, step) = (self.begun, Step { slot, part });
         self.begun += 1;

@@ -147,7 +147,7 @@ impl Branch {
     #[inline(never)]
     fn child_by_name(&self, at: usize, (order, name): Key<'_>) -> usize {
         let last = self.last_child(|bound| bound <= order).min(self.len() - 1);
-        at + self.children[at + 1..last + 1].partition_point(|(bound, _)| **bound <= *name)
+        at + self.children[at + 1..=last].partition_point(|(bound, _)| **bound <= *name)
     }
 
     /// The child with the item of `rank` among `count`, and its rank there. Counts from the nearer end.

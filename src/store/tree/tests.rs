@@ -173,7 +173,9 @@ fn items_change_between_blocks_and_leaves_of_their_own() {
 fn overhead(others: &[Item<'_>], key: impl Fn(u64) -> (u64, u64)) -> u64 {
     const COUNT: u64 = 10_000;
     let mut tree = Tree::default();
-    others.iter().for_each(|&item| tree.put(item, &mut |_| {}));
+    for &item in &others {
+        tree.put(item, &mut |_| {});
+    }
     for (order, name) in (0..COUNT).map(key) {
         tree.put(Item { order, name: &name.to_be_bytes(), value: &[7; 22] }, &mut |_| {});
     }
