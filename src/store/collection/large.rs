@@ -182,6 +182,16 @@ impl Large {
         Search::begin(&self.items, key_of(self.kind, name))
     }
 
+    /// The same for the place that a sorted set's member has among the scores.
+    pub(crate) fn search_for_place<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
+        Search::begin(&self.index, scored(member).key())
+    }
+
+    /// The same for the place that it would have with this score.
+    pub(crate) fn search_for_score<'a>(&'a self, score: f64, name: &'a [u8]) -> Option<Search<'a>> {
+        Search::begin(&self.index, (score::order(score), name))
+    }
+
     /// The tree whose ranks are those that commands mean.
     pub(super) fn ranked(&self) -> &Tree {
         if self.kind == Kind::SortedSet { &self.index } else { &self.items }
@@ -205,9 +215,6 @@ impl Large {
         items.put_new(new, &mut |old| {
             if let Some(trail) = &mut trailing.0 {
                 trail.replaced(old, item);
-            }
-            if *kind == Kind::SortedSet {
-                index.fetch([old, item].map(|it| scored(it).key()));
             }
             forget((*kind, old), totals, index);
         });

@@ -7,6 +7,7 @@
 //!
 //! Nothing is kept of it but where to look: a command may move what the next one wants. It is in the cache by then.
 
+use std::array;
 use std::hint::black_box;
 use std::rc::Rc;
 
@@ -79,26 +80,64 @@ pub fn fetch_for_calls<'c>(
     if large.iter().any(Option::is_some) {
         read(&large, Large::len);
         read_lines(&large.map(|it| it?.only_block()));
-        fetch_elements(&entries, call_at);
+        fetch_elements(&entries, intent, call_at);
     }
 }
 
 #[inline(never)]
-fn fetch_elements<'c>(entries: &[Option<&Entry>; AHEAD], call_at: &dyn Fn(usize) -> &'c [u8]) {
-    let mut searches: [_; AHEAD] = std::array::from_fn(|at| {
-        let entry = entries[at]?;
+fn fetch_elements<'c>(
+    entries: &[Option<&Entry>; AHEAD],
+    intent: Intent,
+    call_at: &dyn Fn(usize) -> &'c [u8],
+) {
+    let guesses: [_; AHEAD] = array::from_fn(|at| Guess::of(entries[at]?, call_at(at)));
+    let mut by_name = guesses.map(|it| it?.large.search_for(it?.name));
+    fetch_paths(&mut by_name);
+    if intent == Intent::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
+        // A new score moves the member from one leaf of the index to another.
+        let mut by_score = [None; 2 * AHEAD];
+        for (both, (guess, found)) in by_score.chunks_mut(2).zip(guesses.iter().zip(by_name)) {
+            let Some(Guess { large, name, score: Some(score) }) = *guess else { continue };
+            both[0] = found.and_then(Search::item).and_then(|item| large.search_for_place(item));
+            both[1] = large.search_for_score(score, name);
+        }
+        fetch_paths(&mut by_score);
+    }
+}
+
+/// Takes all searches down to their leaves, level by level.
+fn fetch_paths(searches: &mut [Option<Search<'_>>]) {
+    let mut goes_on = true;
+    while goes_on {
+        searches.iter().flatten().for_each(Search::fetch);
+        goes_on = searches.iter_mut().flatten().fold(false, |any, it| it.descend() | any);
+    }
+}
+
+/// The element that a call probably means.
+#[derive(Clone, Copy)]
+struct Guess<'a> {
+    large: &'a Large,
+    name: &'a [u8],
+    /// The number before a sorted set's member.
+    score: Option<f64>,
+}
+
+impl<'a> Guess<'a> {
+    fn of(entry: &'a Entry, call: &'a [u8]) -> Option<Self> {
         let large = entry.large().filter(|large| large.len() > CACHED_MAX)?;
-        let mut behind_key = arguments_in(call_at(at)).skip_while(|it| *it != entry.key()).skip(1);
-        let name = match large.kind() {
-            Kind::Hash | Kind::Set => behind_key.next()?,
-            Kind::SortedSet => behind_key.last()?,
+        let behind_key = arguments_in(call).skip_while(|it| *it != entry.key()).skip(1);
+        let mut short = behind_key.take_while(|it| it.len() <= NAME_MAX);
+        let (before, name) = match large.kind() {
+            Kind::Hash | Kind::Set => (None, short.next()?),
+            Kind::SortedSet => {
+                let (before, last) = short.fold((None, None), |(_, last), it| (last, Some(it)));
+                (before, last?)
+            }
             Kind::List | Kind::Stream => return None,
         };
-        large.search_for(Some(name).filter(|name| name.len() <= NAME_MAX)?)
-    });
-    while searches.iter().any(Option::is_some) {
-        searches.iter().flatten().for_each(Search::fetch);
-        searches = searches.map(|it| it?.descend());
+        let score = before.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+        Some(Self { large, name, score })
     }
 }
 

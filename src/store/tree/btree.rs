@@ -68,15 +68,6 @@ impl Tree {
         leaf.search(key).ok().map(|at| leaf.item(at))
     }
 
-    /// Has the processor fetch the leaves of two keys together, so that changing both waits for memory once.
-    pub(crate) fn fetch(&self, keys: [Key<'_>; 2]) {
-        for leaf in keys.map(|key| self.leaf_for(key)) {
-            if let Some(Leaf::Block(block)) = leaf {
-                block.fetch();
-            }
-        }
-    }
-
     /// How many items are below `key`.
     pub(crate) fn rank(&self, key: Key<'_>) -> usize {
         let Some(mut node) = self.root.as_ref() else { return 0 };

@@ -2,10 +2,10 @@
 
 use super::branch::Node;
 use super::btree::Tree;
-use super::item::Key;
+use super::item::{Item, Key};
 use super::leaf::Leaf;
 
-/// The node that a search for a key has reached. It only fetches, and finds nothing.
+/// The node that a search for a key has reached.
 #[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
     node: &'a Node,
@@ -27,10 +27,17 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The search one level further down; `None` at a leaf.
+    /// Goes one level down, unless it is at a leaf. Returns whether it did.
     #[inline]
-    pub(crate) fn descend(self) -> Option<Self> {
-        let Node::Branch(branch) = self.node else { return None };
-        Some(Self { node: branch.node(branch.child_for(self.key)), ..self })
+    pub(crate) fn descend(&mut self) -> bool {
+        let Node::Branch(branch) = self.node else { return false };
+        self.node = branch.node(branch.child_for(self.key));
+        true
+    }
+
+    /// The item of its key, if it is at the leaf and that has one.
+    pub(crate) fn item(self) -> Option<Item<'a>> {
+        let Node::Leaf(leaf) = self.node else { return None };
+        leaf.search(self.key).ok().map(|at| leaf.item(at))
     }
 }
