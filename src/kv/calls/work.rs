@@ -18,6 +18,10 @@ const BYTES_MAX: usize = 1 << 30;
 const FIRST_ELEMENTS_MAX: usize = 500_000;
 const FIRST_BYTES_MAX: usize = 128 << 20;
 
+/// Instructions of the simplest command, and of each argument.
+const COMMAND_WORK: u64 = 30;
+const ARGUMENT_WORK: u64 = 8;
+
 /// Bytes of a number whose parsing the price of a command includes.
 const PREPAID_BYTES: usize = 64;
 
@@ -68,6 +72,13 @@ pub(crate) fn check_share(collection: &Collection<'_>, count: usize) -> Result<(
 /// Checks removing or keeping a range of `count` elements.
 pub(crate) fn check_cut(collection: &Collection<'_>, count: usize) -> Result<(), Failure> {
     check_share(collection, count.min(collection.len() - count))
+}
+
+/// Charges what any command costs for these arguments.
+#[inline]
+pub(crate) fn charge_command(args: &[&[u8]]) {
+    let bytes: usize = args.iter().map(|argument| argument.len()).sum();
+    meter::charge_bytes(COMMAND_WORK + ARGUMENT_WORK * args.len() as u64, bytes);
 }
 
 /// Charges a text that is read byte by byte.

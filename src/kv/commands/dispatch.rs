@@ -4,7 +4,6 @@ use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
 use sunstar_commands::{CallCommand, Command, Flags, Id};
-use sunstar_meter as meter;
 
 use super::collections::{hashes, lists, sets, sorted_sets};
 use super::cross::{elsewhere, everywhere};
@@ -15,18 +14,13 @@ use super::{bitmaps, geo, hyperloglog, keys, load, notifications, streams, strin
 use crate::calls::failure::wrong_arity;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Handler, Outcome};
-
-/// Instructions of the simplest command, and of each argument.
-const COMMAND_WORK: u64 = 30;
-const ARGUMENT_WORK: u64 = 8;
+use crate::calls::{Args, Handler, Outcome, work};
 
 /// Executes a command in the present scope. It may leave `space` at another slot.
 #[inline]
 pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (command, handler) = (args.command, handler(args.id()));
-    let bytes: usize = args.iter().map(|argument| argument.len()).sum();
-    meter::charge_bytes(COMMAND_WORK + ARGUMENT_WORK * args.len() as u64, bytes);
+    work::charge_command(&args);
     if !command.accepts(args.len()) {
         return Err(wrong_arity(if command.is_subcommand() {
             command.name.as_bytes()

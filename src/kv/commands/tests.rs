@@ -7,6 +7,7 @@ mod commits;
 mod consumer_groups;
 mod cross;
 mod fields;
+mod lifetimes;
 mod locks;
 mod long_elements;
 mod long_strings;

@@ -5,19 +5,21 @@ use std::collections::BTreeSet;
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, sources};
+use sunstar_store::allocation::STEP_MAX;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{AHEAD, Intent, fetch_for_calls};
 use sunstar_store::table::Located;
 use sunstar_txn::{FOREIGN, Step};
 
 use super::{Content, Machine, SUSPENDED};
-use crate::api::allowance::{Allowance, Grant, Room, Shortage};
+use crate::api::allowance::{Allowance, DataLimit, Grant, Room, Shortage};
 use crate::api::command::{Answer, Command, Operation, Place, SessionError, Status};
 use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::Origin;
 use crate::commands::entry;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
+use crate::commands::native::lifetimes;
 use crate::locks::queue::Wanted;
 use crate::planted::{Mistake, makes};
 use crate::state::State;
@@ -252,6 +254,13 @@ impl<'a> Batch<'a> {
         let (outcome, reply) = match command.operation {
             // Remembered: a copy that comes late, when there is room, must not be executed either.
             _ if self.is_full || self.is_stopped => ((Status::WindowExceeded, 0), None),
+            Operation::Call { slot, call }
+                if self.surely_fits(call)
+                    && let Some(reply) =
+                        lifetimes::maybe_execute(&mut self.state.tables, slot, call) =>
+            {
+                ((Status::Ok, 0), Some(reply))
+            }
             Operation::Call { slot, call } => {
                 let bounds = (Origin { group: self.group, place }, self.limits, self.room());
                 let whose = (slot, self.owner, self.string_max);
@@ -293,6 +302,17 @@ impl<'a> Batch<'a> {
         // What was looked up, or is to be waited for, is told once and not remembered.
         let reply = if outcome == LOCKED { self.wanted_by(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
+    }
+
+    /// Whether a call meets no limit if it stores no more than its arguments, under one key.
+    #[inline]
+    fn surely_fits(&self, call: &[u8]) -> bool {
+        let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
+        let fits_data = |limit: DataLimit| growth + 2 * STEP_MAX <= limit.growth_max(tables);
+        self.version.undoes_calls()
+            && self.limits.work_max >= lifetimes::WORK_MAX
+            && tables.bytes() + self.replied as u64 + growth <= self.safe_bytes
+            && self.grant.data_limit.is_none_or(fits_data)
     }
 
     #[cold]

@@ -1,0 +1,88 @@
+//! Writes with lifetimes have the same effect on their direct path as by their handlers.
+
+use super::*;
+use crate::commands::native::lifetimes::{WORK_MAX, maybe_execute};
+use crate::{Allowance, Limits};
+
+fn random_command(rng: &mut fastrand::Rng) -> String {
+    let mut any = |words: &[&str]| words[rng.usize(..words.len())].to_owned();
+    let key = any(&["{t}a", "{t}b", "{t}c", "{t}a", "{t}b", "elsewhere"]);
+    let value = any(&["v", "7", &"x".repeat(25), &"y".repeat(3_000)]);
+    let number = any(&["1", "2", "40", "900", "900", "0", "-1", "01", "x", "9223372036854775807"]);
+    let (unit, new) =
+        (any(&["EX", "px", "Px", "EXAT", "KEEPTTL"]), any(&["NX", "nx", "XX", "GET"]));
+    let (setex, expire) = (any(&["SETEX", "PSETEX"]), any(&["EXPIRE", "PEXPIRE"]));
+    any(&[
+        &format!("SET {key} {value} {unit} {number}"),
+        &format!("SET {key} {value} {unit} {number} {new}"),
+        &format!("SET {key} {value} {new} {unit} {number}"),
+        &format!("SET {key} {value} {new}"),
+        &format!("SET {key} {value} {new} {new} {new}"),
+        &format!("{setex} {key} {number} {value}"),
+        &format!("{expire} {key} {number}"),
+        &format!("{expire} {key} {number} {new}"),
+        &format!("HSET {key} field {value}"),
+        &format!("XADD {key} * field {value}"),
+        &format!("WATCH {key}"),
+        &format!("DEL {key}"),
+        "SWAPSLOTS 0 1",
+    ])
+}
+
+/// Applies a call in an entry that lets the state grow by `room`.
+fn apply_with_room(host: &mut Host, call: &[u8], room: u64) -> Answer {
+    let index = host.machine.applied().0.next();
+    host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
+    host.machine.allow(Allowance { bytes_max: host.machine.bytes() + room, is_final: true });
+    host.sequence += 1;
+    let (sequence, operation) = (Sequence(host.sequence), Operation::Call { slot: slot(), call });
+    let mut batch = host.machine.begin_batch(host.session, sequence).expect("open");
+    batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }))
+}
+
+#[test]
+fn both_ways_give_the_same_replies_and_state() {
+    let versions = [ClusterVersion::FOURTH, ClusterVersion::FIFTH, ClusterVersion::NEWEST];
+    for (seed, version) in (0..).zip(versions) {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let (mut direct, mut handled) = (Host::of_version(version), Host::of_version(version));
+        handled.machine.set_limits(Limits { work_max: WORK_MAX - 1, ..Limits::STANDARD });
+        for step in 0..3_000 {
+            let (command, pause_ms) = (random_command(&mut rng), rng.u64(..30));
+            let room = [u64::MAX / 2, 200_000, 1_000, 0][rng.usize(..8).saturating_sub(4)];
+            let outcomes = [&mut direct, &mut handled].map(|host| {
+                host.now_ms += pause_ms;
+                (
+                    apply_with_room(host, &call_of(command.split(' ')), room),
+                    host.machine.state_hash(),
+                )
+            });
+            assert_eq!(outcomes[0], outcomes[1], "seed {seed}, step {step}: {command}");
+        }
+        direct.check();
+    }
+}
+
+#[test]
+fn the_usual_forms_take_the_direct_path() {
+    let mut host = Host::new();
+    let mut reply = |words: &str| {
+        let call = call_of(words.split(' '));
+        maybe_execute(host.machine.tables_mut(), slot(), &call).map(|reply| text(&reply))
+    };
+    for words in [
+        "SET {t}k v EX 9",
+        "SET {t}k v px 9 nx",
+        "SET {t}k v NX PX 9",
+        "SET {t}k v NX",
+        "SETEX {t}k 9 v",
+        "PSETEX {t}k 9 v",
+        "EXPIRE {t}k 9",
+        "PEXPIRE {t}absent 9",
+    ] {
+        assert!(reply(words).is_some(), "{words}");
+    }
+    for words in ["SET {t}k v EX 0", "SET {t}k v GET", "SET other v NX", "EXPIRE {t}k 9 GT"] {
+        assert_eq!(reply(words), None, "{words}");
+    }
+}
