@@ -173,7 +173,7 @@ fn items_change_between_blocks_and_leaves_of_their_own() {
 fn overhead(others: &[Item<'_>], key: impl Fn(u64) -> (u64, u64)) -> u64 {
     const COUNT: u64 = 10_000;
     let mut tree = Tree::default();
-    for &item in &others {
+    for &item in others {
         tree.put(item, &mut |_| {});
     }
     for (order, name) in (0..COUNT).map(key) {
