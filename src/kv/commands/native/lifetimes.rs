@@ -12,7 +12,7 @@ use sunstar_store::table::{Located, Name};
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::arguments::is;
 use crate::calls::words::Arguments;
-use crate::calls::work::charge_command;
+use crate::calls::work;
 
 /// Such a call takes fewer instructions, even if it replaces the longest value that an entry holds in its own bytes.
 pub(crate) const WORK_MAX: u64 = VALUE_MAX as u64;
@@ -62,7 +62,8 @@ fn execute(tables: &mut SlotTables, slot: Slot, call: &[u8]) -> Option<ReplyByte
         return None;
     }
     let is_there = held.is_some();
-    charge_command(args);
+    work::begin(WORK_MAX, work::terms_of(tables.moment().rules));
+    work::charge_command(args);
     tables.touch(at, name);
     let reply: &[u8] = match value {
         Some(_) if only_new && is_there => b"_\r\n",
