@@ -20,10 +20,13 @@ pub(crate) struct Limits {
     pub(crate) has_clock: bool,
 }
 
+/// Bytes that a run may hold, unless its data earn it more.
+const MEMORY_MAX: usize = 64 << 20;
+
 pub(crate) const LIMITS: Limits = Limits {
     work: 50_000_000,
     compile_work: 25_000_000,
-    memory: 64 << 20,
+    memory: MEMORY_MAX,
     collects_garbage: false,
     has_clock: false,
 };

@@ -22,7 +22,7 @@ const CURRENT: &[Limit] = &[
     ("Commands in one frame", "base/limits.rs", "FRAME_COMMANDS_MAX"),
     ("Instructions of a", "kv/api/limits.rs", "work_max"),
     ("Extra memory that", "kv/api/limits.rs", "journal_max"),
-    ("Lua memory of a script", "lua/interpreter.rs", "memory"),
+    ("Lua memory of a script", "lua/interpreter.rs", "MEMORY_MAX"),
     ("Relative cap on the", "kv/commands/scripts/credit.rs", "STATE_COPIES_MAX"),
     ("Absolute cap on the", "kv/commands/scripts/credit.rs", "MEMORY_MAX"),
     ("Elements that one", "kv/calls/work.rs", "ELEMENTS_MAX"),

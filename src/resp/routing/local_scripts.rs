@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A multi-step command costs more to set up than a short script costs to run. So until the outcome shows that one is
-//! needed, only what it would be made from is kept, in buffers that later scripts reuse.
+//! needed, only what it would be made from is kept (`script_places`).
 
 use std::rc::Rc;
 
@@ -15,91 +15,15 @@ use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 use sunstar_client::Outcome;
 use sunstar_commands::Command;
-use sunstar_txn::{Answer, Step as Kind};
+use sunstar_txn::Answer;
 
 use super::atomic::Atomic;
+use super::script_places::{Place, Sent};
 use super::state::{InFlight, Router};
 use crate::connection::{Connection, Pending, Shape};
 use crate::context::Context;
-use crate::node::Mode;
 use crate::plan::{Source, Spread, Step, Way, Work};
 use crate::protocol::{Args, Verdict};
-
-/// Places that are kept while no script is in flight, at most.
-const PLACES_KEPT_MAX: usize = 2048;
-
-/// Bytes of each buffer that a free place keeps, at most.
-const BUFFER_KEPT_MAX: usize = 1 << 10;
-
-/// The scripts in flight that are no multi-step commands yet. A script's place is the `part` of its step.
-#[derive(Debug)]
-pub(crate) struct LocalScripts {
-    places: Vec<Place>,
-    free: Vec<u32>,
-    /// What makes a call the step `LOCAL`.
-    head: Vec<u8>,
-}
-
-#[derive(Debug, Default)]
-struct Place {
-    sent: Option<Sent>,
-    /// Its call as it was submitted.
-    call: Vec<u8>,
-    /// Those of its declared keys.
-    slots: Vec<Slot>,
-}
-
-/// How things stood when a script was sent.
-#[derive(Debug)]
-struct Sent {
-    /// Reserved among those of multi-step commands.
-    number: u64,
-    source: Option<Rc<Source>>,
-    /// Where the script's own call begins, behind the step.
-    start: usize,
-    way: Way,
-    stops_chain: bool,
-    mode: Mode,
-    database: u8,
-    in_burst: usize,
-}
-
-impl Default for LocalScripts {
-    fn default() -> Self {
-        Self { places: Vec::new(), free: Vec::new(), head: Kind::Local.head() }
-    }
-}
-
-impl LocalScripts {
-    pub(super) const fn is_empty(&self) -> bool {
-        self.free.len() == self.places.len()
-    }
-
-    fn reserve(&mut self) -> u32 {
-        self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place::default());
-            u32::try_from(self.places.len() - 1).expect("far fewer calls are in flight")
-        })
-    }
-
-    /// The place of a step, if that is a script's. Other multi-step commands number their parts too.
-    fn find(&mut self, number: u64, step: Step) -> Option<&mut Place> {
-        let place = self.places.get_mut(step.part as usize)?;
-        place.sent.as_ref().is_some_and(|sent| sent.number == number).then_some(place)
-    }
-
-    fn release(&mut self, index: u32) {
-        let place = &mut self.places[index as usize];
-        place.sent = None;
-        if place.call.capacity().max(size_of::<Slot>() * place.slots.capacity()) > BUFFER_KEPT_MAX {
-            *place = Place::default();
-        }
-        self.free.push(index);
-        if self.is_empty() && self.places.len() > PLACES_KEPT_MAX {
-            (self.places, self.free) = Default::default();
-        }
-    }
-}
 
 impl Router {
     /// Sends the script whose call is the submitter's buffer and `args`, if it is short, and goes to one group with the

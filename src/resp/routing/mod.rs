@@ -16,6 +16,7 @@ mod pipeline_lock;
 mod recurring;
 mod registry;
 mod resolver;
+mod script_places;
 mod sequencer;
 mod spread;
 mod state;

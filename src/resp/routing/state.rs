@@ -10,8 +10,8 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
 use super::coordination::Coordination;
-use super::local_scripts::LocalScripts;
 use super::merger::Merger;
+use super::script_places::LocalScripts;
 use super::sequencer::Sequencer;
 use crate::connection::{Connection, Order, Pending, Popped};
 use crate::context::Context;

@@ -13,13 +13,6 @@
 
 use super::entry::Entry;
 
-/// When an entry goes, and when the first of its fields does; 0 for never.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Deadlines {
-    pub(crate) key: u64,
-    pub(crate) field: u64,
-}
-
 /// An entry's place in the order of removal within its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Due {
@@ -35,14 +28,6 @@ pub(super) struct Tournament {
     /// Node 1 is the root, and node `n` has the children `2n` and `2n + 1`. The second half are the blocks.
     /// Empty until an entry has a deadline.
     nodes: Box<[Due]>,
-}
-
-impl Deadlines {
-    /// The earlier one; 0 if there is none.
-    #[inline]
-    pub(crate) fn first(self) -> u64 {
-        self.key.wrapping_sub(1).min(self.field.wrapping_sub(1)).wrapping_add(1)
-    }
 }
 
 impl Due {

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use sunstar_base::limits::{DATABASES, VALUE_MAX};
 
 use super::compact::{Beside, Compact, EXPIRY_BYTES};
-use super::deadlines::Deadlines;
 use super::records;
 use crate::allocation::Bytes;
 use crate::collection::{
@@ -49,6 +48,13 @@ pub struct Meta {
     pub version: u64,
     /// The log time at which it is gone, in milliseconds since the Unix epoch; 0 if it stays.
     pub expiry: u64,
+}
+
+/// When an entry goes, and when the first of its fields does; 0 for never.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Deadlines {
+    pub(crate) key: u64,
+    pub(crate) field: u64,
 }
 
 /// A key, and whose it is.
@@ -447,6 +453,14 @@ impl Entry {
             (it.stamp, it.expiry(), it.kind(), shared)
         };
         outline(self) == outline(other) && self.bytes.content() == other.bytes.content()
+    }
+}
+
+impl Deadlines {
+    /// The earlier one; 0 if there is none.
+    #[inline]
+    pub(crate) fn first(self) -> u64 {
+        self.key.wrapping_sub(1).min(self.field.wrapping_sub(1)).wrapping_add(1)
     }
 }
 

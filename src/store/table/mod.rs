@@ -29,7 +29,8 @@ use self::hash_index::HashIndex;
 use crate::allocation::Bytes;
 
 pub use self::chunks::CHUNK;
-pub(crate) use self::deadlines::{Deadlines, Due};
+pub(crate) use self::deadlines::Due;
+pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
 pub use self::footprint::{cost_of, nominal_cost_of};
 pub use self::located::Located;

@@ -11,6 +11,7 @@ use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
 use super::fields::{EntryFields, push_names, push_values};
+use super::group;
 use super::keys::{PACKED_END_MS, ShortKey, id_of, is_packed};
 use super::names::{Names, PAGE_BYTES, Place};
 use super::records::{self, PAGES};
@@ -298,5 +299,5 @@ pub(crate) fn is_of_groups(Element { name, value }: Element<'_>) -> bool {
 
 /// Whether cluster version 5 does not know such an element.
 pub(crate) fn is_of_version_6(element: Element<'_>) -> bool {
-    is_packed(element.name) || records::is_name(element.name) && records::is_of_version_6(element)
+    is_packed(element.name) || records::is_name(element.name) && group::is_of_version_6(element)
 }

@@ -6,7 +6,8 @@
 use sunstar_base::ClusterVersion;
 use sunstar_rdb::StreamId;
 
-use super::records::{self, GROUPS, Section, Topic, numbers_in};
+use super::records::{self, GROUPS, Section, TOPIC_AT, Topic, group_of, numbers_in};
+use crate::collection::element::Element;
 use crate::collection::value::Collection;
 
 /// A copy of a group's record. Whoever changes it, or passes it as `&mut`, then calls [`Collection::put_group`].
@@ -203,4 +204,12 @@ impl Consumer {
 
 fn stored(number: Option<u64>) -> u64 {
     number.map_or(0, |it| it.wrapping_add(1))
+}
+
+/// Whether cluster version 5 does not know a record.
+pub(super) fn is_of_version_6(record: Element<'_>) -> bool {
+    match (group_of(record), record.name[TOPIC_AT]) {
+        (0, 0) => Group::decode(record.value).is_searchable(),
+        (group, topic) => group == 0 || topic > Topic::ByTime as u8,
+    }
 }

@@ -9,8 +9,8 @@ use sunstar_rdb::StreamId;
 use super::acknowledged::{Acknowledged, LISTED_MAX};
 use super::group::{ConsumerId, Group, Layout};
 use super::records::{Topic, numbers_in};
-use super::rows::Table;
-use super::summaries::{Age, Ages, Summary};
+use super::rows::{Age, Ages, Table};
+use super::summaries::Summary;
 use crate::collection::value::Collection;
 
 /// So many changes of an index are sorted and made together.

@@ -7,14 +7,13 @@ use std::ops::Range;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::StreamId;
 
-use super::group::Group;
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
 use crate::collection::value::Collection;
 
 /// The highest ID, behind which records sort; the group's number; the topic.
 const GROUP_AT: usize = 16;
-const TOPIC_AT: usize = GROUP_AT + 8;
+pub(super) const TOPIC_AT: usize = GROUP_AT + 8;
 const PREFIX_BYTES: usize = TOPIC_AT + 1;
 
 /// The groups by name. No group has the number 0.
@@ -138,14 +137,6 @@ impl Section {
 
 pub(super) fn is_name(name: &[u8]) -> bool {
     (PREFIX_BYTES..=VALUE_MAX).contains(&name.len()) && StreamId::from_bytes(name) == StreamId::MAX
-}
-
-/// Whether cluster version 5 does not know a record.
-pub(super) fn is_of_version_6(record: Element<'_>) -> bool {
-    match (group_of(record), record.name[TOPIC_AT]) {
-        (0, 0) => Group::decode(record.value).is_searchable(),
-        (group, topic) => group == 0 || topic > Topic::ByTime as u8,
-    }
 }
 
 /// The number of the group that an element belongs to; 0 if there is none.

@@ -16,7 +16,6 @@ use std::ops::Range;
 use sunstar_meter as meter;
 
 use super::records::{Section, push_number, take_number};
-use super::summaries::Ages;
 use crate::collection::value::Collection;
 
 /// A block is split beyond so many bytes for each column. That is more than a base and one row can take.
@@ -34,6 +33,16 @@ pub(super) struct Table<const K: usize, const N: usize> {
     pub(super) section: Section,
     /// `None` if it has no summary.
     pub(super) ages: Option<Ages<N>>,
+}
+
+/// The date and the serial number of a delivery. The lowest is the oldest.
+pub(super) type Age = [u64; 2];
+
+/// Where a table's summary is, and how old a row is.
+#[derive(Clone, Copy)]
+pub(super) struct Ages<const N: usize> {
+    pub(super) section: Section,
+    pub(super) of_row: fn(&[u64; N]) -> Age,
 }
 
 /// Changes rows. While their keys ascend, each block is read and written once.

@@ -13,23 +13,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::records::Section;
-use super::rows::{OPEN, Table};
+use super::rows::{Age, Ages, OPEN, Table};
 use crate::collection::value::Collection;
-
-/// The date and the serial number of a delivery. The lowest is the oldest.
-pub(super) type Age = [u64; 2];
 
 /// A block's key, with zeros before it if it has fewer columns, and an age.
 pub(super) type Summary = Table<3, 5>;
 
 type Rows<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
-
-/// Where a table's summary is, and how old a row is.
-#[derive(Clone, Copy)]
-pub(super) struct Ages<const N: usize> {
-    pub(super) section: Section,
-    pub(super) of_row: fn(&[u64; N]) -> Age,
-}
 
 impl Summary {
     /// A table whose rows end with their age.
