@@ -136,9 +136,13 @@ impl SlotTables {
     /// The ranks and costs of up to `count` random keys that may be evicted. `now_ms`: the log time.
     pub fn sample_ranks(&self, count: usize, now_ms: u64, is_open: IsOpen<'_>) -> Vec<(u64, u64)> {
         let Some(mut uses) = self.begin_sampling() else { return Vec::new() };
-        let drawn =
+        let mut drawn =
             (0..count * PERSISTENCE).filter_map(|_| self.sample(&mut uses, now_ms, is_open));
-        let mut samples: Vec<_> = drawn.take(count).collect();
+        let mut samples: Vec<_> = drawn.by_ref().take(count).collect();
+        // A sample of nothing but spared keys lets those go, so it must not be for want of looking.
+        if samples.iter().all(|it| it.rank < LEAST_RANK) {
+            samples.extend(drawn.find(|it| it.rank >= LEAST_RANK));
+        }
         sort(&mut samples);
         samples.iter().map(|it| (it.rank, cost_of(it.entry).actual)).collect()
     }
