@@ -85,7 +85,7 @@ impl Collection<'_> {
         (last, entries_read): (StreamId, Option<u64>),
         rules: ClusterVersion,
     ) -> Group {
-        let number = records::group_of(self.at(self.len() - 1)).saturating_add(1);
+        let number = group_of(self.at(self.len() - 1)).saturating_add(1);
         let layout =
             if rules.searches_pending_entries() { Layout::Searchable } else { Layout::Plain };
         let group = Group { last, entries_read, number, layout, ..Group::decode(&[]) };
