@@ -6,7 +6,7 @@
 use sunstar_base::ClusterVersion;
 use sunstar_rdb::StreamId;
 
-use super::records::{self, GROUPS, Section, TOPIC_AT, Topic, group_of, numbers_in};
+use super::records::{GROUPS, Section, TOPIC_AT, Topic, group_of, numbers_in};
 use crate::collection::element::Element;
 use crate::collection::value::Collection;
 
