@@ -199,3 +199,18 @@ fn the_example_of_the_schema_is_what_is_written() {
     expect_test::expect_file!["../../../../schema/collections.hex"]
         .assert_eq(&hex_dump::of(&piece));
 }
+
+#[test]
+fn collections_without_streams_raise_their_receiver_to_version_3_only() {
+    let mut host = Host::new();
+    for command in ["RPUSH {t}list", "SADD {t}set"] {
+        fill(&mut host, command, 0..1_000);
+    }
+    host.script("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
+    let mut taker = Machine::of_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
+    let arrival = taker.begin_arrival(slot()).unwrap();
+    for piece in pieces(host.machine.export(slot()).unwrap().contents(arrival)) {
+        taker.take_piece(&piece).unwrap();
+    }
+    assert_eq!(taker.version(), ClusterVersion::THIRD);
+}

@@ -190,4 +190,9 @@ fn the_fourth_version_knows_nothing_of_groups() {
     assert!(host.call(&load).starts_with("-ERR bad piece: it has format 6"));
     newest.call(&load);
     assert_eq!(newest.say(FULL), busy().say(FULL));
+    let mut fifth = Host::of_version(ClusterVersion::FIFTH);
+    fifth.script("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
+    let piece = fifth.machine.image().pieces(slot(), None).next_piece(1 << 20).unwrap();
+    let reply = host.call(&[&b"LOADSLOT"[..], b"0", &piece]);
+    assert!(reply.starts_with("-ERR bad piece: it has format 5"), "{reply}");
 }
