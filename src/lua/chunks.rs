@@ -26,7 +26,7 @@ pub(crate) struct Chunks {
     /// By kind.
     by_text: [Map<Box<[u8]>, Kept>; 2],
     text_bytes: usize,
-    /// The same chunks by the address of a shared source, so that a call need not read it. Holding the source keeps the
+    /// Compiled chunks by the address of a shared source, so that a call need not read it. Holding the source keeps the
     /// address from being reused. A SHA-1 would not do: two sources can have the same, and replicas have different pasts.
     by_address: [Map<usize, Pinned>; 2],
     address_bytes: usize,

@@ -26,7 +26,7 @@ pub struct Bytes {
 }
 
 impl Bytes {
-    /// So many by both counts.
+    /// An amount that is equal by both counts.
     #[inline]
     pub const fn alike(bytes: u64) -> Self {
         Self { actual: bytes, former: bytes }

@@ -37,9 +37,9 @@ pub(super) struct Row {
 #[derive(Clone)]
 pub(super) struct Sample {
     pub(super) run: Run,
-    /// Of the leader or primary.
+    /// CPU time per operation of the leader or primary.
     pub(super) leader_cpu_us: f64,
-    /// Of the server that used most.
+    /// CPU time per operation of the server that used most.
     pub(super) busiest_cpu_us: f64,
 }
 

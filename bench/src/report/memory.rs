@@ -21,7 +21,7 @@ struct Kind {
     head: &'static str,
     /// The arguments for one element, with `#` for its number.
     element: &'static str,
-    /// Of one command.
+    /// How many elements one command adds.
     elements: usize,
     /// Commands of each half, as a multiple of `--keys`.
     factor: u64,

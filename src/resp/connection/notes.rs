@@ -22,7 +22,7 @@ const KEPT_MAX: usize = 512;
 pub(crate) struct Notes {
     /// The place of each command's reply, ascending, and where its note begins.
     starts: Vec<(u64, usize)>,
-    /// Of each argument its length in four bytes, then no more than its first [`BYTES_MAX`].
+    /// The noted arguments: the length of each in four bytes, then at most its first [`BYTES_MAX`] bytes.
     bytes: Vec<u8>,
     /// How many commands and bytes there were before: the next ones are likely to be as many.
     before: (usize, usize),

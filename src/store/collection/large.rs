@@ -182,12 +182,12 @@ impl Large {
         Search::begin(&self.items, key_of(self.kind, name))
     }
 
-    /// The same for the place that a sorted set's member has among the scores.
+    /// Begins a search for the place that a sorted set's member has among the scores.
     pub(crate) fn search_for_place<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
         Search::begin(&self.index, scored(member).key())
     }
 
-    /// The same for the place that it would have with this score.
+    /// Begins a search for the place that a sorted set's member would have with this score.
     pub(crate) fn search_for_score<'a>(&'a self, score: f64, name: &'a [u8]) -> Option<Search<'a>> {
         Search::begin(&self.index, (score::order(score), name))
     }

@@ -10,7 +10,7 @@ use super::value::Collection;
 use super::{deadlines, stream};
 use crate::tree::Item;
 
-/// So many entries of a stream are unpacked at a time.
+/// The most entries of a stream that are unpacked at a time.
 const RUN_ENTRIES: usize = 4_096;
 
 /// Shows its argument all parts of one value in order, at each call.

@@ -44,7 +44,7 @@ impl<'a> Acknowledged<'a> {
         value
     }
 
-    /// The same record without its list.
+    /// A copy of this record with no listed entries.
     pub(super) const fn emptied(self) -> Acknowledged<'static> {
         Acknowledged { removed: self.removed, listed: &[] }
     }
