@@ -38,7 +38,7 @@ pub(super) fn run(
     for round in 0..rig.options.rounds.get() {
         for row in &mut rows {
             probes_us.push(rig.probe()?);
-            for position in (0..count).map(|turn| (round + turn) % count) {
+            for position in order(round, count) {
                 let contestant = &mut contestants[position];
                 if !runs(contestant, &row.load) {
                     continue;
@@ -53,6 +53,13 @@ pub(super) fn run(
         }
     }
     Ok(Results { systems, rows, probes_us })
+}
+
+/// The order of the turns in a round. It rotates and changes its direction, because a system pays for what the one
+/// before it left to the disk and the kernel, and must not always follow the same one.
+fn order(round: usize, count: usize) -> impl Iterator<Item = usize> {
+    let step = if round.is_multiple_of(2) { 1 } else { count - 1 };
+    (0..count).map(move |turn| (round + turn * step) % count)
 }
 
 fn runs(contestant: &Contestant, load: &Load) -> bool {
@@ -93,3 +100,15 @@ fn measure(rig: &Rig, contestant: &Contestant, load: &Load) -> Result<Sample, Be
 }
 
 const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn in_six_rounds_three_systems_take_their_turns_in_every_order() {
+        let mut orders: Vec<Vec<_>> = (0..6).map(|round| order(round, 3).collect()).collect();
+        orders.sort();
+        assert_eq!(orders, [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]);
+    }
+}
