@@ -211,6 +211,26 @@ impl ClusterVersion {
     pub const fn bounds_repeated_arguments(self) -> bool {
         self.0 >= Self::SIXTH.0
     }
+
+    /// Whether a command to the shard master may name the members that its groups get, and keys gather in one group.
+    pub const fn amends_placements(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether `RESTORE` works out how much a consumer group has read, if the payload is too old to say.
+    pub const fn estimates_entries_read(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether the cluster's settings include those that provisioning scripts send, such as `acl-pubsub-default`.
+    pub const fn has_provisioning_settings(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
+    /// Whether a group takes back a member whose former data directory has returned during its replacement.
+    pub const fn undoes_replacements(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
 }
 
 impl Default for ClusterVersion {
