@@ -3,7 +3,7 @@
 use serde::Serialize;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
 use sunstar_placement::{
-    BackupStatus, Exposure, GroupUsage, META, NodeState, Outlook, Policy, span,
+    BackupStatus, Deviation, Exposure, GroupUsage, META, NodeState, Outlook, Policy, span,
 };
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
@@ -122,6 +122,23 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
         down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
         refused: refused.filter(is_alone).collect(),
         groups: report.led().filter_map(group).collect(),
+        deviations: report.led().filter_map(|(members, _)| deviation(report, members)).collect(),
         ..NodeState::default()
     }
+}
+
+/// How the members of a group that the node leads differ from the map, or from the disks that their nodes have.
+fn deviation(report: &NodeReport, members: &GroupMembers) -> Option<Deviation> {
+    let GroupMembers { group, voters, learners, incarnations, .. } = members;
+    let has_another =
+        |node, named| report.peer(node).is_some_and(|it| it.up && it.incarnation != named);
+    let uncounted = incarnations.iter().filter(|&(&node, &named)| has_another(node, named));
+    let uncounted: Vec<NodeId> = uncounted.map(|(&node, _)| node).collect();
+    let differs = report.map.group(*group)?.members != *voters || !uncounted.is_empty();
+    differs.then(|| Deviation {
+        group: *group,
+        voters: voters.clone(),
+        learners: learners.clone(),
+        uncounted,
+    })
 }

@@ -45,7 +45,7 @@ pub use master::{Master, MasterParts};
 pub use past::{Change, Former, PIECES_KEPT};
 pub use planner::Planner;
 pub use planning::{
-    BackupWork, Chores, GroupUsage, NodeState, Outlook, Part, Supervisor, mebibytes,
+    BackupWork, Chores, Deviation, GroupUsage, NodeState, Outlook, Part, Supervisor, mebibytes,
 };
 pub use policy::{Choices, Exposure, Policy, PolicyChange, REPLICA_COUNTS, check_zone};
 pub use reconciliation::{Held, Holding, Inventory, Losses, Reconciliation, slots_text};

@@ -29,6 +29,20 @@
 //! removed in the ordinary way may have helped to commit its own R. So no replica stands by a configuration that names
 //! another incarnation of its node, and a host starts in doubt what the first configuration names without one.
 //!
+//! **Why an incarnation that was put out may come back**, at any step, by the same change: the old disk was only not
+//! mounted, say. It is then a server that was removed and is added again with all that it ever said, and Raft allows that.
+//! - It inherits nothing. Whatever a leader or a counting follower noted of the node is dropped when the name changes.
+//! - It votes only after it has caught up as a learner, under a committed configuration in which neither of the two
+//!   votes. So that one lies between any in which one of them votes and any in which the other does, and by the count
+//!   above no candidate wins without it. Each may have voted in a term, but not both for a winner.
+//! - From R on the configuration names the node's incarnation, also if that is the first again. So a blank disk that has
+//!   seen R never takes itself for the first.
+//! - An incarnation is a disk's whole life, so the one that returns has forgotten nothing, or is in doubt (`doubt`).
+//!
+//! None of this depends on whom the hosts let in, so they may disagree on that, and with the configuration. But a host must
+//! know with whom it speaks: it counts no answer that may be another incarnation's, and sends another no heartbeat. A
+//! heartbeat commits whatever its receiver holds up to where the named one has acknowledged the log.
+//!
 //! Where R finds no quorum, nothing is left to replace a member with; see `lost_quorum`.
 //!
 //! Source: thesis, section 4.1 and 4.2.1; that a server may not come back without its disk is Raft,

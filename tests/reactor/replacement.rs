@@ -1,12 +1,13 @@
 //! A node comes back with an empty disk.
 
-use sunstar::base::{GroupId, NodeId};
+use sunstar::base::{ClusterVersion, GroupId, NodeId};
 use sunstar::reactor::{GroupMembers, GroupOperation, GroupReason};
 use sunstar::wire::client::OperationKind;
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
 
+const G0: GroupId = GroupId(0);
 const G1: GroupId = GroupId(1);
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -152,4 +153,135 @@ fn refusals_say_why() {
     let other = sunstar::base::Incarnation(77);
     assert_eq!(reason(N3, operation(NodeId(9), other)), Err(GroupReason::UnknownNode));
     assert_eq!(reason(N3, operation(N2, other)), Err(GroupReason::NodeUp), "it is not lost");
+}
+
+fn at_the_newest_version(mut cluster: Cluster) -> Cluster {
+    cluster.run_until(5_000, |cluster| {
+        let is_newest = |id| cluster.reactor(id).cluster_version() == ClusterVersion::NEWEST;
+        cluster.ids().into_iter().all(is_newest) && cluster.is_settled()
+    });
+    cluster
+}
+
+/// Waits until all three nodes vote in both groups, each as the disk that it has.
+fn await_three_voters(cluster: &mut Cluster) {
+    for group in [G0, G1] {
+        cluster.run_until(5_000, |cluster| {
+            let members = cluster.administer(N3, group, GroupOperation::Members {});
+            members.and_then(Result::ok).is_some_and(|it| {
+                it.voters == [N1, N2, N3]
+                    && it.outgoing.is_empty()
+                    && it.incarnations.iter().all(|(&node, &it)| cluster.incarnation(node) == it)
+                    && it.replicas.iter().all(|replica| replica.lag == 0)
+            })
+        });
+    }
+}
+
+/// Nobody goes on with the replacement, and the leaders may be others by the time that the old disk is back.
+#[test]
+fn a_disk_that_returns_at_any_step_of_its_replacement_votes_again() {
+    let steps: [(&[GroupId], usize); 5] =
+        [(&[], 1), (&[G1], 1), (&[G0], 1), (&[G0, G1], 1), (&[G0, G1], 2)];
+    for (seed, (groups, blank_disks)) in (60..).zip(steps) {
+        let mut cluster = at_the_newest_version(three_nodes(seed));
+        let mut client = Client::open(&mut cluster, 1, G1);
+        let key = key_of(&cluster, G1, "k");
+        append(&mut client, &mut cluster, &key, 20, b"a");
+        cluster.crash(N2);
+        let volume = (cluster.disk(N2).clone(), cluster.incarnation(N2));
+        for _ in 0..blank_disks {
+            cluster.wipe(N2);
+            for &group in groups {
+                replace_in(&mut cluster, group, N3, N2);
+            }
+        }
+        append(&mut client, &mut cluster, &key, 20, b"b");
+        if groups.is_empty() {
+            // The change is in the log, and not committed.
+            let operation =
+                GroupOperation::Replace { node: N2, incarnation: cluster.incarnation(N2) };
+            let begun = cluster.administer(N3, G1, operation).expect("answered").expect("begun");
+            assert!(!begun.committed, "{begun:?}");
+        }
+        cluster.remount(N2, volume);
+        cluster.start(N2);
+        if seed % 2 == 1 {
+            cluster.restart_all();
+        }
+        await_three_voters(&mut cluster);
+        cluster.crash(N1);
+        append(&mut client, &mut cluster, &key, 20, b"c");
+        assert_eq!(client.get(&mut cluster, &key).map(|value| value.len()), Some(60), "{seed}");
+    }
+}
+
+#[test]
+fn a_group_that_a_replacement_has_missed_takes_the_new_disk_in() {
+    let mut cluster = at_the_newest_version(three_nodes(70));
+    cluster.crash(N2);
+    cluster.wipe(N2);
+    cluster.start(N2);
+    replace_in(&mut cluster, G0, N3, N2);
+    let_in(&mut cluster, N2);
+    await_three_voters(&mut cluster);
+}
+
+/// The leader knows how far the second disk has come. The first holds entries there that were never committed.
+#[test]
+fn a_disk_that_returns_commits_nothing_by_what_its_successor_has_acknowledged() {
+    let mut cluster = at_the_newest_version(three_nodes(80));
+    let node = cluster.leader(G1).expect("started");
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|&it| it != node).collect();
+    let (mut unheard, mut client) =
+        (Client::open(&mut cluster, 1, G1), Client::open(&mut cluster, 2, G1));
+    let key = key_of(&cluster, G1, "k");
+    cluster.cuts.extend(others.iter().map(|&other| (node, other)));
+    for _ in 0..40 {
+        unheard.sequence += 1;
+        let frame = unheard.frame(OperationKind::Append, &key, b"never");
+        unheard.send(&mut cluster, node, &frame);
+        (0..2).for_each(|_| cluster.round());
+    }
+    let last_index = |cluster: &Cluster| {
+        let replicas = cluster.replicas(node);
+        replicas.iter().find(|it| it.group == G1).expect("a member").last_index
+    };
+    let first_end = last_index(&cluster);
+    cluster.crash(node);
+    cluster.cuts.clear();
+    let volume = (cluster.disk(node).clone(), cluster.incarnation(node));
+    cluster.wipe(node);
+    cluster.start(node);
+    append(&mut client, &mut cluster, &key, 3, b"kept");
+    for group in [G0, G1] {
+        replace_in(&mut cluster, group, others[0], node);
+    }
+    let_in(&mut cluster, node);
+    await_three_voters(&mut cluster);
+    assert!(last_index(&cluster) < first_end && cluster.leader(G1) != Some(node));
+
+    cluster.crash(node);
+    cluster.put_back(node, volume);
+    cluster.start(node);
+    await_three_voters(&mut cluster);
+    assert_eq!(client.read(&mut cluster, node, &key).answers[0].1, b"kept".repeat(3));
+}
+
+#[test]
+fn a_replacement_that_could_not_be_committed_is_not_begun() {
+    let mut cluster = three_nodes(90);
+    let mut client = Client::open(&mut cluster, 1, G1);
+    let key = key_of(&cluster, G1, "k");
+    let leader = cluster.leader(G1).expect("started");
+    let others: Vec<NodeId> = cluster.ids().into_iter().filter(|&it| it != leader).collect();
+    for &other in &others {
+        cluster.crash(other);
+    }
+    let incarnation = sunstar::base::Incarnation(77);
+    let answer =
+        cluster.administer(leader, G1, GroupOperation::Replace { node: others[0], incarnation });
+    assert_eq!(answer.expect("answered").map_err(|it| it.reason), Err(GroupReason::NodeDown));
+    cluster.start(others[0]);
+    append(&mut client, &mut cluster, &key, 1, b"its old disk makes a majority");
 }

@@ -18,6 +18,10 @@
 //! goes on from what the groups' logs and the nodes' registries say. Nothing is kept in between, so
 //! that it does not matter who gives up where.
 //!
+//! If the old directory returns before the new one is let in, it still counts here, and the groups that had put it out take
+//! it back: by themselves (`reactor::members::replacement`), or when this is asked. If it returns later, it is refused
+//! like any other, and comes in by the steps above.
+//!
 //! **The order is the safety.** A node is let in only when each group it was in has committed that
 //! its old incarnation is out: `raft::replacement` says why nothing of the two is then counted
 //! together. One that was down meanwhile refuses the new incarnation until it is told by any node
@@ -136,18 +140,32 @@ pub(super) async fn advance(
 ) -> Result<Replacement, GroupRefusal> {
     let (identity, all) = identity_of(node, None, inbox).await?;
     let incarnation = chosen(&identity, wanted)?;
-    let mut groups = Vec::new();
+    // The disk that the node always had needs no admission, and counts wherever no other is named.
+    let is_first = identity.generation == 0 && identity.incarnation == Some(incarnation);
+    let (mut groups, mut is_named) = (Vec::new(), false);
     for some in all.chunks(ASKED_AT_ONCE) {
         let asked: Vec<_> =
             some.iter().map(|&group| ask(group, GroupOperation::Members {}, inbox)).collect();
         for (&group, answered) in some.iter().zip(asked) {
-            groups.extend(advance_in(group, (node, incarnation), answered.await, inbox).await?);
+            let mut members = answered.await;
+            if let Ok(members) = &mut members {
+                is_named |= members.incarnations.contains_key(&node);
+                if is_first {
+                    members.incarnations.entry(node).or_insert(incarnation);
+                }
+            }
+            groups.extend(advance_in(group, (node, incarnation), members, inbox).await?);
         }
     }
+    if is_first && !is_named {
+        return Err(nobody_is_refused(node));
+    }
     let out = groups.iter().all(|group| group.step >= ReplacementStep::OldOut);
-    let mut accepted = identity.generation > 0 && identity.incarnation == Some(incarnation);
+    let mut accepted = identity.incarnation == Some(incarnation);
     let up = accepted && identity.up;
     if out && !accepted {
+        // The groups may have taken long, and the old disk may be back.
+        chosen(&identity_of(node, None, inbox).await?.0, Some(incarnation))?;
         identity_of(node, Some(incarnation), inbox).await?;
         accepted = true;
     }
@@ -160,27 +178,20 @@ fn chosen(
     wanted: Option<Incarnation>,
 ) -> Result<Incarnation, GroupRefusal> {
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
-    let replaced = known.filter(|_| generation > 0);
+    // Groups may have something left to do for one that was let in, or for one that they had put out.
+    let present = known.filter(|_| generation > 0 || identity.up);
     let refusal = |reason, message, remedy: &str| {
         Err(GroupRefusal { reason, message, remedy: remedy.to_owned() })
     };
     let incarnation = match (wanted, &identity.refused[..]) {
-        (Some(wanted), refused) if refused.contains(&wanted) || replaced == Some(wanted) => wanted,
+        (Some(wanted), refused) if refused.contains(&wanted) || present == Some(wanted) => wanted,
         (Some(wanted), _) => {
             let message = format!("{node} does not try to connect as incarnation {wanted}");
             let remedy = "start it on its new data directory; /status names who is refused";
             return refusal(GroupReason::Invalid, message, remedy);
         }
         (None, &[one]) => one,
-        (None, &[]) => {
-            // If it was replaced, there is perhaps something left to do.
-            let Some(incarnation) = replaced else {
-                let message = format!("no other incarnation of {node} is refused here");
-                let remedy = "start it on its new data directory, and ask a node that refuses it";
-                return refusal(GroupReason::NoChange, message, remedy);
-            };
-            incarnation
-        }
+        (None, &[]) => present.ok_or_else(|| nobody_is_refused(node))?,
         (None, several) => {
             let names: Vec<String> = several.iter().map(Incarnation::to_string).collect();
             let message = format!("{node} tries to connect as {}", names.join(" and as "));
@@ -193,6 +204,14 @@ fn chosen(
             refusal(GroupReason::NodeUp, message, "stop it first: its data is not lost")
         }
         _ => Ok(incarnation),
+    }
+}
+
+fn nobody_is_refused(node: NodeId) -> GroupRefusal {
+    GroupRefusal {
+        reason: GroupReason::NoChange,
+        message: format!("no other incarnation of {node} is refused here"),
+        remedy: "start it on its new data directory, and ask a node that refuses it".to_owned(),
     }
 }
 

@@ -13,6 +13,7 @@
 mod bytes;
 mod chores;
 mod load;
+mod members;
 mod plan;
 mod repair;
 mod report;
@@ -22,6 +23,6 @@ mod supervisor;
 mod tests;
 mod zones;
 
-pub use report::{BackupWork, Chores, GroupUsage, NodeState, Outlook, Part};
+pub use report::{BackupWork, Chores, Deviation, GroupUsage, NodeState, Outlook, Part};
 pub use situation::mebibytes;
 pub use supervisor::Supervisor;

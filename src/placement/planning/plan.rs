@@ -32,6 +32,7 @@ impl Plan {
         let mut waits = Vec::new();
         let readmit = repair::readmissions(situation, &mut waits);
         let next = repair::repair(situation, &mut waits).or_else(|| improve(situation, &mut waits));
+        waits.extend(super::members::differences(situation.map, &situation.health));
         Self { next, readmit, waits }
     }
 }

@@ -31,6 +31,22 @@ pub struct NodeState {
     pub groups: Vec<GroupUsage>,
     /// Its part in the schedule of backups.
     pub backup: BackupWork,
+    /// Of the groups and lanes that it leads, those whose members are not the map's.
+    pub deviations: Vec<Deviation>,
+}
+
+/// A group's real members, where they differ from the map or from the nodes that are up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deviation {
+    /// The group or lane.
+    pub group: GroupId,
+    /// The members that vote.
+    pub voters: Vec<NodeId>,
+    /// The others.
+    pub learners: Vec<NodeId>,
+    /// The members that are up with another data directory than the group names.
+    pub uncounted: Vec<NodeId>,
 }
 
 /// A group as its leader sees it.

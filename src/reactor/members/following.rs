@@ -17,23 +17,25 @@
 //! A lane follows its group, learners included, and those that are to vote (`replica::learners`): it is of no use elsewhere.
 //! Which lanes a group has the map says, and then the group's log, once the lane has a leader.
 //!
+//! A member that is up with another disk than the group means comes first (`replacement`): any other change may wait for it.
+//!
 //! All is judged by what the log and the map say, and said again until it is done: a new leader goes on
 //! where the last one was. A change waits for the nodes that are to come, as any change of members does.
 
-use sunstar_base::{GroupId, Micros, NodeId, Time};
-use sunstar_placement::{Command, GroupInfo, META, ShardMap};
+use sunstar_base::{GroupId, Incarnation, Micros, NodeId, Time};
+use sunstar_placement::{Command, GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
 use super::Reviews;
 use super::operations::{change_members, with_voters};
-use super::replacement::name_incarnations;
+use super::replacement::{name_incarnations, replace_member, uncounted_member};
+use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupReason;
 use crate::messages::whereabouts::Whereabouts;
 use crate::movement::Movement;
 use crate::replica::Replica;
-use crate::state::directory::Directory;
 
 /// How often members that are not as the map says are looked at.
 const LOOK_EVERY: Micros = Micros::from_millis(100);
@@ -41,12 +43,13 @@ const LOOK_EVERY: Micros = Micros::from_millis(100);
 /// All that a leader reads to decide about its group's members.
 struct View<'a> {
     replica: &'a Replica,
-    map: &'a ShardMap,
-    directory: &'a Directory,
+    core: &'a Core,
 }
 
 /// What brings a group and the map closer together.
 enum Step {
+    /// Take a member in as the incarnation that is up.
+    TakeIn(NodeId, Incarnation),
     /// Begin a change to these members.
     Change { voters: Vec<NodeId>, learners: Vec<NodeId> },
     /// Log that the group has the members of this epoch.
@@ -60,7 +63,9 @@ enum Step {
 impl View<'_> {
     /// What an unsettled group does next; nothing while it has to wait.
     fn next_step(&self, info: &GroupInfo) -> Option<Step> {
-        if info.id.lane() > 0 {
+        if let Some((node, incarnation)) = self.uncounted_member() {
+            Some(Step::TakeIn(node, incarnation))
+        } else if info.id.lane() > 0 {
             self.follow_group()
         } else if self.is_to_follow() {
             self.follow_map(info)
@@ -71,10 +76,16 @@ impl View<'_> {
         }
     }
 
-    /// Whether a group led here has other members than the map names, or fewer lanes.
+    /// Whether a group led here has other members than the map names or than are up, or fewer lanes.
     fn is_unsettled(&self) -> bool {
         self.replica.governs()
-            && (self.has_other_members() || self.replica.missing_lane(self.map).is_some())
+            && (self.has_other_members()
+                || self.uncounted_member().is_some()
+                || self.replica.missing_lane(&self.core.map).is_some())
+    }
+
+    fn uncounted_member(&self) -> Option<(NodeId, Incarnation)> {
+        uncounted_member(self.core, self.replica.raft.configuration())
     }
 
     /// Whether a group has other members than the map names; a lane: than its group.
@@ -96,14 +107,14 @@ impl View<'_> {
 
     /// Who holds the group that a replica's is a lane of, as far as is known here; nothing while others come to vote.
     fn members_of_group(&self) -> Option<&Configuration> {
-        let known = &self.directory.find(self.replica.group.base())?.configuration;
+        let known = &self.core.directory.find(self.replica.group.base())?.configuration;
         (!known.is_joint() && !known.voters.is_empty()).then_some(known)
     }
 
     /// Whether it is for the group to follow, and not for the map.
     fn is_to_follow(&self) -> bool {
         let configuration = self.replica.raft.configuration();
-        let is_to_go = |learner: &NodeId| self.map.draining.contains(learner);
+        let is_to_go = |learner: &NodeId| self.core.map.draining.contains(learner);
         // While a change waits, some are to vote.
         let has_to_drop = !configuration.is_staged() && configuration.learners.iter().any(is_to_go);
         self.map_decides() || has_to_drop
@@ -137,8 +148,8 @@ impl View<'_> {
     /// Whether the other lanes of a group have these members too, as far as is known here: whoever waits for the
     /// group waits for all of it.
     fn has_lanes_with(&self, members: &[NodeId], group: GroupId) -> bool {
-        self.map.lanes_of(group).skip(1).all(|lane| {
-            let known = self.directory.find(lane).map(|known| &known.configuration);
+        self.core.map.lanes_of(group).skip(1).all(|lane| {
+            let known = self.core.directory.find(lane).map(|known| &known.configuration);
             known.is_some_and(|it| it.voters == members && !it.is_joint() && it.learners.is_empty())
         })
     }
@@ -147,7 +158,7 @@ impl View<'_> {
     fn follow_group(&self) -> Option<Step> {
         let wanted = self.members_of_group()?;
         // After a restart this core knows the founders, or the members of a snapshot. They may have left long ago.
-        let known = self.directory.find(self.replica.group.base())?;
+        let known = self.core.directory.find(self.replica.group.base())?;
         if !known.is_led() || known.committed.0 < known.term {
             return Some(Step::Inquire);
         }
@@ -199,6 +210,7 @@ impl Reviews {
             }
             self.look_at_members_at(now + LOOK_EVERY);
             match members_view(host, i).next_step(info) {
+                Some(Step::TakeIn(node, incarnation)) => take_in(host, now, i, (node, incarnation)),
                 Some(Step::Change { voters, learners }) => {
                     bring_members(host, now, i, (&voters, &learners));
                 }
@@ -213,6 +225,14 @@ impl Reviews {
                 add_lane(host, now, i, lane);
             }
         }
+    }
+}
+
+fn take_in(host: &mut Host, now: Time, i: usize, (node, incarnation): (NodeId, Incarnation)) {
+    let group = host.replicas[i].group;
+    match replace_member(host, now, i, node, incarnation) {
+        Ok(()) => tracing::info!(%group, %node, %incarnation, "a member is taken in with its disk"),
+        Err(refused) => tracing::debug!(%group, refused.message, "a member is taken in later"),
     }
 }
 
@@ -243,5 +263,5 @@ fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
 }
 
 fn members_view(host: &Host, i: usize) -> View<'_> {
-    View { replica: &host.replicas[i], map: &host.core.map, directory: &host.core.directory }
+    View { replica: &host.replicas[i], core: &host.core }
 }

@@ -3,10 +3,16 @@
 //! The argument is `raft::replacement`'s. Here is the host's part: of a message that its receiver
 //! counts (a vote, an acknowledgement) the sender must be the incarnation that the group's members
 //! name, or, where they name none, the only one that was ever known of its node.
+//!
+//! A replacement is begun by an administrator or the shard master, while the node is refused. Whatever becomes of them,
+//! and whichever disk the node has in the end, a leader that reaches a member as another incarnation than its group means
+//! takes that one in ([`uncounted_member`]). That undoes a replacement whose old disk has returned, and finishes one that
+//! has missed a group.
 
 use sunstar_base::{Incarnation, NodeId, Time};
 use sunstar_raft::{Configuration, Message};
 
+use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, not_changed, refusal};
 use crate::planted::{Mistake, makes};
@@ -16,9 +22,26 @@ pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted()
         || makes(Mistake::AnyIncarnationCounts)
-        || host.core.peers.identity(message.from).is_some_and(|(incarnation, first)| {
-            configuration.counts(message.from, incarnation, first)
-        })
+        || host.core.peers.counts(configuration, message.from)
+}
+
+/// A member that is up as another incarnation than `members` mean, and is to be taken in as that.
+///
+/// A node believes the first incarnation that it meets. If the node is new, that may be a blank disk which all others
+/// refuse. So only an incarnation that somebody has let in takes the place of one that votes.
+pub(super) fn uncounted_member(
+    core: &Core,
+    members: &Configuration,
+) -> Option<(NodeId, Incarnation)> {
+    // Older programs do not check with whom they speak, and may lead next.
+    if !core.cluster_version().undoes_replacements() {
+        return None;
+    }
+    members.voters.iter().chain(&members.learners).find_map(|&node| {
+        let incarnation = core.peers.other_incarnation(members, node)?;
+        let was_let_in = core.peers.identity(node).is_some_and(|(_, first)| !first);
+        (was_let_in || !members.is_voter(node)).then_some((node, incarnation))
+    })
 }
 
 /// Puts another incarnation of a node in the place of the one that is a member.
@@ -61,8 +84,28 @@ fn check_replaceable(
             let message = format!("{node} is up as incarnation {old}");
             Err(refusal(GroupReason::NodeUp, message))
         }
-        _ => Ok(()),
+        _ => check_majority_without(&host.core, host.replicas[i].raft.configuration(), node),
     }
+}
+
+/// Once the change is in the log, the old disk counts no longer even if it returns. So one that cannot be committed would
+/// stop a group that the old disk could have kept going.
+fn check_majority_without(
+    core: &Core,
+    members: &Configuration,
+    node: NodeId,
+) -> Result<(), GroupRefusal> {
+    let answers = |&&voter: &&NodeId| {
+        voter == core.config.node
+            || voter != node && core.peers.is_up(voter) && core.peers.counts(members, voter)
+    };
+    let others = members.voters.iter().filter(answers).count();
+    if !members.voters.contains(&node) || 2 * others > members.voters.len() {
+        return Ok(());
+    }
+    let message = format!("the voters that are up have no majority without {node}");
+    let remedy = format!("start the other voters, or start {node} on its old data directory");
+    Err(GroupRefusal { remedy, ..refusal(GroupReason::NodeDown, message) })
 }
 
 /// Notes which incarnation each new member is: that one is taken in, and no other.

@@ -123,6 +123,28 @@ impl Peers {
         self.identities.get(&node).copied()
     }
 
+    /// The incarnation as which a member is up, if `members` mean another one.
+    pub(crate) fn other_incarnation(
+        &self,
+        members: &raft::Configuration,
+        node: NodeId,
+    ) -> Option<Incarnation> {
+        let (incarnation, first) = self.identity(node)?;
+        let is_meant = members.incarnation_of(node).map_or(first, |named| named == incarnation);
+        (!is_meant && self.is_up(node)).then_some(incarnation)
+    }
+
+    /// Whether a replica with these members may count what `node` answers.
+    ///
+    /// Of a node that is down it is only known who it was. Another disk's link may be let in before the failure detector
+    /// has reached that disk, and the members may name the former one again by then.
+    pub(crate) fn counts(&self, members: &raft::Configuration, node: NodeId) -> bool {
+        self.identity(node).is_some_and(|(incarnation, first)| {
+            members.counts(node, incarnation, first)
+                && (members.incarnation_of(node).is_none() || self.is_up(node))
+        })
+    }
+
     /// What replicas are to know of a node. A process that came back was down meanwhile, so that
     /// the time of its coming tells its lives apart.
     pub(crate) fn liveness(&self, node: NodeId) -> raft::Input {
@@ -254,4 +276,21 @@ pub(super) struct Strangers {
     is_hub: bool,
     /// The two above are computed again at the end of the turn.
     is_stale: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_member_counts_only_while_it_is_known_who_speaks_for_it() {
+        let (node, disk, mut peers) = (NodeId(2), Incarnation(7), Peers::default());
+        let first = raft::Configuration::new([NodeId(1), node]);
+        let named = raft::Configuration { incarnations: vec![(node, disk)], ..first.clone() };
+        peers.identified(node, disk, true);
+        peers.up(Time(0), node, (disk, 1));
+        assert!(peers.counts(&first, node) && peers.counts(&named, node));
+        peers.down(node);
+        assert!(peers.counts(&first, node) && !peers.counts(&named, node));
+    }
 }

@@ -51,6 +51,12 @@ impl Replica {
 
     /// Sends a message of Raft's, and the time with it where somebody may need that.
     pub(crate) fn send(&mut self, core: &mut Core, now: Time, message: &Message) {
+        // A heartbeat commits what the member has acknowledged. Another disk may hold other entries there.
+        if matches!(message.body, MessageBody::Heartbeat { .. })
+            && core.peers.other_incarnation(self.raft.configuration(), message.to).is_some()
+        {
+            return;
+        }
         core.peers.send(self.group, message);
         if tells_time(&message.body) {
             let time = self.log_time(core, now);

@@ -31,6 +31,9 @@ impl Reactor {
             self.comparisons.compare_with(&mut self.host, now, node);
             self.users.review_soon();
             self.host.core.broker.node_up(now, node);
+        } else if !first {
+            // It had passed for the first, and no replica takes a turn for this news.
+            self.reviews.look_at_members_at(now);
         }
     }
 

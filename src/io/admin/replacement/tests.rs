@@ -26,6 +26,8 @@ fn the_one_that_is_refused_is_meant_and_of_several_the_one_named() {
     assert_eq!(chosen(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
     let alive = MemberIdentity { up: true, ..identity(OLD, 0, &[NEW]) };
     assert_eq!(reason(chosen(&alive, None)), GroupReason::NodeUp);
+    let back = MemberIdentity { refused: Vec::new(), ..alive };
+    assert_eq!(chosen(&back, None), Ok(OLD), "groups may have put it out");
 }
 
 #[test]

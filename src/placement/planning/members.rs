@@ -1,0 +1,142 @@
+//! Says where the groups' real members differ from the map, and why.
+//!
+//! It plans no step: each group's leader follows the map, and takes a member in with the disk that it has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::{GroupId, NodeId};
+
+use super::report::{Deviation, NodeState};
+use super::situation::{Health, named};
+use crate::ShardMap;
+
+/// How a node's place in a group differs from the map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Difference {
+    OtherDirectory,
+    Down,
+    CatchingUp,
+    NoMember,
+    StillVotes,
+}
+
+/// One sentence for each node and cause.
+pub(super) fn differences(map: &ShardMap, health: &BTreeMap<NodeId, Health<'_>>) -> Vec<String> {
+    let states: Vec<(NodeId, &NodeState)> = health
+        .iter()
+        .filter_map(
+            |(&node, it)| if let Health::Up(_, state) = it { Some((node, *state)) } else { None },
+        )
+        .collect();
+    let mut found = BTreeMap::<(NodeId, Difference), BTreeSet<GroupId>>::new();
+    for real in states.iter().flat_map(|(_, state)| &state.deviations) {
+        let Some(info) = map.group(real.group) else { continue };
+        for &node in info.members.iter().chain(&real.voters) {
+            let is_down = matches!(health.get(&node), Some(Health::Down(_)));
+            if let Some(difference) = Difference::of(real, &info.members, node, is_down) {
+                found.entry((node, difference)).or_default().insert(real.group.base());
+            }
+        }
+    }
+    let lines = found.into_iter().map(|((node, it), groups)| it.text(node, &named(groups)));
+    lines.chain(health.keys().filter_map(|&node| dispute(&states, node))).collect()
+}
+
+/// A node that first met another with a blank disk refuses the real one, which most nodes reach.
+fn dispute(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
+    let misses = |state: &NodeState| state.down.iter().any(|it| it.0 == node);
+    let others = states.iter().filter(|it| it.0 != node);
+    let refusers = others.clone().filter(|it| it.1.refused.contains(&node) && misses(it.1));
+    let refusers: Vec<NodeId> = refusers.map(|it| it.0).collect();
+    let is_disputed =
+        !refusers.is_empty() && others.filter(|it| !misses(it.1)).count() > refusers.len();
+    is_disputed.then(|| {
+        format!(
+            "the data directory of {node} is accepted by most nodes, but not by {0}; if that \
+             lasts, stop {0}, delete the file `peers` in its data directory, and start it",
+            named(&refusers)
+        )
+    })
+}
+
+impl Difference {
+    fn of(real: &Deviation, placed: &[NodeId], node: NodeId, is_down: bool) -> Option<Self> {
+        Some(if !placed.contains(&node) {
+            Self::StillVotes
+        } else if real.uncounted.contains(&node) {
+            Self::OtherDirectory
+        } else if real.voters.contains(&node) {
+            return None;
+        } else if is_down {
+            Self::Down
+        } else if real.learners.contains(&node) {
+            Self::CatchingUp
+        } else {
+            Self::NoMember
+        })
+    }
+
+    fn text(self, node: NodeId, groups: &str) -> String {
+        let cause = match self {
+            Self::StillVotes => {
+                return format!("{node} still votes in {groups}, where the map does not name it");
+            }
+            Self::OtherDirectory => &format!(
+                "another data directory is expected there; if that lasts, run `sunstar ctl member \
+                 replace {node}`"
+            ),
+            Self::Down => "it is down, or not let in yet",
+            Self::CatchingUp => "it is catching up",
+            Self::NoMember => "it is not taken in yet",
+        };
+        format!("{node} does not vote in {groups}, where the map names it: {cause}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layout::tests::node;
+
+    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    /// Of three nodes that hold g1, where n1 reports `state` and n3 is down if `is_down`.
+    fn said(state: &NodeState, is_down: bool) -> Vec<String> {
+        let (map, silent) =
+            (ShardMap::initial((1..=3).map(node).collect(), 1).unwrap(), NodeState::default());
+        let third = if is_down { Health::Down(9) } else { Health::Up(9, &silent) };
+        let health = [Health::Up(9, state), Health::Up(9, &silent), third];
+        differences(&map, &nodes(&[1, 2, 3]).into_iter().zip(health).collect())
+    }
+
+    #[test]
+    fn each_difference_from_the_map_is_named_with_its_cause() {
+        let said = |voters, learners, uncounted, is_down| {
+            let [voters, learners, uncounted] = [voters, learners, uncounted].map(nodes);
+            let deviations = vec![Deviation { group: GroupId(1), voters, learners, uncounted }];
+            said(&NodeState { deviations, ..NodeState::default() }, is_down).join("; ")
+        };
+        let lacks = "n3 does not vote in g1, where the map names it";
+        assert_eq!(said(&[1, 2], &[3], &[], false), format!("{lacks}: it is catching up"));
+        assert!(said(&[1, 2], &[3], &[], true).starts_with(&format!("{lacks}: it is down")));
+        assert!(said(&[1, 2], &[3], &[3], false).ends_with("`sunstar ctl member replace n3`"));
+        assert_eq!(
+            said(&[1, 2, 4], &[], &[], false),
+            format!(
+                "{lacks}: it is not taken in yet; n4 still votes in g1, where the map does not name it"
+            )
+        );
+        assert_eq!(said(&[1, 2, 3], &[], &[], true), "", "the report is older than the map");
+    }
+
+    #[test]
+    fn a_node_that_only_a_minority_refuses_is_named() {
+        let (n2, content) = (NodeId(2), NodeState::default());
+        let refuses = NodeState { refused: vec![n2], down: vec![(n2, 9)], ..NodeState::default() };
+        let states = |third| [(NodeId(1), &refuses), (NodeId(3), third), (NodeId(4), &content)];
+        assert!(dispute(&states(&content), n2).is_some_and(|it| it.contains("but not by n1;")));
+        assert_eq!(dispute(&states(&refuses), n2), None, "its disk is the new one");
+    }
+}
