@@ -122,6 +122,7 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
         down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
         refused: refused.filter(is_alone).collect(),
         groups: report.led().filter_map(group).collect(),
+        reads: digest.usage.followed.iter().map(|it| (it.group, it.parts())).collect(),
         deviations: report.led().filter_map(|(members, _)| deviation(report, members)).collect(),
         ..NodeState::default()
     }

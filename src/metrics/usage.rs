@@ -25,6 +25,9 @@ const WEIGHT: u64 = 4;
 pub struct Usage {
     /// Ascending.
     pub groups: Vec<GroupSlots>,
+    /// Of one node: the reads that it serves as a follower, without bytes. Those of all nodes are part of `groups`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) followed: Vec<GroupSlots>,
     /// With their commands a minute, the most first.
     pub hottest: Vec<Key>,
     /// With their bytes, likewise.
@@ -59,6 +62,7 @@ pub struct Key {
 #[derive(Debug, Default)]
 pub(crate) struct Averages {
     slots: Vec<u64>,
+    followed: BTreeMap<(GroupId, u16), u64>,
     keys: BTreeMap<(u16, String), u64>,
 }
 
@@ -67,7 +71,8 @@ impl Averages {
     pub(crate) fn update(&mut self, cores: &[CoreUsage], length: Micros) -> Usage {
         let share = |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / WEIGHT;
         self.slots.resize(SLOT_COUNT.into(), 0);
-        for rate in self.slots.iter_mut().chain(self.keys.values_mut()) {
+        let others = self.followed.values_mut().chain(self.keys.values_mut());
+        for rate in self.slots.iter_mut().chain(others) {
             *rate -= rate.div_ceil(WEIGHT);
         }
         let mut usage = Usage::default();
@@ -78,6 +83,16 @@ impl Averages {
                 (it.slot.number(), it.bytes, *rate)
             });
             usage.groups.push(GroupSlots { group: *group, slots: slots.collect() });
+        }
+        for &(group, slot, reads) in cores.iter().flat_map(|core| &core.followed) {
+            *self.followed.entry((group, slot.number())).or_default() += share(reads.into());
+        }
+        self.followed.retain(|_, rate| *rate > 0);
+        for (&(group, slot), &rate) in &self.followed {
+            match usage.followed.last_mut().filter(|it| it.group == group) {
+                Some(last) => last.slots.push((slot, 0, rate)),
+                None => usage.followed.push(GroupSlots { group, slots: vec![(slot, 0, rate)] }),
+            }
         }
         for Key { key, slot, amount, .. } in
             cores.iter().flat_map(|core| &core.hottest).map(Key::of)
@@ -100,13 +115,25 @@ impl Averages {
 impl Usage {
     /// That of the cluster. Each node's comes with the groups for which it speaks.
     pub(crate) fn merged<'a>(nodes: impl Iterator<Item = (&'a Self, Vec<GroupId>)>) -> Self {
-        let mut all = Self::default();
+        let (mut all, mut followed) = (Self::default(), Vec::new());
         for (usage, groups) in nodes {
             all.groups.extend(usage.groups.iter().filter(|it| groups.contains(&it.group)).cloned());
-            all.hottest.extend_from_slice(&usage.hottest);
+            followed.extend(&usage.followed);
+            for key in &usage.hottest {
+                match all.hottest.iter_mut().find(|it| it.key == key.key) {
+                    Some(known) => known.amount += key.amount,
+                    None => all.hottest.push(key.clone()),
+                }
+            }
             all.largest.extend_from_slice(&usage.largest);
         }
-        all.sorted()
+        let mut all = all.sorted();
+        for reads in followed {
+            if let Ok(at) = all.groups.binary_search_by_key(&reads.group, |it| it.group) {
+                all.groups[at].add(reads);
+            }
+        }
+        all
     }
 
     pub(crate) fn of_group(&self, group: GroupId) -> Option<&GroupSlots> {
@@ -136,6 +163,18 @@ impl GroupSlots {
     /// Its bytes, and its commands a second.
     pub fn totals(&self) -> (u64, u64) {
         totals(&self.slots)
+    }
+
+    fn add(&mut self, reads: &Self) {
+        self.slots.extend_from_slice(&reads.slots);
+        self.slots.cold_sort();
+        self.slots.dedup_by(|next, kept| {
+            let is_same = next.0 == kept.0;
+            if is_same {
+                *kept = (kept.0, kept.1 + next.1, kept.2 + next.2);
+            }
+            is_same
+        });
     }
 
     pub(crate) fn parts(&self) -> Vec<Part> {
@@ -176,7 +215,7 @@ mod tests {
             let key =
                 KeyUsage { slot, database: None, key: b"a\n".to_vec(), amount: commands.into() };
             let groups = vec![(GroupId(1), vec![SlotUsage { slot, bytes: 7, commands }])];
-            let cores = [CoreUsage { groups, hottest: vec![key], largest: Vec::new() }];
+            let cores = [CoreUsage { groups, hottest: vec![key], ..CoreUsage::default() }];
             (0..30).map(|_| averages.update(&cores, Micros::from_secs(2))).last().unwrap()
         };
         let usage = after_a_minute(2_000);
@@ -184,5 +223,24 @@ mod tests {
         assert_eq!(usage.hottest[0].key, "a\\n");
         let usage = after_a_minute(0);
         assert_eq!((usage.groups[0].totals(), usage.hottest.len()), ((7, 0), 0));
+    }
+
+    #[test]
+    fn the_reads_of_followers_add_to_what_the_leader_counts() {
+        let (group, [full, empty]) = (GroupId(1), [b"a", b"b"].map(|key| Slot::of_key(key)));
+        let steady = |core: CoreUsage| {
+            let (mut averages, cores) = (Averages::default(), [core]);
+            (0..60).map(|_| averages.update(&cores, Micros::from_secs(2))).last().unwrap()
+        };
+        let hottest =
+            |amount| vec![KeyUsage { slot: full, database: None, key: b"a".to_vec(), amount }];
+        let groups = vec![(group, vec![SlotUsage { slot: full, bytes: 7, commands: 200 }])];
+        let leader = steady(CoreUsage { groups, hottest: hottest(200), ..CoreUsage::default() });
+        let followed = vec![(group, full, 400), (group, empty, 600)];
+        let reader = steady(CoreUsage { followed, hottest: hottest(400), ..CoreUsage::default() });
+        let all = Usage::merged([(&reader, vec![]), (&leader, vec![group])].into_iter());
+        assert!(matches!(all.groups[0].totals(), (7, 595..=600)), "{all:?}");
+        assert_eq!((all.groups[0].slots.len(), all.hottest.len()), (2, 1));
+        assert!(matches!(all.hottest[0].amount / 60, 295..=300), "{all:?}");
     }
 }

@@ -42,6 +42,7 @@ mod rot;
 mod scenarios;
 mod storm;
 mod transfers;
+mod usage;
 mod users;
 mod versions;
 mod witnesses;

@@ -15,6 +15,7 @@ mod chores;
 mod load;
 mod members;
 mod plan;
+mod reads;
 mod repair;
 mod report;
 mod situation;

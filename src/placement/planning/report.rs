@@ -33,6 +33,8 @@ pub struct NodeState {
     pub backup: BackupWork,
     /// Of the groups and lanes that it leads, those whose members are not the map's.
     pub deviations: Vec<Deviation>,
+    /// The reads that it serves as a follower, by group.
+    pub reads: Vec<(GroupId, Vec<Part>)>,
 }
 
 /// A group's real members, where they differ from the map or from the nodes that are up.

@@ -58,7 +58,9 @@ impl Heard {
 
 impl Supervisor {
     /// Takes a node's report.
-    pub fn report(&mut self, now: Time, node: NodeId, state: NodeState) {
+    pub fn report(&mut self, now: Time, node: NodeId, mut state: NodeState) {
+        let others = self.heard.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
+        super::reads::add_reads(&mut state, others.map(|it| &it.1.state));
         let goes_on = |it: &&Heard| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
         let since = self.heard.get(&node).filter(goes_on).map_or(now, |it| it.since);
         self.heard.insert(node, Heard { state, at: now, since });

@@ -170,6 +170,7 @@ impl Reactor {
             self.host.core.persistence.issue(now, effects);
         }
         self.backups.pin_images(&mut self.host);
+        self.search.catch_up(&self.host);
         self.images.review(&mut self.host, &mut self.movement, &mut self.backups, now);
         self.movement.reclaim(&mut self.host, now);
         expire_read_copies(&mut self.host, now);

@@ -39,7 +39,8 @@ pub(crate) struct Answers {
     pub skips: Skips,
     pub counters: Counters,
     pub locality: Locality,
-    pub heat: Heat,
+    pub write_heat: Heat,
+    pub read_heat: Heat,
     pub waits: Waits,
 }
 

@@ -12,7 +12,7 @@ pub(crate) const SHOWN_MAX: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct Heat {
     /// By slot; empty until the first sample.
-    pub(crate) slots: Vec<u32>,
+    slots: Vec<u32>,
     keys: Vec<Candidate>,
 }
 
@@ -49,6 +49,11 @@ impl Heat {
         known.samples = known.samples.saturating_add(1);
         known.lead = known.lead.saturating_add(commands);
         known.commands = known.commands.saturating_add(commands);
+    }
+
+    /// The commands of a slot.
+    pub(crate) fn of(&self, slot: Slot) -> u32 {
+        self.slots.get(slot.position()).copied().unwrap_or(0)
     }
 
     /// The keys that were sampled more than once, with their commands.

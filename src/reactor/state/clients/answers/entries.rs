@@ -182,7 +182,7 @@ impl Answers {
                     Progress::Suspended(task) => return Progress::Suspended(task),
                 };
                 self.counters.commands += batch.len() as u64;
-                self.locality.note(batch.operations(), &mut self.heat);
+                self.locality.note(batch.operations(), &mut self.write_heat);
                 at.position +=
                     u32::try_from(batch.len()).expect("a frame's commands are counted in 16 bits");
             }

@@ -100,7 +100,7 @@ impl Answers {
     ) -> Progress<Read, ReadRest> {
         let batch = batch_of(frame);
         if rest.is_none() {
-            self.locality.note(batch.operations(), &mut self.heat);
+            self.locality.note(batch.operations(), &mut self.read_heat);
         }
         let progress = if let Some(ReadRest(task)) = rest {
             task.resume(machine)

@@ -1,0 +1,54 @@
+//! Adds the reads that followers serve to the commands that their leaders report.
+
+use super::report::{NodeState, Part};
+
+/// Makes the groups that `state` leads count the reads of its own past as a follower, and those of the `others`.
+pub(super) fn add_reads<'a>(state: &mut NodeState, others: impl Iterator<Item = &'a NodeState>) {
+    let mut add = |reads: &[(_, Vec<Part>)]| {
+        for (group, parts) in reads {
+            if let Some(usage) = state.groups.iter_mut().find(|it| it.group == *group) {
+                for &part in parts {
+                    spread(part, &mut usage.parts);
+                }
+            }
+        }
+    };
+    add(&state.reads);
+    others.for_each(|other| add(&other.reads));
+}
+
+/// Shares the commands of `reads` evenly among the ascending `parts` that they overlap.
+fn spread(reads: Part, parts: &mut Vec<Part>) {
+    let first = parts.partition_point(|it| it.run.1 < reads.run.0);
+    let count = parts[first..].iter().take_while(|it| it.run.0 <= reads.run.1).count();
+    if count == 0 {
+        return parts.insert(first, reads);
+    }
+    for (number, part) in (0..).zip(&mut parts[first..first + count]) {
+        part.commands += (reads.commands + number) / count as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::GroupId;
+
+    use super::*;
+    use crate::GroupUsage;
+
+    #[test]
+    fn reads_count_in_the_parts_that_have_their_slots() {
+        let (group, part) = (GroupId(1), |run, commands| Part { run, commands, ..Part::default() });
+        let parts = vec![part((0, 9), 1), part((10, 19), 1), part((40, 49), 1)];
+        let groups = vec![GroupUsage { group, parts, ..GroupUsage::default() }];
+        let reads = vec![(group, vec![part((45, 45), 7)])];
+        let mut leader = NodeState { groups, reads, ..NodeState::default() };
+        let reads = vec![
+            (group, vec![part((5, 15), 101), part((30, 30), 8)]),
+            (GroupId(2), vec![part((50, 50), 9)]),
+        ];
+        add_reads(&mut leader, [&NodeState { reads, ..NodeState::default() }].into_iter());
+        let sums = [part((0, 9), 51), part((10, 19), 52), part((30, 30), 8), part((40, 49), 8)];
+        assert_eq!(leader.groups[0].parts, sums);
+    }
+}

@@ -1,0 +1,62 @@
+//! What a core measures of its groups' bytes and commands.
+
+use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::kv::Limits;
+use sunstar::reactor::CoreUsage;
+use sunstar::wire::client::OperationKind;
+
+use super::client::{Client, key_of};
+use super::cluster::Cluster;
+use super::front_door::Door;
+use super::redis_databases::with_keys;
+
+const G1: GroupId = GroupId(1);
+
+fn usage(cluster: &mut Cluster, node: NodeId) -> CoreUsage {
+    cluster.nodes.get_mut(&node).expect("it runs").reactor.take_usage()
+}
+
+#[test]
+fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
+    let mut door = Door::new(3, true);
+    door.cluster.set_limits(Limits { slice_work: 20_000, ..Limits::STANDARD });
+    let client = door.connect(1);
+    assert_eq!(door.say(client, &with_keys(&door, "SETRANGE $a 9999 x")), ":10000");
+    let leader = door.cluster.leader(G1).expect("it has answered");
+    let bytes = |door: &mut Door| {
+        let CoreUsage { groups, largest, .. } = usage(&mut door.cluster, leader);
+        assert!(!largest.is_empty());
+        let slots = groups.into_iter().filter(|it| it.0 == G1).flat_map(|it| it.1);
+        slots.map(|it| it.bytes).sum::<u64>()
+    };
+    let mut sizes = vec![bytes(&mut door)];
+    let script = r#"EVAL "for i = 1, 1e6 do end redis.call('append', KEYS[1], string.rep('x', 10000))" 1 $a"#;
+    // Each script takes longer than the next one takes to come.
+    for number in 2..12 {
+        let client = door.connect(number);
+        door.ask(client, &with_keys(&door, script));
+        door.pass(37);
+        sizes.push(bytes(&mut door));
+    }
+    assert!(sizes[0] >= 10_000 && sizes.is_sorted() && sizes[10] >= 30_000, "{sizes:?}");
+}
+
+#[test]
+fn a_follower_counts_the_reads_that_it_serves_and_no_writes() {
+    let mut cluster = Cluster::new(3, 1, 4 << 20, 1);
+    let (mut client, key) = (Client::open(&mut cluster, 1, G1), key_of(&cluster, G1, "k"));
+    let leader = cluster.leader(G1).expect("it has answered");
+    let follower = cluster.ids().into_iter().find(|&it| it != leader).expect("there are three");
+    for _ in 0..64 {
+        client.write(&mut cluster, OperationKind::Append, &key, b"x");
+    }
+    cluster.run_until(1_000, |cluster| cluster.is_settled());
+    let written = usage(&mut cluster, follower);
+    assert!(written.followed.is_empty() && written.hottest.is_empty(), "{written:?}");
+    for _ in 0..160 {
+        client.read(&mut cluster, follower, &key);
+    }
+    let read = usage(&mut cluster, follower);
+    assert_eq!(read.followed, [(G1, Slot::of_key(key.as_bytes()), 160)]);
+    assert_eq!(read.hottest[0].key, key.as_bytes());
+}
