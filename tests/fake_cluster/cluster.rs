@@ -77,6 +77,8 @@ pub struct FakeCluster {
     pub smp_unsaid: bool,
     /// Whether each member of a group is one of its leaders.
     pub all_lead: bool,
+    /// A follower that answers as the leader would, and names that. For clients that only read.
+    pub serving_follower: Option<NodeId>,
     /// Whether frames of writes are refused unless they hold only deletes.
     pub memory_full: bool,
     /// Groups whose requests are never answered.
@@ -128,6 +130,7 @@ impl FakeCluster {
             smp: 1,
             smp_unsaid: false,
             all_lead: false,
+            serving_follower: None,
             memory_full: false,
             mute: BTreeSet::new(),
             addresses: (1..=nodes).map(|node| format!("node-{node}")).collect(),
@@ -281,7 +284,10 @@ impl FakeCluster {
             head.outcome = Fate::WrongGroup;
             return builder.encode_refusal(&head, Some("the group is gone"), out);
         };
-        if leader != node && !self.all_lead {
+        if self.serving_follower == Some(node) {
+            head.leader = leader;
+            execute(self, &mut head, &mut builder);
+        } else if leader != node && !self.all_lead {
             let member = members.contains(&node);
             head.outcome = if member { Fate::NotLeader } else { Fate::WrongGroup };
             head.leader = if self.random.bool() { leader } else { NodeId(0) };

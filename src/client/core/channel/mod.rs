@@ -16,6 +16,7 @@ mod nearest;
 mod parting;
 mod reply;
 mod steps;
+mod successor;
 mod verdict;
 
 use std::collections::VecDeque;
@@ -48,6 +49,10 @@ pub(super) struct Channel {
     leaders: Vec<NodeId>,
     /// Connections to some of these, begun to learn how far away they are.
     calls: Vec<(NodeId, ConnectionId)>,
+    /// The leader that `target` has named in its answer to a read, and the connection that was begun to it.
+    successor: Option<(NodeId, ConnectionId)>,
+    /// No such connection is begun before this.
+    successor_at: Time,
     /// The connection to `target`, shared with all channels at home on the same core there. Frames sent on an
     /// older connection may still be answered there.
     link: Option<ConnectionId>,
@@ -98,6 +103,8 @@ impl Channel {
             target: NodeId::default(),
             leaders: Vec::new(),
             calls: Vec::new(),
+            successor: None,
+            successor_at: Time(0),
             link: None,
             session: Session::Closed,
             next_sequence: Sequence(1),
@@ -199,11 +206,14 @@ impl Channel {
             shared.wake_before(self.resume_at);
             return;
         }
+        let reads_wait = self.turn_to_successor(shared);
         let Some(link) = self.ready_link(shared) else { return };
         self.open_session(link, shared);
         self.send_waiting(link, shared);
         self.seal_writes(link, shared);
-        self.seal_reads(link, shared);
+        if !reads_wait {
+            self.seal_reads(link, shared);
+        }
     }
 
     fn has_work(&self) -> bool {
@@ -232,8 +242,8 @@ impl Channel {
 
     /// Another connection, or none, is for this channel from now on.
     pub(super) fn leave(&mut self, shared: &mut Shared) {
-        let calls = std::mem::take(&mut self.calls).into_iter().map(|(_, link)| link);
-        for link in self.link.take().into_iter().chain(calls) {
+        let calls = std::mem::take(&mut self.calls).into_iter().chain(self.successor.take());
+        for link in self.link.take().into_iter().chain(calls.map(|(_, link)| link)) {
             shared.leave(link);
         }
     }

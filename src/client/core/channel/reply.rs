@@ -80,6 +80,9 @@ impl Channel {
             return Ok(());
         };
         if reply.head.outcome == Fate::Ok {
+            if self.link == Some(link) {
+                self.note_leader(reply.head.leader, shared);
+            }
             return self.settle_answers(at, reply, shared);
         }
         let batch = &mut self.in_flight[at];
@@ -298,6 +301,7 @@ impl Channel {
     /// answered, here or elsewhere. Whether it was this channel's.
     pub(crate) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
         self.calls.retain(|(_, call)| *call != link);
+        self.successor.take_if(|it| it.1 == link);
         if self.link != Some(link) && !self.awaits(link) {
             return false;
         }

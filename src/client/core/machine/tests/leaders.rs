@@ -1,4 +1,4 @@
-//! Groups with several leaders, some of them nearer than others.
+//! Groups with several leaders, some of them nearer than others, and readers whose leader changes.
 
 use super::*;
 use crate::core::link::Purpose;
@@ -59,4 +59,25 @@ fn when_the_nearest_leader_is_lost_another_goes_on_with_the_session() {
     assert_ne!(asked(&world), [2]);
     assert_eq!(world.cluster.store[&b"k"[..]].len(), 11);
     assert_eq!(world.cluster.session_count(), 1);
+}
+
+#[test]
+fn reads_follow_a_new_leader_unless_it_cannot_be_reached() {
+    for (distance, asked_then) in [(Micros::from_millis(1), 3), (Micros::from_secs(600), 2)] {
+        let mut world = World::new(1, 1, Options::default());
+        world.far.insert("node-3".to_owned(), distance);
+        world.cluster.set_leader(GroupId(1), NodeId(2));
+        for ticket in 0..40 {
+            if ticket == 5 {
+                world.cluster.set_leader(GroupId(1), NodeId(3));
+                world.cluster.serving_follower = Some(NodeId(2));
+            }
+            let began = world.now;
+            world.submit(ticket, Command::Get { key: b"k" });
+            world.run_until(ticket + 1);
+            assert!(world.now.since(began) < Micros::from_millis(200), "read {ticket} has waited");
+            world.wait(Micros::from_millis(200));
+        }
+        assert_eq!(asked(&world), [asked_then]);
+    }
 }
