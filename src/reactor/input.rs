@@ -173,6 +173,11 @@ pub enum Input<'a> {
         /// Which.
         newest: ClusterVersion,
     },
+    /// The nodes in the zone that is to lead. Groups whose preferred leader is missing go to one of them.
+    LeaderZone {
+        /// Empty if any zone may lead.
+        nodes: &'a [NodeId],
+    },
     /// If this node founds the shard master, the new cluster is to gather its slots. To be said before the first turn.
     GatherAtFirstStart,
     /// Likewise, the new cluster is to replace nodes that stay down.

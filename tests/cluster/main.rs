@@ -21,6 +21,7 @@ mod inspect;
 mod keys;
 mod kill;
 mod lanes;
+mod leader_zone;
 mod leaving;
 mod lifecycle;
 mod load;

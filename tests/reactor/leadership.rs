@@ -2,7 +2,7 @@
 //! that lead by preference.
 
 use sunstar::base::{ConnectionId, GroupId, NodeId, Term};
-use sunstar::reactor::GroupOperation;
+use sunstar::reactor::{GroupOperation, Input};
 use sunstar::wire::client::{OperationKind, Outcome};
 
 use super::client::{Client, key_of, reply_of};
@@ -249,4 +249,30 @@ fn who_leads_again_tells_what_became_of_the_new_entries() {
     let connection = client.send(&mut cluster, leader, &frame);
     let reply = Client::answer(&mut cluster, connection, 50).expect("nothing more is needed");
     assert_eq!((reply.outcome, reply.answers[0].0.number), (Outcome::Ok, 2));
+}
+
+/// Either of the two others may be the one that shares the zone, so whoever wins is outside it in one of the runs.
+#[test]
+fn a_group_whose_preferred_leader_is_gone_is_led_in_the_leaders_zone() {
+    for (position, stops) in [(0, false), (1, false), (0, true), (1, true)] {
+        let mut cluster = started(58);
+        let first = preferred(&cluster, G1);
+        cluster.run_until(STEADY, |cluster| cluster.leader(G1) == Some(first));
+        let second = cluster.ids().into_iter().filter(|&it| it != first).nth(position);
+        let nodes = [first, second.expect("there are three")];
+        for node in cluster.ids() {
+            cluster.step(node, Input::LeaderZone { nodes: &nodes });
+        }
+        if stops {
+            cluster.hand_over(first);
+            cluster.run_until(SOON, |cluster| cluster.leader(G1) == second);
+        }
+        cluster.crash(first);
+        cluster.run_until(STEADY, |cluster| cluster.leader(G1) == second);
+        let before = term(&cluster, G1);
+        (0..STEADY).for_each(|_| cluster.round());
+        assert_eq!(term(&cluster, G1), before, "it stays there");
+        cluster.start(first);
+        cluster.run_until(STEADY, |cluster| cluster.leader(G1) == Some(first));
+    }
 }

@@ -101,6 +101,14 @@ pub(crate) struct Observation {
     pub(crate) outlook: Option<Arc<Outlook>>,
 }
 
+impl Observation {
+    /// The nodes in the zone that is to lead. No node is in the zone without a name, which means any.
+    pub(crate) fn leader_zone(&self) -> Vec<NodeId> {
+        let Some(policy) = self.outlook.as_ref().map(|it| &it.policy) else { return Vec::new() };
+        policy.zones.iter().filter(|it| *it.1 == policy.leader_zone).map(|it| *it.0).collect()
+    }
+}
+
 /// Who a node is, and all groups; or nobody new can be let in.
 pub(crate) type Identified = Result<(MemberIdentity, Vec<GroupId>), NoRoom>;
 

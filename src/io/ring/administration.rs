@@ -70,6 +70,11 @@ impl Core {
                 asker.answer(KeptMap { cluster: self.node.config.cluster, map });
             }
             Query::Publish { observation, encoded } => {
+                let nodes = observation.leader_zone();
+                if nodes != self.questions().observation.leader_zone() {
+                    self.mesh.broadcast(|| Letter::LeaderZone(nodes.clone()));
+                    self.step(Input::LeaderZone { nodes: &nodes });
+                }
                 self.questions().observation = observation;
                 self.peering.publish_digest(encoded);
             }

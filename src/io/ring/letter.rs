@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sunstar_acl::{Edit, EditAnswer};
-use sunstar_base::{GroupId, PeerCore};
+use sunstar_base::{GroupId, NodeId, PeerCore};
 use sunstar_client::Credentials;
 use sunstar_peering::News;
 use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
@@ -33,6 +33,8 @@ pub(super) enum Letter {
     EditUsers { ticket: u64, request: Box<(String, Edit)> },
     /// How it has ended.
     UsersEdited { ticket: u64, answer: EditAnswer },
+    /// From core 0: the nodes in the zone that is to lead.
+    LeaderZone(Vec<NodeId>),
     /// Core 0 asks for a report.
     StatusRequest { ticket: u64, detail: Detail },
     /// The report.

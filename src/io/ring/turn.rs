@@ -304,6 +304,7 @@ impl Core {
                     .expect("only gateways with ports write, and all cores have one");
                 listener.transport.gateway.heard(from.0, *message, self.now);
             }
+            Letter::LeaderZone(nodes) => self.step(Input::LeaderZone { nodes: &nodes }),
             Letter::StatusRequest { ticket, detail } => {
                 let report = Box::new(self.report(detail));
                 self.mesh.send(from, Letter::Status { ticket, report });

@@ -130,26 +130,46 @@ impl Replica {
         };
         let timeout = core.config.election_timeout;
         let is_fit = |node| may(node) && !self.leadership.broken_links.concern(node, timeout, now);
-        let successor = self.raft.successor(is_fit).or_else(|| self.raft.successor(may));
+        let is_close = |node| self.raft.lag(node).is_some_and(|lag| lag <= LAG_MAX);
+        let in_zone = |node| self.is_in_zone(core, node) && is_fit(node) && is_close(node);
+        let successor = self.raft.successor(in_zone).or_else(|| self.raft.successor(is_fit));
+        let successor = successor.or_else(|| self.raft.successor(may));
         if let Some(successor) = successor.filter(is_near) {
             self.leadership.leaving_attempts += u32::from(!self.is_quarantined());
             self.transfer(successor, now);
         }
     }
 
-    /// Hands the leadership back to `preferred`, if all is steady and that node is ready.
+    /// Once all is steady, hands the leadership back to `preferred` if that node is ready, or else into the leaders' zone.
     fn give_back(&mut self, core: &Core, preferred: NodeId, now: Time) {
-        let steady = Micros(core.config.election_timeout.0 * STEADY_TIMEOUTS);
-        let ready = self.raft.configuration().is_incoming(preferred)
-            && !self.agreement.distrusts(preferred)
-            && !self.leadership.broken_links.concern(preferred, core.config.election_timeout, now)
-            && self.raft.lag(preferred).is_some_and(|lag| lag <= LAG_MAX)
-            && core.peers.up_since(preferred).is_some_and(|since| now.since(since) >= steady);
-        let due = self.leadership.is_due(now) && self.leadership.is_steady(now, steady);
-        if ready && due {
-            self.leadership.attempted(now, steady);
-            self.transfer(preferred, now);
+        let timeout = core.config.election_timeout;
+        let steady = Micros(timeout.0 * STEADY_TIMEOUTS);
+        if !self.leadership.is_due(now) || !self.leadership.is_steady(now, steady) {
+            return;
         }
+        let is_ready = |node| {
+            self.raft.configuration().is_incoming(node)
+                && !self.agreement.distrusts(node)
+                && !self.leadership.broken_links.concern(node, timeout, now)
+                && self.raft.lag(node).is_some_and(|lag| lag <= LAG_MAX)
+                && core.peers.up_since(node).is_some_and(|since| now.since(since) >= steady)
+        };
+        let to = if is_ready(preferred) {
+            Some(preferred)
+        } else if self.is_in_zone(core, core.config.node) {
+            None
+        } else {
+            self.raft.successor(|node| self.is_in_zone(core, node) && is_ready(node))
+        };
+        if let Some(to) = to {
+            self.leadership.attempted(now, steady);
+            self.transfer(to, now);
+        }
+    }
+
+    /// Whether the leaders' zone makes `node` a better leader. Further lanes are there to be led from elsewhere.
+    fn is_in_zone(&self, core: &Core, node: NodeId) -> bool {
+        self.group.lane() == 0 && core.peers.leader_zone.contains(&node)
     }
 
     fn transfer(&mut self, to: NodeId, now: Time) {

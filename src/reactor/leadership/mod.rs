@@ -12,6 +12,9 @@
 //! away before that would ask in circles. They wait an election timeout at most, since a transfer
 //! is given up then, and a fraction of it where nobody is known to lead.
 //!
+//! An election is won by whoever has the log. While the preferred node is missing, a winner outside the leaders' zone hands
+//! over to a member inside it. That needs neither a new map nor the shard master.
+//!
 //! Source: thesis, section 3.10; preferred leaders as in `placement`.
 
 mod broken_links;

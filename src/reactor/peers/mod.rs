@@ -57,6 +57,8 @@ pub(crate) struct Peers {
     pub users_version: u64,
     /// The version in force is no mere leftover of the start (`master/versions`).
     pub trusts_version: bool,
+    /// The nodes in the zone that is to lead, this one included; empty if any zone may.
+    pub leader_zone: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.
     clocks: VecMap<NodeId, NodeClock>,
     batches: VecMap<PeerCore, Outgoing>,

@@ -122,6 +122,7 @@ impl Reactor {
                 broker.take_from_gateway(nodes, now, message);
             }
             Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
+            Input::LeaderZone { nodes } => nodes.clone_into(&mut self.host.core.peers.leader_zone),
             Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
             Input::SuperviseAtFirstStart { balances } => self.placement.balances = Some(balances),
             Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
