@@ -154,6 +154,9 @@ pub struct PeerReport {
     /// How often it went down.
     #[serde(skip)]
     pub losses: u64,
+    /// The newest cluster version that it supports, if it is up and has said so.
+    #[serde(skip)]
+    pub knows: Option<u8>,
     /// Whether it had an address for Redis clients when it was last reached.
     #[serde(skip)]
     pub serves_redis: bool,

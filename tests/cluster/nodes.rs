@@ -1,8 +1,10 @@
 //! Nodes come and go, and groups, and slots with them: real processes, told by the command line.
 
-use serde_json::Value;
+use std::time::Duration;
+
+use serde_json::{Value, json};
 use sunstar_test_appends::{append_during, assert_all_found};
-use sunstar_testbed::{Cluster, Ctl, Node, NodeConfig, Shape, free_address, wait_until};
+use sunstar_testbed::{Cluster, Ctl, Node, NodeConfig, Shape, free_address, http, wait_until};
 
 use crate::support::testbed;
 
@@ -37,6 +39,41 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
         let (status, said) = (node.await_exit(), node.log_since_start());
         assert_eq!(status.code(), Some(1), "{said}");
         assert!(causes.iter().all(|cause| said.contains(cause)), "{causes:?} in {said}");
+    }
+}
+
+#[test]
+fn a_node_whose_program_is_older_than_the_cluster_is_not_added() {
+    let as_an_older_node = ["Connection: close", "Content-Type: application/json"];
+    let by_hand = [as_an_older_node[0], as_an_older_node[1], "Accept: */*"];
+    for (version, route, headers, is_added) in [
+        (6, "POST /placement", &as_an_older_node[..], false),
+        (6, "POST /placement?supports=5", &by_hand, false),
+        (6, "POST /placement", &by_hand, true),
+        (5, "POST /placement", &as_an_older_node, true),
+    ] {
+        let mut cluster = testbed().prepare(Shape { nodes: 1, smp: 1 });
+        cluster.set("cluster-version-max", version);
+        cluster.start_all();
+        let node = &cluster.all()[0];
+        wait_until("all groups have the version", || {
+            let status: Value = serde_json::from_str(&node.get("/status").1).unwrap_or_default();
+            let groups = status["cores"][0]["groups"].as_array();
+            groups
+                .is_some_and(|all| !all.is_empty() && all.iter().all(|it| it["version"] == version))
+        });
+        let [client, peer] = [free_address(), free_address()].map(|it| it.to_string());
+        let body = json!({"operation": "add-node", "node": 2, "client_address": client, "peer_address": peer});
+        let answer = http::request(
+            node.config().admin,
+            route,
+            headers,
+            &body.to_string(),
+            Duration::from_mins(1),
+        );
+        let (code, text) = answer.expect("it runs");
+        assert_eq!(code, if is_added { 200 } else { 409 }, "{text}");
+        assert_eq!(text.contains("too old to join") && text.contains("or a later one"), !is_added);
     }
 }
 

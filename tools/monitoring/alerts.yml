@@ -106,8 +106,8 @@ groups:
         labels:
           severity: notice
         annotations:
-          summary: "The cluster version is older than this program supports"
-          description: "Upgrade all nodes and remove `--cluster-version-max`. The status page of {{ $labels.instance }} has the details."
+          summary: "The cluster version is older than this program supports, or newer than another node does"
+          description: "Upgrade all nodes, remove `--cluster-version-max`, and start or decommission those that are down. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarDiskFull
         expr: sunstar_health_problems{rule="disk_full"} > 0
         for: 30s

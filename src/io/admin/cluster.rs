@@ -28,6 +28,7 @@ use sunstar_reactor::{AdminOutcome, GroupOperation, PlacementOperation};
 
 use super::call::{Call, Parser};
 use super::http::{Answer, bytes, json, respond, text};
+use super::joiners::check_version;
 use super::query::{Query, query};
 use super::rights::Right;
 
@@ -86,6 +87,12 @@ pub(super) async fn placement(call: &Call<'_>) -> Answer {
         Ok(operation) => operation,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
+    if let PlacementOperation::AddNode { node, .. } = operation
+        && let Some(in_force) = query(call.inbox, Query::Version).await
+        && let refused @ Err(_) = check_version(call.request, node, in_force)
+    {
+        return respond(&refused);
+    }
     let ask = |operation| {
         let author = call.author.clone();
         query(call.inbox, move |asker| Query::Master { operation, author, asker })

@@ -10,6 +10,7 @@ mod archiving;
 mod call;
 mod cluster;
 mod http;
+mod joiners;
 mod loading;
 mod monitoring;
 mod pages;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use flume::RecvTimeoutError;
 use serde::{Deserialize, Serialize};
 use sunstar_acl::{Edit, EditAnswer};
-use sunstar_base::{GroupId, Incarnation, Micros, NodeId};
+use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_metrics::{Digest, Host, NodeReport, Survey};
 use sunstar_peering::NoRoom;
 use sunstar_placement::{Forecast, Outlook};
@@ -61,6 +61,8 @@ pub(crate) enum Query {
     /// To be reported to the shard master.
     Report(MasterRequest, Asker<AdminOutcome>),
     Map(Asker<KeptMap>),
+    /// The cluster version that is in force, as far as is known here.
+    Version(Asker<ClusterVersion>),
     /// The sampler's newest result, and its digest as other nodes get it.
     Publish {
         observation: Arc<Observation>,

@@ -69,6 +69,7 @@ impl Core {
                 let map = ShardMap::clone(self.peering.map());
                 asker.answer(KeptMap { cluster: self.node.config.cluster, map });
             }
+            Query::Version(asker) => asker.answer(self.reactor.cluster_version()),
             Query::Publish { observation, encoded } => {
                 let nodes = observation.leader_zone();
                 if nodes != self.questions().observation.leader_zone() {
@@ -206,6 +207,7 @@ impl Core {
             round_trip: peer.round_trip,
             down_s: self.now.since(peer.lost_at).0 / 1_000_000,
             losses: peer.losses,
+            knows: self.reactor.version_known_by(node).map(|it| it.0),
             serves_redis: peer.resp_address.is_some(),
         })
     }

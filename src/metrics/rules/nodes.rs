@@ -8,7 +8,7 @@ use sunstar_peering::clocks_apart;
 use super::Severity::{Critical, Notice, Warning};
 use super::{Check, Facts, Finding, Found, Rule, about, named};
 use crate::digest::{Problem, RedisListener};
-use crate::report::REMOVED;
+use crate::report::{PeerReport, REMOVED};
 
 pub(super) const RULES: &[Rule] = &[
     NODE_REMOVED,
@@ -84,20 +84,41 @@ pub(super) const RULES: &[Rule] = &[
         severity: Notice,
         grace_s: 10,
         alert_after: Some("7d"),
-        condition: "The cluster version is older than this program supports",
-        remedy: "Upgrade all nodes and remove `--cluster-version-max`.",
-        check: Check::Node(|facts| {
-            let (node, used) = (facts.node, facts.report.cluster_version()?);
-            let known = ClusterVersion::NEWEST.0;
-            // A replica that has not applied its log does not know its version.
-            let is_known =
-                facts.report.replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
-            (is_known && used < known)
-                .then(|| format!("{node} uses cluster version {used} and supports {known}"))
-        }),
+        condition: "The cluster version is older than this program supports, or newer than another node does",
+        remedy: "Upgrade all nodes, remove `--cluster-version-max`, and start or decommission those that are down.",
+        check: Check::Node(pending_upgrade),
     },
     NODE_NOT_REPORTING,
 ];
+
+/// What keeps the nodes from using one version, the newest.
+fn pending_upgrade(facts: &Facts<'_>) -> Option<String> {
+    let (report, known) = (facts.report, ClusterVersion::NEWEST.0);
+    // A replica that has not applied its log does not know its version.
+    let is_known = report.replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
+    let used = report.cluster_version().filter(|_| is_known)?;
+    let peers = |is_meant: &dyn Fn(&PeerReport) -> bool| {
+        let nodes: Vec<_> =
+            report.peers.iter().filter(|it| is_meant(it)).map(|it| it.node).collect();
+        (!nodes.is_empty()).then(|| named(&nodes))
+    };
+    let too_old = peers(&|it| it.knows.is_some_and(|knows| knows < used));
+    if used == known && too_old.is_none() {
+        return None;
+    }
+    let down = peers(&|it| used < known && it.watched && !it.up);
+    let causes = [
+        down.map(|nodes| format!("; the upgrade cannot finish with {nodes} down")),
+        too_old.map(|nodes| {
+            format!(
+                "; the program or --cluster-version-max of {nodes} is older than the cluster, and \
+                 an older program cannot take replicas"
+            )
+        }),
+    ];
+    let causes: String = causes.into_iter().flatten().collect();
+    Some(format!("{} uses cluster version {used} and supports {known}{causes}", facts.node))
+}
 
 /// `ctl health` also checks this by itself.
 pub const NODE_REMOVED: Rule = Rule {

@@ -115,3 +115,25 @@ fn a_removed_node_misses_no_leader() {
     let digests = observe(5, |it, _| (it.report.removed, replica(it).leader) = (true, None));
     assert_eq!(rules(&digests[4]), ["node_removed"]);
 }
+
+#[test]
+fn a_pending_upgrade_names_the_nodes_that_hold_it_up() {
+    let newest = sunstar_base::ClusterVersion::NEWEST.0;
+    let said = |used, (up, knows)| {
+        let digests = observe(20, |it, _| {
+            replica(it).version = used;
+            (it.report.peers[1].up, it.report.peers[1].knows) = (up, knows);
+        });
+        let problem = digests[19].problems.iter().find(|it| it.rule == "upgrade_pending");
+        problem.map(|it| it.message.clone()).unwrap_or_default()
+    };
+    assert!(said(5, (false, None)).ends_with("; the upgrade cannot finish with n3 down"));
+    assert_eq!(
+        said(5, (true, Some(5))),
+        format!("n1 uses cluster version 5 and supports {newest}")
+    );
+    for used in [5, newest] {
+        assert!(said(used, (true, Some(4))).contains("of n3 is older than the cluster"));
+    }
+    assert_eq!(said(newest, (false, None)), "");
+}

@@ -107,7 +107,12 @@ impl Peers {
 
     /// The newest version that a node's program is known to know: the first one of a node that is down.
     pub(crate) fn known_by(&self, node: NodeId) -> ClusterVersion {
-        self.up.get(&node).and_then(|peer| peer.knows).unwrap_or(ClusterVersion::FIRST)
+        self.said_by(node).unwrap_or(ClusterVersion::FIRST)
+    }
+
+    /// The newest version that a node has said it knows since it is up.
+    pub(crate) fn said_by(&self, node: NodeId) -> Option<ClusterVersion> {
+        self.up.get(&node)?.knows
     }
 
     /// The version that the cluster cannot be beyond, by what this program and the others have said.

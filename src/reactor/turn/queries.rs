@@ -111,6 +111,11 @@ impl Reactor {
         self.search.read(&mut self.host)
     }
 
+    /// The newest cluster version that another node supports, if it is up and has said so.
+    pub fn version_known_by(&self, node: NodeId) -> Option<ClusterVersion> {
+        self.host.core.peers.said_by(node)
+    }
+
     /// How far it is in applying the entries that it found in its log.
     pub fn replay(&self) -> Replay {
         let mut replay = Replay::default();

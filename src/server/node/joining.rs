@@ -16,7 +16,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, ClusterVersion, NodeId};
 use crate::io::{self, GroupReason, KeptMap, NodeConfig, PlacementOperation, PlacementView};
 use crate::placement::{NodeInfo, Reason, ShardMap};
 use crate::server::config::membership::Joining;
@@ -180,7 +180,8 @@ impl Asking<'_> {
         let operation =
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");
-        ask(&self.joining.through, "/placement", &body, ANSWER_TIME)
+        let path = format!("/placement?supports={}", ClusterVersion::NEWEST.0);
+        ask(&self.joining.through, &path, &body, ANSWER_TIME)
     }
 
     /// That no other node is called so, or listens here.
