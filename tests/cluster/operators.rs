@@ -139,7 +139,8 @@ fn the_only_founder_joins_again_without_founding_anything() {
     cluster.join(1, 1);
     let resp = cluster.all()[3].config().resp.expect("like the others");
     let read = wait_for("n1 serves", || {
-        Some(Connection::connect(resp).ask("GET k")).filter(|it| !it.contains("CLUSTERDOWN"))
+        let is_outage = |it: &str| it.starts_with("-CLUSTERDOWN") || it.starts_with("-LOADING");
+        Some(Connection::connect(resp).ask("GET k")).filter(|it| !is_outage(it))
     });
     assert!(read.contains("kept"), "{read}");
     cluster.ctl().await_health();

@@ -10,7 +10,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::rights::{check, check_again, grants_of};
 use crate::connection::{Connection, OUTAGE_MAX, told};
-use crate::context::Context;
+use crate::context::{Context, touches_data};
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
 
 const CUT_OFF: &str =
@@ -77,14 +77,9 @@ impl Access {
         called: &'static Command,
         args: Args<'_>,
     ) -> Result<(), Verdict> {
-        let touches_data = || {
-            called.has(Flags::READONLY | Flags::WRITE)
-                || matches!(called.id, Id::Scripting(_) | Id::Transaction(_))
-                || called.has(Flags::PUBSUB) && !called.unsubscribes()
-        };
         match self.freshness {
             Freshness::Current => {}
-            Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data() => {}
+            Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data(called) => {}
             _ => self.await_users(cx, state, called)?,
         }
         let Some(login) = &state.auth.login else {
@@ -116,6 +111,9 @@ impl Access {
     ) -> Result<(), Verdict> {
         if self.freshness == Freshness::Current {
             return Ok(());
+        }
+        if cx.sends_away(state.mode()) {
+            return cx.send_away(state, called);
         }
         // Workers exit on `CLUSTERDOWN`.
         let blocks = called.has(Flags::BLOCKING) && state.multi.queued.is_none();

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::{Listener, host_and_port};
 use crate::node_wide::{MASTER_NAMES, SWITCH, master_of};
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, NO_MAJORITY, Verdict};
 
 const NO_PLAIN: &str =
     "ERR Sentinel needs a listener that serves every key: start the nodes with --resp-plain-addr";
@@ -50,10 +50,15 @@ pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<
     })
 }
 
+/// node-redis asks the next Sentinel only after an error. Told of a master that is down, it asks this one again.
 pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let name = args.text(2);
     answer(gateway, state, &[&name], |cx, listener, writer| {
-        write_master(cx, listener, &name, writer);
+        if cx.has_majority() {
+            write_master(cx, listener, &name, writer);
+        } else {
+            writer.error(NO_MAJORITY);
+        }
     })
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct Input {
     pub(crate) executed: usize,
     /// The socket is not read until the gateway says so.
     pub(crate) is_paused: bool,
-    /// The client sends nothing more. What it has sent is executed, and then the connection is closed.
+    /// The client sends nothing more, or is sent away. What it has sent is executed, and then the connection is closed.
     pub(crate) has_ended: bool,
 }
 

@@ -35,6 +35,12 @@ pub(crate) struct Service {
     pub(super) plain_out_since: Option<Time>,
     /// Since when loading holds commands.
     pub(super) held_since: Option<Time>,
+    /// Since when other nodes may serve plain clients better, because this one is cut off from their keys.
+    pub(super) cut_off_since: Option<Time>,
+    /// The node has served since it last closed its plain connections, so Sentinels may have sent it clients.
+    pub(super) has_served: bool,
+    /// The node has been cut off for a while, and reaches no slot at all.
+    pub(super) refuses_data: bool,
 }
 
 impl Service {
@@ -42,5 +48,11 @@ impl Service {
     #[inline]
     pub(crate) const fn holds_commands(&self) -> bool {
         self.held_since.is_some()
+    }
+
+    /// Whether every command has to pass `Context::check_service`.
+    #[inline]
+    pub(crate) const fn checks_commands(&self) -> bool {
+        self.holds_commands() || self.refuses_data
     }
 }

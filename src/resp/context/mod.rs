@@ -22,5 +22,6 @@ pub use loading::Loading;
 pub use messages::Message;
 pub(crate) use messages::{Content, Part, Pause, Question, sum_of};
 pub use output::Output;
+pub(crate) use service::touches_data;
 pub(crate) use state::{Context, Flow};
 pub(crate) use submit::{rope_of, write_head};

@@ -165,6 +165,9 @@ impl Gateway {
     pub fn tick(&mut self, now: Time) {
         self.cx.advance(now);
         self.cx.review_service(self.access.freshness());
+        for connection in self.cx.take_dismissed() {
+            self.ended(connection, now);
+        }
         self.cx.stats.statistics.tick(self.cx.now);
         self.cx.share_room();
         self.cx.calls.core.handle_timeout(self.cx.now);
@@ -196,6 +199,7 @@ impl Gateway {
             pause,
             self.cx.postponed.retry_at,
             self.cx.next_check(),
+            self.cx.dismissal_due(),
             self.cx.flow.check_at,
             self.cx.has_next_turn().then_some(self.cx.now),
             self.blocking.deadline(),

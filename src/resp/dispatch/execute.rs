@@ -69,7 +69,8 @@ impl Gateway {
         {
             return self.answered(state, Some(called), args, verdict);
         }
-        if matches!(called.id, Id::PING | Id::ROLE | Id::INFO) || self.cx.service.holds_commands() {
+        if matches!(called.id, Id::PING | Id::ROLE | Id::INFO) || self.cx.service.checks_commands()
+        {
             self.cx.review_service(self.access.freshness());
             if let Err(verdict) = self.cx.check_service(state, called) {
                 return self.answered(state, Some(called), args, verdict);

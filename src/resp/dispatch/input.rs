@@ -16,6 +16,8 @@ const STRANGERS_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max:
 impl Gateway {
     /// Executes what was kept and `bytes`, and keeps the rest.
     fn take_commands(&mut self, state: &mut Connection, bytes: &[u8]) {
+        // A client that is sent away may go on writing, and would keep its connection by that.
+        let bytes = if state.input.has_ended { &[] } else { bytes };
         if !bytes.is_empty() {
             state.client.heard = self.cx.now;
             if let Some(libraries) = &mut state.libraries {

@@ -154,6 +154,26 @@ impl View {
         2 * down >= self.map.nodes.len() && self.map.ranges().into_iter().any(is_unled)
     }
 
+    /// Whether the nodes that this one does not reach are a majority, and may serve slots that lack a leader here.
+    pub(crate) fn is_outnumbered(&self) -> bool {
+        let down = self.nodes.values().filter(|node| !node.is_up).count();
+        2 * down > self.map.nodes.len() && self.is_in_minority()
+    }
+
+    /// Whether this node reaches no majority of any group that has slots. `trusts_leaders`: a group with a known leader
+    /// counts as reached, because its voters may differ from the map's members.
+    pub(crate) fn lacks_all_slots(&self, trusts_leaders: bool) -> bool {
+        let is_down = |node: &&NodeId| self.nodes.get(node).is_some_and(|it| !it.is_up);
+        let is_lost = |group| {
+            let members = self.map.group(group).map_or(&[][..], |info| &info.members);
+            2 * members.iter().filter(is_down).count() >= members.len()
+                && !(trusts_leaders && self.leader(group).is_some())
+        };
+        self.nodes.values().any(|node| !node.is_up)
+            && self.map.groups.iter().any(|group| is_lost(group.id))
+            && self.map.ranges().into_iter().all(|(_, _, group)| is_lost(group))
+    }
+
     /// Host and port of a node, for clients of Redis that came by the address of this number; the first one
     /// if the node has fewer.
     pub(crate) fn address(&self, node: NodeId, listener: usize) -> Option<(&str, u16)> {

@@ -10,7 +10,7 @@ pub(crate) const TOLD_MAX: usize = 128;
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-/// What a blocking command is told that has waited in vain for a majority, and did not run.
+/// What a command is told that has waited in vain for a majority, and did not run.
 pub(crate) const NO_MAJORITY: &str =
     "LOADING this node reaches no majority: connect to another node, or try again later";
 
