@@ -12,6 +12,7 @@ mod listeners;
 mod patterns;
 mod pipelines;
 mod pubsub;
+mod sentinel;
 mod server;
 mod service;
 mod sizes;

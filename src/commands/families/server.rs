@@ -166,13 +166,13 @@ family! {
         SENTINEL_MYID("sentinel|myid", 2, [ADMIN LOADING STALE UNAUDITED], Dangerous, "6.2.0",
             "Returns the ID of this node.") {}
         SENTINEL_REPLICAS("sentinel|replicas", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "5.0.0",
-            "Returns nothing: no node is only a replica.")
+            "Describes the nodes other than the master, which serve reads too.")
             { synopsis: "master-name" }
         SENTINEL_SENTINELS("sentinel|sentinels", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.4",
             "Describes the other nodes.")
             { synopsis: "master-name" }
         SENTINEL_SLAVES("sentinel|slaves", 3, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.8.0",
-            "Returns nothing: no node is only a replica.")
+            "Describes the nodes other than the master, which serve reads too.")
             { synopsis: "master-name" }
         SENTINEL_HELP("sentinel|help", 2, [LOADING STALE], Safe, "6.2.0",
             "Returns helpful text about the different subcommands.") {}

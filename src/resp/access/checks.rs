@@ -8,6 +8,7 @@ use sunstar_acl::{Event, Guard, LogEntry, Login, LoginError, Policy, Reason};
 use sunstar_base::Freshness;
 use sunstar_commands::{Command, Flags, Id};
 
+use super::discovery::is_discovery;
 use super::rights::{check, check_again, grants_of};
 use crate::connection::{Connection, OUTAGE_MAX, told};
 use crate::context::{Context, touches_data};
@@ -81,6 +82,9 @@ impl Access {
             Freshness::Current => {}
             Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data(called) => {}
             _ => self.await_users(cx, state, called)?,
+        }
+        if is_discovery(cx, state, called, args) {
+            return Ok(());
         }
         let Some(login) = &state.auth.login else {
             let is_open = called.has(Flags::NO_AUTH);

@@ -7,13 +7,12 @@ use sunstar_acl::Users;
 use sunstar_base::decimal::read as integer;
 use sunstar_commands::Id;
 use sunstar_wire::pubsub::{Answer, Request};
-use sunstar_wire::resp::RequestParser;
 
 use crate::blocking::{Blocking, unblock_clients};
 use crate::connection::{Connection, Ending, Filter};
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, LIMITS, NOT_AN_INTEGER, Verdict, too_many};
+use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
 use crate::pubsub::Shape;
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -75,16 +74,13 @@ fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, Strin
 }
 
 /// This core's answer to such a command of the client `asker`, whose node has checked it.
-pub(crate) fn serve_clients(
+pub(super) fn serve_clients(
     (cx, blocking): (&mut Context, &mut Blocking),
     users: &Users,
     asker: u64,
-    command: &[u8],
+    args: Args<'_>,
 ) -> Answer {
-    let mut parser = RequestParser::default();
-    let is_whole = parser.step(command, &LIMITS).is_ok();
-    let args = Some(Args::new(&parser, command)).filter(|args| is_whole && args.len() >= 2);
-    let question = args.and_then(|args| question_of(args, asker, users).ok());
+    let question = question_of(args, asker, users).ok();
     question.map_or_else(Answer::default, |it| answer_of(part_of_clients(cx, blocking, &it)))
 }
 

@@ -5,9 +5,12 @@ use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
 use self::Form::{Bytes, Choice, Names, Number, Numbers, Policy, Switch};
 use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, Node, OfListener};
+use super::sentinel::FIRST_NAME;
 use crate::gateway::Gateway;
-use crate::node::{ARGUMENT_MAX, Class, Listener, Parameter, QUERY_MAX, SIZE_MIN};
-use crate::node_wide::MASTER_NAMES;
+use crate::node::{
+    ARGUMENT_MAX, Class, Listener, MASTER_NAMES, Parameter, QUERY_MAX, REPLICA_ROLE, SIZE_MIN,
+    WITHOUT_PASSWORD,
+};
 use crate::pubsub::{each_letter, letters_of, text_of};
 
 /// Bytes of a value that the cluster stores, at most.
@@ -88,7 +91,9 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     ("proto-max-bulk-len", Node(Parameter::ArgumentMax, Bytes(SIZE_MIN, ARGUMENT_MAX))),
     ("replicaof", Fixed(|_| String::new())),
     ("requirepass", Fixed(|_| String::new())),
-    (MASTER_NAMES, Cluster(Names, "mymaster")),
+    (MASTER_NAMES, Cluster(Names, FIRST_NAME)),
+    (REPLICA_ROLE, Cluster(Switch, "no")),
+    (WITHOUT_PASSWORD, Cluster(Switch, "no")),
     ("slaveof", Fixed(|_| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowMicros, Number(-1, i64::MAX))),
     ("slowlog-max-len", Node(Parameter::SlowCommandsMax, COUNT)),

@@ -7,7 +7,8 @@ use sunstar_wire::resp::Protocol;
 use super::client::{BAD_NAME, is_plain_name};
 use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
-use crate::node::REDIS_VERSION;
+use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD};
+use crate::node_wide::followed_address;
 use crate::protocol::{Args, Verdict};
 
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
@@ -105,7 +106,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     {
         return verdict;
     }
-    if state.auth.login.is_none() {
+    if state.auth.login.is_none() && !gateway.cx.is_on(WITHOUT_PASSWORD) {
         return state.fail(HELLO_UNKNOWN);
     }
     if let Some(name) = name {
@@ -114,6 +115,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     state.replies.protocol = protocol;
     let client = i64::try_from(state.client.id).unwrap_or(i64::MAX);
     let mode = state.mode().name();
+    let is_replica = followed_address(&gateway.cx, state.client.listener).is_some();
     state.reply(|writer| {
         writer.map(7);
         writer.text("server");
@@ -127,7 +129,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         writer.text("mode");
         writer.text(mode);
         writer.text("role");
-        writer.text("master");
+        writer.text(if is_replica { "replica" } else { "master" });
         writer.text("modules");
         writer.array(0);
     })

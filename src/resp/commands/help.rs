@@ -273,7 +273,7 @@ MASTERS
 MYID
     Return the ID of this node.
 REPLICAS <master-name>
-    Return nothing: no node is only a replica.
+    Describe the nodes other than the master, which serve reads too.
 SENTINELS <master-name>
     Describe the other nodes.",
     ),

@@ -7,6 +7,7 @@ use crate::connection::Connection;
 use crate::context::{Context, Question, sum_of};
 use crate::gateway::Gateway;
 use crate::node::{Listener, Parameter, REDIS_VERSION};
+use crate::node_wide::followed_address;
 use crate::protocol::{Args, Verdict};
 use crate::stats::{Figures, Report, Sample};
 
@@ -18,6 +19,8 @@ struct Facts<'a> {
     report: &'a Report,
     /// That of the client who asks.
     listener: Listener,
+    /// That client takes the node for a Sentinel.
+    is_sentinel: bool,
 }
 
 type Write = fn(Facts<'_>, &mut String);
@@ -59,6 +62,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     };
     let told: Vec<&'static Section> = SECTIONS.iter().filter(is_told).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
+    let is_sentinel = listener.mode.forwards() && state.client.usage.is_for_sentinel();
     gateway.ask(state, Question::Report, move |cx, parts, writer| {
         let report = Report { scripts, ..sum_of(parts) };
         let mut text = String::new();
@@ -67,7 +71,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
                 text.push_str("\r\n");
             }
             line(&mut text, format_args!("# {}", section.name));
-            (section.write)(Facts { cx, report: &report, listener }, &mut text);
+            (section.write)(Facts { cx, report: &report, listener, is_sentinel }, &mut text);
         }
         writer.verbatim(&text);
     })
@@ -91,13 +95,15 @@ fn none_of(text: &mut String, names: &str) {
     }
 }
 
-fn server(Facts { cx, listener, .. }: Facts<'_>, text: &mut String) {
+fn server(Facts { cx, listener, is_sentinel, .. }: Facts<'_>, text: &mut String) {
+    // StackExchange.Redis follows a Sentinel only if it says so here.
+    let mode = if is_sentinel { "sentinel" } else { listener.mode.name() };
     let settings = &cx.settings;
     let up = cx.now.since(settings.started).0 / 1_000_000;
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
     line(text, format_args!("server_name:sunstar"));
     line(text, format_args!("sunstar_version:{}", env!("CARGO_PKG_VERSION")));
-    line(text, format_args!("redis_mode:{}", listener.mode.name()));
+    line(text, format_args!("redis_mode:{mode}"));
     line(text, format_args!("os:Linux"));
     line(text, format_args!("arch_bits:{}", usize::BITS));
     line(text, format_args!("multiplexing_api:epoll"));
@@ -275,13 +281,22 @@ fn stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
 
 /// Groups replicate, not nodes: see the section on Raft.
 fn replication(Facts { cx, listener, .. }: Facts<'_>, text: &mut String) {
-    // Not `slave`: libraries that have seen that refuse writes until they look again.
-    let role = if cx.outage(listener.mode).is_some() || cx.service.loading.is_some() {
-        "unavailable"
+    if cx.outage(listener.mode).is_some() || cx.service.loading.is_some() {
+        // Not `slave`: libraries that have seen that refuse writes until they look again.
+        line(text, format_args!("role:unavailable"));
+    } else if let Some((host, port)) = followed_address(cx, listener) {
+        line(text, format_args!("role:slave"));
+        line(text, format_args!("master_host:{host}"));
+        line(text, format_args!("master_port:{port}"));
+        line(text, format_args!("master_link_status:up"));
+        line(text, format_args!("slave_priority:100"));
+        none_of(
+            text,
+            "master_last_io_seconds_ago master_sync_in_progress slave_repl_offset slave_read_only",
+        );
     } else {
-        "master"
-    };
-    line(text, format_args!("role:{role}"));
+        line(text, format_args!("role:master"));
+    }
     line(text, format_args!("connected_slaves:0"));
     line(text, format_args!("master_failover_state:no-failover"));
     line(text, format_args!("master_replid:{}", cx.settings.run));

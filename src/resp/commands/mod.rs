@@ -27,14 +27,16 @@ mod script;
 mod sentinel;
 mod server;
 mod slow_log;
+mod surveys;
 mod synopsis;
 mod tracking;
 mod transaction;
 mod watch;
 
-pub(crate) use client_list::{part_of_clients, serve_clients};
+pub(crate) use client_list::part_of_clients;
 pub(crate) use config::follow_settings;
 pub use config_table::{checked_setting, unusable_settings};
 pub(crate) use eval::write_queued_script;
 pub(crate) use handlers::{Handler, Run, run_of};
-pub(crate) use sentinel::announce_switches;
+pub(crate) use sentinel::announce_changes;
+pub(crate) use surveys::Surveyed;

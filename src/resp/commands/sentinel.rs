@@ -1,18 +1,24 @@
 //! `SENTINEL`. Any name of a master means this cluster.
 
+use std::collections::BTreeSet;
+
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
-use super::config_table::{names, value_of};
+use super::surveys::share_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::node::{Listener, host_and_port};
-use crate::node_wide::{MASTER_NAMES, SWITCH, master_of};
+use crate::node::{Listener, MASTER_NAMES, SentinelEvent, host_and_port};
+use crate::node_wide::master_of;
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
+use crate::pubsub::announce;
 
 const NO_PLAIN: &str =
     "ERR Sentinel needs a listener that serves every key: start the nodes with --resp-plain-addr";
+
+/// The name of the master, until the operator lists others.
+pub(super) const FIRST_NAME: &str = "mymaster";
 
 type Fields = Vec<(&'static str, String)>;
 
@@ -33,11 +39,17 @@ fn answer(
     if !cx.listeners.has_plain() && cx.view.nodes.values().all(|it| it.plain_address.is_none()) {
         return state.fail(NO_PLAIN);
     }
-    for name in names {
-        gateway.sentinel.asked(cx, name);
-    }
     cx.review_service(gateway.access.freshness());
-    state.reply(|writer| write(cx, listener, writer))
+    // Strangers must not use up the room for names.
+    let may_add = |name| state.auth.login.is_some() || listed_names(cx).any(|it| it == name);
+    let new = names.iter().filter(|&&name| may_add(name) && gateway.sentinel.remember(name));
+    let new: Vec<String> = new.map(|&name| name.to_owned()).collect();
+    share_master_names(gateway, &new);
+    state.reply(|writer| write(&gateway.cx, listener, writer))
+}
+
+fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
+    cx.stored.get(MASTER_NAMES).unwrap_or(FIRST_NAME).split(' ')
 }
 
 /// With a null, clients ask the next Sentinel.
@@ -63,9 +75,8 @@ pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'
 }
 
 pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let (_, setting) = names().find(|it| it.0 == MASTER_NAMES).expect("it is in the table");
-    let all = value_of(gateway, state.client.listener, setting);
-    let all: Vec<_> = all.split(' ').collect();
+    let all: Vec<String> = listed_names(&gateway.cx).map(str::to_owned).collect();
+    let all: Vec<&str> = all.iter().map(String::as_str).collect();
     answer(gateway, state, &all, |cx, listener, writer| {
         writer.array(all.len());
         for name in &all {
@@ -74,14 +85,37 @@ pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     })
 }
 
-/// To clients every node is a master, and they would refuse it as a replica.
-pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    answer(gateway, state, &[], |_, _, writer| writer.array(0))
+/// Every node but the master. A node that names no master names none of these either, so clients ask the next Sentinel.
+pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    answer(gateway, state, &[&args.text(2)], |cx, listener, writer| {
+        let Some((master, (master_host, master_port))) = master_for(cx, listener) else {
+            return writer.array(0);
+        };
+        let replicas: Vec<_> = others(cx, listener, master).collect();
+        writer.array(replicas.len());
+        for (node, address @ (host, port)) in replicas {
+            let is_unfit = node == cx.view.node && (cx.service.loading.is_some() || cx.is_stopping);
+            let is_up = cx.view.nodes[&node].is_up && !is_unfit;
+            let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
+            let mut fields = instance(cx, (&format!("{host}:{port}"), node), address, flags);
+            fields.extend([
+                ("role-reported", "slave".to_owned()),
+                ("master-link-down-time", "0".to_owned()),
+                ("master-link-status", if is_up { "ok" } else { "err" }.to_owned()),
+                ("master-host", master_host.to_owned()),
+                ("master-port", master_port.to_string()),
+                ("slave-priority", "100".to_owned()),
+                ("slave-repl-offset", "0".to_owned()),
+                ("replica-announced", "1".to_owned()),
+            ]);
+            write_fields(&fields, writer);
+        }
+    })
 }
 
 pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     answer(gateway, state, &[], |cx, listener, writer| {
-        let others: Vec<_> = other_sentinels(cx, listener).collect();
+        let others: Vec<_> = others(cx, listener, cx.view.node).collect();
         writer.array(others.len());
         for (node, address) in others {
             let flags = if cx.view.nodes[&node].is_up {
@@ -114,26 +148,42 @@ pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     state.reply(|writer| writer.text(&view.name(view.node)))
 }
 
-/// Tells subscribers of the nodes that were lost.
-pub(crate) fn announce_switches(gateway: &mut Gateway) {
-    while let Some((lost, master)) = gateway.sentinel.next_switch(&gateway.cx) {
-        for name in &gateway.sentinel.names {
-            gateway.pubsub.announce(&mut gateway.cx, SWITCH, |cx, listener| {
-                let position = cx.listeners.plain_position(listener);
-                let (old_host, old_port) = host_and_port(&lost, position).unwrap_or_default();
-                let (host, port) = cx.view.plain_address(master, position).unwrap_or_default();
-                format!("{name} {old_host} {old_port} {host} {port}")
-            });
-        }
+/// Tells subscribers of the nodes that have come and gone, under every name that they may know the master by.
+pub(crate) fn announce_changes(gateway: &mut Gateway) {
+    let Some(news) = gateway.sentinel.take_news(&gateway.cx) else { return };
+    let asked: Vec<String> = gateway.sentinel.names.iter().cloned().collect();
+    let names: BTreeSet<String> =
+        listed_names(&gateway.cx).map(str::to_owned).chain(asked.iter().cloned()).collect();
+    for (event, addresses) in &news.events {
+        announce(&mut gateway.cx, event.channel(), !asked.is_empty(), |cx, listener| {
+            let position = cx.listeners.plain_position(listener);
+            let (host, port) = host_and_port(addresses, position).unwrap_or_default();
+            let (master_host, master_port) =
+                cx.view.plain_address(news.master, position).unwrap_or_default();
+            let message = |name| match event {
+                SentinelEvent::Switch => {
+                    format!("{name} {host} {port} {master_host} {master_port}")
+                }
+                _ => format!(
+                    "slave {host}:{port} {host} {port} @ {name} {master_host} {master_port}"
+                ),
+            };
+            names.iter().map(message).collect()
+        });
+    }
+    if news.has_newcomer && gateway.cx.settings.core == 0 {
+        share_master_names(gateway, &asked);
     }
 }
 
-fn other_sentinels(
+/// The nodes with a plain listener but one, with their addresses for this listener's clients.
+fn others(
     cx: &Context,
     listener: Listener,
+    except: NodeId,
 ) -> impl Iterator<Item = (NodeId, (&str, u16))> {
     let (view, position) = (&cx.view, cx.listeners.plain_position(listener));
-    let others = view.nodes.keys().filter(|&&node| node != view.node);
+    let others = view.nodes.keys().filter(move |&&node| node != except);
     others.filter_map(move |&node| Some((node, view.plain_address(node, position)?)))
 }
 
@@ -147,8 +197,8 @@ fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Write
     fields.extend([
         ("role-reported", "master".to_owned()),
         ("config-epoch", cx.view.map.epoch.to_string()),
-        ("num-slaves", "0".to_owned()),
-        ("num-other-sentinels", other_sentinels(cx, listener).count().to_string()),
+        ("num-slaves", named.map_or(0, |_| others(cx, listener, node).count()).to_string()),
+        ("num-other-sentinels", others(cx, listener, own).count().to_string()),
         ("quorum", (cx.view.map.nodes.len() / 2 + 1).to_string()),
         ("parallel-syncs", "1".to_owned()),
     ]);

@@ -3,6 +3,7 @@
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
+use crate::node_wide::followed_address;
 use crate::protocol::{Args, Verdict};
 
 pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -14,9 +15,18 @@ pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     })
 }
 
-/// Replicas are the concern of groups: to clients every node is a master without.
-pub(super) fn role(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+/// Replicas are the concern of groups: to clients every node is a master without, unless a setting says otherwise.
+pub(super) fn role(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    let master = followed_address(&gateway.cx, state.client.listener);
     state.reply(|writer| {
+        if let Some((host, port)) = master {
+            writer.array(5);
+            writer.text("slave");
+            writer.text(host);
+            writer.integer(port.into());
+            writer.text("connected");
+            return writer.integer(0);
+        }
         writer.array(3);
         writer.text("master");
         writer.integer(0);

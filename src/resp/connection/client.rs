@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use sunstar_acl::Login;
 use sunstar_base::Time;
+use sunstar_commands::Id;
 
 use crate::node::Listener;
 
@@ -23,6 +24,40 @@ pub(crate) struct Client {
     pub(crate) library_version: Vec<u8>,
     /// Whether it has sent `CLIENT CAPA redirect`. Only filters ask: a plain listener never redirects.
     pub(crate) takes_redirects: bool,
+    pub(crate) usage: Usage,
+}
+
+/// What a client's commands so far say of what it takes the node for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Usage {
+    /// It has sent `SENTINEL`.
+    pub(crate) has_asked_sentinel: bool,
+    /// It has sent a command that StackExchange.Redis sends only to servers of data. That library begins both kinds of
+    /// connection with `SENTINEL MASTERS`, and those for data with `CLIENT` and `CONFIG` too.
+    has_used_data: bool,
+}
+
+impl Usage {
+    /// The client has sent this command, or one of its subcommands.
+    pub(crate) const fn note(&mut self, container: Id) {
+        match container {
+            Id::SENTINEL => self.has_asked_sentinel = true,
+            Id::AUTH
+            | Id::HELLO
+            | Id::PING
+            | Id::INFO
+            | Id::ROLE
+            | Id::SUBSCRIBE
+            | Id::PSUBSCRIBE
+            | Id::UNSUBSCRIBE
+            | Id::PUNSUBSCRIBE => {}
+            _ => self.has_used_data = true,
+        }
+    }
+
+    pub(crate) const fn is_for_sentinel(self) -> bool {
+        self.has_asked_sentinel && !self.has_used_data
+    }
 }
 
 impl Client {
@@ -44,6 +79,7 @@ impl Client {
             library,
             library_version,
             takes_redirects: false,
+            usage: Usage::default(),
         }
     }
 }

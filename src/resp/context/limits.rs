@@ -10,7 +10,7 @@ use super::flow::{HOLDS_ROOM, NO_ROOM_FOR_CLIENT, PIPELINE_TOO_LONG};
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
-use crate::node::{Class, Parameter};
+use crate::node::{Class, Parameter, WITHOUT_PASSWORD};
 
 /// How often clients are looked at.
 const CHECK_INTERVAL: Micros = Micros::from_secs(1);
@@ -111,7 +111,9 @@ impl Context {
                 && !state.is_waiting()
                 && !state.modes.monitors
                 && state.subscriber.is_none();
+            let uses_sentinel = state.client.usage.has_asked_sentinel || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
+                && !(uses_sentinel && self.is_on(WITHOUT_PASSWORD))
                 && state.burst.in_flight == 0
                 && self.now.since(state.auth.reset_at) > LOGIN_TIME;
             let reasons = [

@@ -48,8 +48,6 @@ pub(crate) enum Content {
     Tracks(bool),
     /// What changed, for them.
     Changed(Vec<Change>),
-    /// A client has asked `SENTINEL` about this name.
-    MasterName(String),
     /// To be echoed behind all changes that were sent so far.
     Barrier(u64),
     /// The echo.

@@ -123,6 +123,11 @@ impl Context {
         maxmemory(&self.stored).map_or(self.settings.memory, |it| it.min(self.settings.memory))
     }
 
+    /// Whether the cluster has switched on a setting that is off by default.
+    pub(crate) fn is_on(&self, setting: &str) -> bool {
+        self.stored.get(setting) == Some("yes")
+    }
+
     /// The ID of a new client. Those of other nodes differ in their high bits, and all fit a double.
     pub(crate) fn next_client_id(&mut self) -> u64 {
         const NODES: u64 = 1 << 13;

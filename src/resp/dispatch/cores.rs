@@ -50,7 +50,6 @@ impl Gateway {
             Content::Heard(lines) => self.monitors.show(&mut self.cx, &lines),
             Content::Tracks(tracks) => self.tracker.core_tracks(&mut self.cx, from, tracks),
             Content::Changed(changes) => self.tracker.hear_changes(changes),
-            Content::MasterName(name) => _ = self.sentinel.remember(&name),
             Content::Barrier(number) => self.cx.tell(from, Content::BarrierPassed(number)),
             Content::BarrierPassed(number) => self.barriers.caught_up(number),
             Content::Redirected { source, target, owed } => {

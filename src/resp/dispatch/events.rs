@@ -9,7 +9,7 @@ use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
-use crate::commands::{announce_switches, serve_clients};
+use crate::commands::{Surveyed, announce_changes};
 use crate::connection::{Client, Connection, Ending, Order};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
@@ -174,7 +174,7 @@ impl Gateway {
         self.router.send_delayed(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
         self.barriers.tick(self.cx.now);
-        announce_switches(self);
+        announce_changes(self);
         self.cx.maybe_resume();
         self.cx.begin_turn();
         self.cx.check_full_clients();
@@ -464,10 +464,11 @@ impl Gateway {
         self.cx.advance(now);
         match message {
             ToGateway::Serve(id, batch) => {
-                let (guard, blocking) = (self.access.guard(), &mut self.blocking);
+                let Self { access, blocking, sentinel, .. } = self;
+                let mut surveyed = Surveyed { access, blocking, sentinel };
                 let answers =
                     self.pubsub.serve_batch(&mut self.cx, &batch, |cx, asker, command| {
-                        serve_clients((cx, blocking), guard.users(), asker, command)
+                        surveyed.answer(cx, asker, command)
                     });
                 self.cx.outbox.emit(Output::PubSub(ToBroker::Served(id, answers)));
             }

@@ -29,7 +29,8 @@ impl Gateway {
         // Most commands are like the one before.
         let name = args.at(0);
         let same = state.last.map(Command::container).filter(|last| last.is_named(name));
-        let Some(command) = same.or_else(|| Command::named(name)) else {
+        let other = || Command::named(name).inspect(|it| state.client.usage.note(it.id));
+        let Some(command) = same.or_else(other) else {
             if PARTS_OF_HTTP.iter().any(|part| name.eq_ignore_ascii_case(part)) {
                 state.hang_up("it sends HTTP, perhaps for a web page (POST or Host:)");
                 return Verdict::Rejected;

@@ -2,6 +2,7 @@
 
 mod listeners;
 mod parameters;
+mod sentinel;
 mod settings;
 mod view;
 
@@ -9,6 +10,7 @@ pub(crate) use listeners::{Listener, Listeners, Mode};
 pub(crate) use parameters::{
     ARGUMENT_MAX, Assignment, Class, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
 };
+pub(crate) use sentinel::{MASTER_NAMES, REPLICA_ROLE, SentinelEvent, WITHOUT_PASSWORD};
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;
 pub use view::NodeFigures;

@@ -6,4 +6,4 @@ mod sentinel;
 
 pub(crate) use inquiry::{Inquiries, Inquiry};
 pub(crate) use monitor::Monitors;
-pub(crate) use sentinel::{MASTER_NAMES, SWITCH, Sentinel, master_of};
+pub(crate) use sentinel::{Sentinel, followed_address, master_of};

@@ -2,19 +2,16 @@
 //!
 //! Any node would do, because all forward. The leader of the keys saves a hop, and is certainly running. Clients are told
 //! to switch only when a node is lost: one that they still reach serves them, whoever leads.
+//!
+//! A Sentinel remembers what it has announced of each node. Once the view has settled after a change, it announces the
+//! difference. So an outage that ends sooner, or that the node has spent in a minority, is not announced at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{Micros, NodeId, Time};
 
-use crate::context::{Content, Context};
-use crate::node::View;
-
-/// The setting with the names that `SENTINEL MASTERS` lists.
-pub(crate) const MASTER_NAMES: &str = "sentinel-master-names";
-
-/// The channel on which clients hear of another master.
-pub(crate) const SWITCH: &[u8] = b"+switch-master";
+use crate::context::Context;
+use crate::node::{Listener, REPLICA_ROLE, SentinelEvent, View};
 
 /// Names that are remembered, and the bytes of each, at most.
 const NAMES_MAX: usize = 256;
@@ -22,40 +19,70 @@ const NAMES_MAX: usize = 256;
 /// A node that is being cut off loses the others one by one, and must not send clients to those that it still sees.
 const SETTLE_TIME: Micros = Micros::from_millis(500);
 
+/// How many times `SETTLE_TIME` an announcement waits for the leader of most keys. Its group may be down for good.
+const WAITS_MAX: u32 = 6;
+
 #[derive(Debug, Default)]
 pub(crate) struct Sentinel {
-    /// Those that clients of the node have asked about. Without any, nothing is announced.
+    /// The names of masters that clients of the cluster have asked about.
     pub(crate) names: BTreeSet<String>,
-    /// Nodes that are down, with their addresses and when that is to be announced.
-    lost: BTreeMap<NodeId, (String, Time)>,
+    /// The nodes that were seen with a plain listener.
+    nodes: BTreeMap<NodeId, Known>,
+    /// The master at the last announcement.
+    master: Option<NodeId>,
+    /// When the view has settled, if it has changed since the last announcement.
+    due: Option<Time>,
+    /// How often that was put off since a node last came or went.
+    waits: u32,
+}
+
+#[derive(Debug)]
+struct Known {
+    /// Those of its plain listeners, which the view may forget when the node is down.
+    addresses: String,
+    announced: Standing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    New,
+    Up,
+    Down,
+}
+
+/// What subscribers are to hear.
+#[derive(Debug)]
+pub(crate) struct News {
+    pub(crate) master: NodeId,
+    /// Each with the addresses of its node.
+    pub(crate) events: Vec<(SentinelEvent, String)>,
+    /// A node has come that may not know the names of the masters.
+    pub(crate) has_newcomer: bool,
 }
 
 /// The node that clients are sent to; none while this one cannot tell who serves.
 pub(crate) fn master_of(cx: &Context) -> Option<NodeId> {
     let view = &cx.view;
-    let is_plain = |node: &NodeId| {
-        view.nodes.get(node).is_some_and(|it| it.is_up && it.plain_address.is_some())
+    let can_serve = |&node: &NodeId| {
+        plain_nodes(view).any(|it| it.0 == node)
+            && (node != view.node || cx.service.loading.is_none() && !cx.is_stopping)
     };
-    let own = (cx.service.loading.is_none() && !cx.is_stopping).then_some(view.node);
-    let others = view.nodes.keys().copied().filter(|&node| node != view.node);
-    view.main_leader()
-        .into_iter()
-        .chain(own)
-        .chain(others)
-        .find(is_plain)
-        .filter(|_| cx.has_majority())
+    // During an election, any other node may be the one that has just failed.
+    let first = view.main_leader().unwrap_or(view.node);
+    let mut candidates = [first].into_iter().chain(view.nodes.keys().copied());
+    candidates.find(can_serve).filter(|_| cx.has_majority())
+}
+
+/// The master's address, if this node is to tell this listener's clients that it is a replica.
+pub(crate) fn followed_address(cx: &Context, listener: Listener) -> Option<(&str, u16)> {
+    if !listener.mode.forwards() || !cx.is_on(REPLICA_ROLE) {
+        return None;
+    }
+    let master = master_of(cx).filter(|&master| master != cx.view.node)?;
+    cx.view.plain_address(master, cx.listeners.plain_position(listener))
 }
 
 impl Sentinel {
-    /// A client of this core asks about a name. Its subscription may be on another.
-    pub(crate) fn asked(&mut self, cx: &mut Context, name: &str) {
-        if self.remember(name) {
-            for core in cx.other_cores() {
-                cx.tell(core, Content::MasterName(name.to_owned()));
-            }
-        }
-    }
-
     /// Returns whether the name is new.
     pub(crate) fn remember(&mut self, name: &str) -> bool {
         self.names.len() < NAMES_MAX
@@ -65,29 +92,68 @@ impl Sentinel {
 
     /// The view is about to be replaced by `new`.
     pub(crate) fn see(&mut self, cx: &Context, new: &View) {
-        for (&node, old) in
-            cx.view.nodes.iter().filter(|(_, it)| it.is_up && !self.names.is_empty())
-        {
-            if let Some(address) = &old.plain_address
-                && new.nodes.get(&node).is_none_or(|it| !it.is_up)
-            {
-                self.lost.insert(node, (address.clone(), cx.now + SETTLE_TIME));
+        let old = &cx.view;
+        let have_nodes_changed = !plain_nodes(old).eq(plain_nodes(new));
+        if !have_nodes_changed && old.leaders == new.leaders && old.map.epoch == new.map.epoch {
+            return;
+        }
+        for (view, announced) in [(old, Standing::Up), (new, Standing::New)] {
+            for (node, addresses) in plain_nodes(view) {
+                let known =
+                    self.nodes.entry(node).or_insert(Known { addresses: String::new(), announced });
+                addresses.clone_into(&mut known.addresses);
             }
+        }
+        if self.nodes.is_empty() {
+            return;
+        }
+        self.master = self.master.or_else(|| old.main_leader());
+        if have_nodes_changed || self.due.is_none() {
+            (self.due, self.waits) = (Some(cx.now + SETTLE_TIME), 0);
         }
     }
 
-    pub(crate) fn deadline(&self) -> Option<Time> {
-        self.lost.values().map(|&(_, at)| at).min()
+    pub(crate) const fn deadline(&self) -> Option<Time> {
+        self.due
     }
 
-    /// The addresses of a lost node whose clients are to be sent to another now, and that one.
-    pub(crate) fn next_switch(&mut self, cx: &Context) -> Option<(String, NodeId)> {
-        let (&node, (_, at)) = self.lost.iter_mut().find(|(_, it)| it.1 <= cx.now)?;
+    /// What has changed since the last announcement, once the view has settled.
+    pub(crate) fn take_news(&mut self, cx: &Context) -> Option<News> {
+        self.due.take_if(|at| *at <= cx.now)?;
+        let view = &cx.view;
+        let is_up = |node| plain_nodes(view).any(|it| it.0 == node);
         // All nodes are to name the same one, so an election is waited for.
-        let Some(master) = cx.view.main_leader().and_then(|_| master_of(cx)) else {
-            *at = cx.now + SETTLE_TIME;
+        let leader = view.main_leader();
+        if !cx.has_majority() || leader.is_none() && self.waits < WAITS_MAX {
+            (self.due, self.waits) = (Some(cx.now + SETTLE_TIME), self.waits.saturating_add(1));
             return None;
-        };
-        self.lost.remove(&node).map(|(addresses, _)| (addresses, master))
+        }
+        let master =
+            leader.filter(|&it| is_up(it)).or_else(|| Some(plain_nodes(view).next()?.0))?;
+        let demoted = self.master.replace(master).filter(|_| cx.is_on(REPLICA_ROLE));
+        let mut news = News { master, events: Vec::new(), has_newcomer: false };
+        for (&node, known) in &mut self.nodes {
+            let now = if is_up(node) { Standing::Up } else { Standing::Down };
+            let before = std::mem::replace(&mut known.announced, now);
+            news.has_newcomer |= now == Standing::Up && before != now;
+            let events: &[SentinelEvent] = match (before, now) {
+                _ if node == master => &[],
+                (Standing::Down, Standing::Down) => &[],
+                (_, Standing::Down) => &[SentinelEvent::Switch, SentinelEvent::Down],
+                _ if demoted == Some(node) => &[SentinelEvent::Switch, SentinelEvent::Replica],
+                (Standing::Down, _) => &[SentinelEvent::Back],
+                (Standing::New, _) => &[SentinelEvent::Replica],
+                (Standing::Up, _) => &[],
+            };
+            news.events.extend(events.iter().map(|&event| (event, known.addresses.clone())));
+        }
+        self.nodes.retain(|node, _| view.nodes.contains_key(node));
+        Some(news)
     }
+}
+
+/// The nodes that are up and have plain listeners, with the addresses of those.
+fn plain_nodes(view: &View) -> impl Iterator<Item = (NodeId, &str)> {
+    let up = view.nodes.iter().filter(|(_, it)| it.is_up);
+    up.filter_map(|(&node, it)| Some((node, it.plain_address.as_deref()?)))
 }

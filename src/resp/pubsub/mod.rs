@@ -3,6 +3,7 @@
 //! Subscriptions exist only in their core's gateway (`subscriptions`). A command that concerns others is submitted to
 //! the reactor's broker (`requests`), which has every gateway serve it (`serving`), this one included.
 
+mod announcing;
 mod arrivals;
 mod notifications;
 mod requests;
@@ -11,6 +12,7 @@ mod state;
 mod subscriptions;
 mod waiter;
 
+pub(crate) use announcing::announce;
 pub(crate) use notifications::{each_letter, letters_of, text_of};
 pub(crate) use state::PubSub;
 pub(crate) use subscriptions::{SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};

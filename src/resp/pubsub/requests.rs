@@ -57,6 +57,11 @@ impl PubSub {
         self.submit_to_broker(cx, audience, batch, Waiter::Command(awaited, Shape::Receivers));
     }
 
+    /// Has every gateway of the cluster serve a batch, and waits for none.
+    pub(crate) fn tell_all(&mut self, cx: &mut Context, batch: Batch) {
+        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Nobody);
+    }
+
     /// Clients of Redis Cluster ask every node and add up.
     pub(crate) fn survey(
         &mut self,
@@ -109,6 +114,7 @@ impl PubSub {
                 None => writer.error(TOO_OLD),
             }),
             Waiter::Inquiry(inquiry) => inquiries.asked.push_back(*inquiry),
+            Waiter::Nobody => {}
         }
     }
 }

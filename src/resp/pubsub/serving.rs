@@ -9,7 +9,7 @@ use sunstar_wire::pubsub::{Answer, Batch, Kind, Request};
 use super::notifications::is_foreign_event;
 use super::state::PubSub;
 use crate::context::{Context, Output, UNTAKEN};
-use crate::node::{Listener, Parameter};
+use crate::node::Parameter;
 
 /// The least that the copies of one batch may take, whatever the node's memory.
 const COPIES_MIN: u64 = 32 << 20;
@@ -150,41 +150,6 @@ impl PubSub {
             }
         }
         count
-    }
-
-    /// Tells this core's subscribers something of the node's own, in words that depend on their listener.
-    pub(crate) fn announce(
-        &self,
-        cx: &mut Context,
-        channel: &[u8],
-        message: impl Fn(&Context, Listener) -> String,
-    ) {
-        let named = self.subscribers[Kind::Channel as usize].get(channel).map(|it| (None, it));
-        let patterns = self.subscribers[Kind::Pattern as usize].iter();
-        let mut budget = Budget::default();
-        let matching =
-            patterns.filter(|(pattern, _)| budget.matches(pattern, channel) == Some(true));
-        for (pattern, connections) in
-            named.into_iter().chain(matching.map(|(it, all)| (Some(it), all)))
-        {
-            for &connection in connections {
-                let Some(listener) = cx.connections.get(connection).map(|it| it.client.listener)
-                else {
-                    continue;
-                };
-                let message = message(cx, listener);
-                cx.connections.get_mut(connection).expect("it was found").push(|writer| {
-                    writer.push(3 + usize::from(pattern.is_some()));
-                    writer.text(if pattern.is_some() { "pmessage" } else { "message" });
-                    if let Some(pattern) = pattern {
-                        writer.bulk(pattern);
-                    }
-                    writer.bulk(channel);
-                    writer.text(&message);
-                });
-                cx.outbox.touched.push(connection);
-            }
-        }
     }
 
     /// A broken connection is the only sign of lost messages that Redis clients know.

@@ -10,7 +10,8 @@ use crate::stats::PubSubCounts;
 
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
-    /// The subscribers of each name, by `Kind`. No set is empty, and each mirrors `Connection::subscriber`.
+    /// The subscribers of each name, by `Kind`. No set is empty, and each mirrors `Connection::subscriber`, but for
+    /// what was subscribed without a login: no published message may reach that.
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
     /// What was submitted to the broker, by ticket, with its size.
     pub(super) submitted: BTreeMap<u64, (Waiter, usize)>,

@@ -25,6 +25,8 @@ impl PubSub {
             .get_or_insert_with(|| Box::new(Subscriber { since, ..Subscriber::default() }));
         if own.names[kind as usize].insert(name.to_vec()) {
             own.bytes += 2 * name.len() + OVERHEAD;
+        }
+        if state.auth.login.is_some() {
             self.subscribers[kind as usize].entry(name.to_vec()).or_default().insert(state.id);
         }
     }

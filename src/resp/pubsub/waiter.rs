@@ -17,6 +17,7 @@ const TOO_MANY_CLIENTS: &str =
 pub(crate) enum Waiter {
     Command(Awaited, Shape),
     Inquiry(Box<Inquiry>),
+    Nobody,
 }
 
 /// How answers become a reply.

@@ -19,24 +19,59 @@ fn every_node_names_the_leader_as_master_and_tells_when_it_is_lost() {
     door.cluster.hand_over(NodeId(1));
     door.pass(500);
     door.update_view();
-    let named = |door: &mut Door, node| {
+    let named = |door: &mut Door, node, name| {
         let client = door.connect_to(node);
-        door.call(client, "SENTINEL GET-MASTER-ADDR-BY-NAME jobs")
+        door.call(client, &format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}"))
     };
     let old = door.cluster.leader(group).unwrap();
-    assert_eq!([1, 2, 3].map(|it| named(&mut door, it)), [(); 3].map(|()| address(old)));
+    assert_eq!(
+        [1, 2, 3].map(|it| named(&mut door, it, "mymaster")),
+        [(); 3].map(|()| address(old))
+    );
 
-    let listener = door.connect_to(1);
-    door.call(listener, "SUBSCRIBE +switch-master");
+    // Only the node that ends is asked about this name.
+    named(&mut door, old.0, "jobs");
+    door.pass(20);
+    let others = [1, 2, 3].into_iter().filter(|&it| it != old.0);
+    let listeners: Vec<_> = others.map(|it| door.connect_to(it)).collect();
+    for &listener in &listeners {
+        door.call(listener, "SUBSCRIBE +switch-master");
+    }
     door.crash(old);
     door.pass(2_000);
     door.update_view();
     door.pass(1_000);
     let new = door.cluster.leader(group).unwrap();
-    assert_eq!(named(&mut door, 1), address(new));
-    let told = door.heard(listener);
-    assert!(told.ends_with(&format!("jobs h{old} 6379 h{new} 6379")), "{told}");
-    assert_eq!(told.matches("message").count(), 1, "{told}");
+    assert_eq!(named(&mut door, 1, "jobs"), address(new));
+    for listener in listeners {
+        let told = door.heard(listener);
+        for name in ["jobs", "mymaster"] {
+            assert!(told.contains(&format!("{name} h{old} 6379 h{new} 6379")), "{told}");
+        }
+        assert_eq!(told.matches("message").count(), 2, "{told}");
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_closes_the_connections_of_blocked_workers() {
+    for mut door in doors(3) {
+        let workers = [1, 1].map(|node| door.connect_to(node));
+        door.ask(workers[0], "BLPOP a 0");
+        door.ask(workers[1], "BLPOP b c 0");
+        door.pass(100);
+        door.crash(NodeId(2));
+        door.crash(NodeId(3));
+        door.pass(2_000);
+        door.update_view();
+        door.pass(2_900);
+        assert_eq!(door.closed, []);
+        door.pass(6_000);
+        for worker in workers {
+            let told = door.heard(worker);
+            assert!(told.is_empty() || told.starts_with("-LOADING"), "{told}");
+            assert!(door.closed.contains(&worker));
+        }
+    }
 }
 
 fn address(node: NodeId) -> String {

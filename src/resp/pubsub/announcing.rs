@@ -1,0 +1,52 @@
+//! Messages of the node's own Sentinel. They stay on their core, and are the only ones that reach clients without a login.
+
+use sunstar_base::glob::Budget;
+use sunstar_wire::pubsub::Kind;
+
+use super::serving::STEPS_FREE;
+use crate::context::Context;
+use crate::node::{Listener, WITHOUT_PASSWORD};
+
+/// Sends this core's subscribers of `channel` the messages for their listener.
+///
+/// `is_expected`: the cluster has clients of Sentinel. Until then a program that listens to `*` hears only what clients publish.
+pub(crate) fn announce(
+    cx: &mut Context,
+    channel: &[u8],
+    is_expected: bool,
+    messages: impl Fn(&Context, Listener) -> Vec<String>,
+) {
+    let (mut budget, mut receivers) = (Budget::default(), Vec::new());
+    for state in cx.connections.iter().filter(|it| !it.is_closing) {
+        let is_stranger = state.auth.login.is_none();
+        let Some(own) = &state.subscriber else { continue };
+        if is_stranger && !cx.is_on(WITHOUT_PASSWORD) {
+            continue;
+        }
+        let mut receive = |pattern| receivers.push((state.id, state.client.listener, pattern));
+        if own.names[Kind::Channel as usize].contains(channel) {
+            receive(None);
+        }
+        for pattern in &own.names[Kind::Pattern as usize] {
+            budget.top_up(STEPS_FREE);
+            let is_meant = is_expected || is_stranger || pattern != b"*";
+            if is_meant && budget.matches(pattern, channel) == Some(true) {
+                receive(Some(pattern.clone()));
+            }
+        }
+    }
+    for (connection, listener, pattern) in receivers {
+        for message in messages(cx, listener) {
+            cx.connections.get_mut(connection).expect("it was found above").push(|writer| {
+                writer.push(3 + usize::from(pattern.is_some()));
+                writer.text(if pattern.is_some() { "pmessage" } else { "message" });
+                if let Some(pattern) = &pattern {
+                    writer.bulk(pattern);
+                }
+                writer.bulk(channel);
+                writer.text(&message);
+            });
+        }
+        cx.outbox.touched.push(connection);
+    }
+}
