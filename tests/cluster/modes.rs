@@ -34,6 +34,15 @@ fn one_cluster_serves_plain_and_cluster_clients() {
         masters.iter_mut().zip(keys).all(|(master, key)| master.ask("KEYS *") == key)
     });
 
+    let is_counted = |redis: &mut Connection, line| redis.ask("INFO keyspace").contains(line);
+    assert_eq!(plain.ask_all(&["SELECT 5", "SET a 1 EX 9999", "SELECT 0"]).unwrap(), ["+OK"; 3]);
+    wait_until("plain listeners count all keys, and cluster listeners their own", || {
+        let mut all = for_plain.iter().map(|&it| Connection::connect(it));
+        let lines = ["db0:keys=3,expires=0", "db5:keys=1,expires=1"];
+        all.all(|mut it| lines.into_iter().all(|line| is_counted(&mut it, line)))
+            && masters.iter_mut().all(|it| is_counted(it, "db0:keys=1,"))
+    });
+
     let moved = format!("-MOVED 15495 {}", for_cluster[2]);
     for (command, to_plain, to_cluster) in [
         ("GET a", "a", &moved[..]),

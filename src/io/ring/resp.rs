@@ -44,7 +44,10 @@ impl Core {
 
     pub(super) fn pass_to_gateway(&mut self, message: ToGateway) {
         if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.brokered(message, self.now);
+            listener
+                .transport
+                .gateway
+                .brokered_with(message, self.now, &|| figures_of(&self.reactor));
         } else if let Some(answer) = message.unserved() {
             self.step(Input::PubSub(answer));
         }

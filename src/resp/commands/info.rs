@@ -3,10 +3,11 @@
 
 use std::fmt::Write as _;
 
+use super::surveys::{count_all_keys, sum_of_keys};
 use crate::connection::Connection;
-use crate::context::{Context, Question, sum_of};
+use crate::context::{Context, Part, Question, sum_of};
 use crate::gateway::Gateway;
-use crate::node::{Listener, Parameter, REDIS_VERSION};
+use crate::node::{Listener, NodeFigures, Parameter, REDIS_VERSION};
 use crate::node_wide::followed_address;
 use crate::protocol::{Args, Verdict};
 use crate::stats::{Figures, Report, Sample};
@@ -17,6 +18,8 @@ struct Facts<'a> {
     cx: &'a Context,
     /// The sum of all cores.
     report: &'a Report,
+    /// What the client would find: the keys of the groups led here, or for a plain client those of all.
+    keys: &'a NodeFigures,
     /// That of the client who asks.
     listener: Listener,
     /// That client takes the node for a Sentinel.
@@ -63,18 +66,28 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let told: Vec<&'static Section> = SECTIONS.iter().filter(is_told).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
     let is_sentinel = listener.mode.forwards() && state.client.usage.is_for_sentinel();
-    gateway.ask(state, Question::Report, move |cx, parts, writer| {
+    let wants_all_keys = listener.mode.forwards() && told.iter().any(|it| it.name == "Keyspace");
+    let verdict = gateway.ask(state, Question::Report, move |cx, parts, writer| {
+        let all_keys = match parts.last() {
+            Some(Part::Surveyed(answer)) => Some(sum_of_keys(answer)),
+            _ => None,
+        };
         let report = Report { scripts, ..sum_of(parts) };
+        let keys = all_keys.as_ref().unwrap_or(&report.figures);
         let mut text = String::new();
         for section in told {
             if !text.is_empty() {
                 text.push_str("\r\n");
             }
             line(&mut text, format_args!("# {}", section.name));
-            (section.write)(Facts { cx, report: &report, listener, is_sentinel }, &mut text);
+            (section.write)(Facts { cx, report: &report, keys, listener, is_sentinel }, &mut text);
         }
         writer.verbatim(&text);
-    })
+    });
+    if wants_all_keys {
+        count_all_keys(gateway, state.client.id);
+    }
+    verdict
 }
 
 fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
@@ -359,9 +372,7 @@ fn cluster(Facts { listener, .. }: Facts<'_>, text: &mut String) {
     line(text, format_args!("cluster_enabled:{}", u8::from(!listener.mode.forwards())));
 }
 
-/// Of the groups led here.
-fn keyspace(Facts { report, .. }: Facts<'_>, text: &mut String) {
-    let figures = &report.figures;
+fn keyspace(Facts { keys: figures, .. }: Facts<'_>, text: &mut String) {
     let (mean, mut sizes) =
         (figures.expiring_in_ms / figures.expiring_keys.max(1), figures.databases);
     sizes[0] = sizes.iter().fold((figures.keys, figures.expiring_keys), |rest, size| {

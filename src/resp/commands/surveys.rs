@@ -10,6 +10,7 @@ use crate::access::Access;
 use crate::blocking::Blocking;
 use crate::context::Context;
 use crate::gateway::Gateway;
+use crate::node::NodeFigures;
 use crate::node_wide::Sentinel;
 use crate::protocol::{Args, LIMITS};
 
@@ -18,6 +19,8 @@ pub(crate) struct Surveyed<'a> {
     pub(crate) access: &'a Access,
     pub(crate) blocking: &'a mut Blocking,
     pub(crate) sentinel: &'a mut Sentinel,
+    /// Looks at what this core holds.
+    pub(crate) figures: &'a dyn Fn() -> NodeFigures,
 }
 
 impl Surveyed<'_> {
@@ -30,6 +33,9 @@ impl Surveyed<'_> {
             Answer::default()
         } else if args.is(0, "client") {
             serve_clients((cx, self.blocking), self.access.guard().users(), asker, args)
+        } else if args.is(0, "info") {
+            let names = [encode_keys(cx, &(self.figures)())].into();
+            Answer { names, ..Answer::default() }
         } else {
             if args.is(0, "sentinel") && args.len() == 4 {
                 self.sentinel.remember(&args.text(3));
@@ -49,6 +55,48 @@ pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
         batch.push(Request::Clients(0, &command_of(&["SENTINEL", "ASKED", "FOR", name])));
     }
     gateway.pubsub.tell_all(&mut gateway.cx, batch);
+}
+
+/// Has the keys of all nodes counted for the inquiry that was just asked, unless this node leads them all.
+///
+/// A node that is of no use counts only its own, so that `INFO` can say so at once.
+pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
+    let (cx, view) = (&gateway.cx, &gateway.cx.view);
+    // Of a group with several leaders, only the first counts the keys.
+    let is_here = |group| {
+        view.leader(group) == Some(view.node) && view.map.lanes_of(group).all(|it| it == group)
+    };
+    if view.map.nodes.len() > 1
+        && cx.version.lists_all_clients()
+        && cx.has_majority()
+        && cx.service.loading.is_none()
+        && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
+    {
+        let batch = Request::Clients(asker, &command_of(&["INFO", "KEYSPACE"])).into();
+        gateway.pubsub.survey_first(&mut gateway.cx, &mut gateway.inquiries, batch);
+    }
+}
+
+/// Answers are merged as sets, so each begins with its node and core.
+fn encode_keys(cx: &Context, figures: &NodeFigures) -> Vec<u8> {
+    let origin = [cx.view.node.0, cx.settings.core.into()];
+    let totals = [figures.keys, figures.expiring_keys, figures.expiring_in_ms];
+    let databases = figures.databases.into_iter().flat_map(<[u64; 2]>::from);
+    origin.into_iter().chain(totals).chain(databases).flat_map(u64::to_le_bytes).collect()
+}
+
+/// The keys in the answer to `count_all_keys`.
+pub(super) fn sum_of_keys(answer: &Answer) -> NodeFigures {
+    let mut sum = NodeFigures::default();
+    for name in &answer.names {
+        let mut numbers = name.as_chunks().0.iter().skip(2).map(|it| u64::from_le_bytes(*it));
+        let mut next = || numbers.next().unwrap_or(0);
+        let (keys, expiring_keys, expiring_in_ms) = (next(), next(), next());
+        let databases = std::array::from_fn(|_| (next(), next()));
+        let rest = NodeFigures::default();
+        sum.add(&NodeFigures { keys, expiring_keys, databases, expiring_in_ms, ..rest });
+    }
+    sum
 }
 
 fn command_of(words: &[&str]) -> Vec<u8> {

@@ -2,6 +2,7 @@
 
 use sunstar_acl::{Edit, EditAnswer, LogEntry};
 use sunstar_base::{Change, ConnectionId, Time};
+use sunstar_wire::pubsub::Answer;
 
 use crate::connection::{Ending, Filter, Stale, TrackingOptions};
 use crate::node::Assignment;
@@ -112,6 +113,8 @@ pub(crate) enum Part {
     SlowCommands(Vec<SlowCommand>),
     Latencies(Latencies),
     Refusals(Vec<LogEntry>),
+    /// No core's: the answer of the whole cluster, behind the other parts.
+    Surveyed(Answer),
     /// The only part of its inquiry.
     Edited(EditAnswer),
     /// Likewise. With an error, nothing of the file was sent.

@@ -64,13 +64,14 @@ impl Gateway {
         let Some(inquiry) = self.inquiries.add_part(ticket, part, self.cx.settings.smp) else {
             return;
         };
-        let Inquiry { awaited, question, then, parts, compose } = inquiry;
+        let Inquiry { awaited, question, then, mut parts, surveyed, compose } = inquiry;
         if let (Some(next), [Part::Edited(Ok(_))]) = (then, &parts[..]) {
             return self.inquiries.ask(awaited, next, compose);
         }
         if let Question::Track(_, Some(options)) = question {
             self.tracker.conclude_redirection(&mut self.cx, awaited.connection, options, &parts);
         }
+        parts.extend(surveyed.map(Part::Surveyed));
         self.cx.conclude(&awaited, |cx, writer| compose(cx, parts, writer));
     }
 

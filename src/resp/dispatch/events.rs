@@ -289,9 +289,13 @@ impl Gateway {
 
     /// The next thing to do, if any. What the node holds is as it was last seen.
     pub fn poll(&mut self) -> Option<Output> {
-        let is_first = self.cx.settings.core == 0;
-        let figures = if is_first { self.cx.view.figures } else { NodeFigures::default() };
+        let figures = self.figures_last_seen();
         self.poll_with(&|| figures)
+    }
+
+    /// The first core stands for the whole node.
+    fn figures_last_seen(&self) -> NodeFigures {
+        if self.cx.settings.core == 0 { self.cx.view.figures } else { NodeFigures::default() }
     }
 
     /// The same. `figures` looks at what this core holds now: it is asked for whoever wants to know it.
@@ -459,13 +463,24 @@ impl Gateway {
         self.cx.note_unsent(connection, bytes);
     }
 
-    /// Takes a message of this core's broker.
+    /// Takes a message of this core's broker. What the node holds is as it was last seen.
     pub fn brokered(&mut self, message: ToGateway, now: Time) {
+        let figures = self.figures_last_seen();
+        self.brokered_with(message, now, &|| figures);
+    }
+
+    /// Takes a message of this core's broker. `figures` is as for [`poll_with`](Self::poll_with).
+    pub fn brokered_with(
+        &mut self,
+        message: ToGateway,
+        now: Time,
+        figures: &dyn Fn() -> NodeFigures,
+    ) {
         self.cx.advance(now);
         match message {
             ToGateway::Serve(id, batch) => {
                 let Self { access, blocking, sentinel, .. } = self;
-                let mut surveyed = Surveyed { access, blocking, sentinel };
+                let mut surveyed = Surveyed { access, blocking, sentinel, figures };
                 let answers =
                     self.pubsub.serve_batch(&mut self.cx, &batch, |cx, asker, command| {
                         surveyed.answer(cx, asker, command)

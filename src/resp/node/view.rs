@@ -76,7 +76,7 @@ impl NodeFigures {
             *own = own.saturating_add(other);
         }
         for (own, other) in self.databases.iter_mut().zip(other.databases) {
-            *own = (own.0 + other.0, own.1 + other.1);
+            *own = (own.0.saturating_add(other.0), own.1.saturating_add(other.1));
         }
     }
 }

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
+use sunstar_wire::pubsub::Answer;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Awaited;
@@ -40,6 +41,8 @@ pub(crate) struct Inquiry {
     /// Asked next, if an edit has succeeded.
     pub(crate) then: Option<Question>,
     pub(crate) parts: Vec<Part>,
+    /// What all gateways of the cluster have answered, if they were asked first.
+    pub(crate) surveyed: Option<Answer>,
     pub(crate) compose: Compose,
 }
 
@@ -51,7 +54,8 @@ impl fmt::Debug for Inquiry {
 
 impl Inquiries {
     pub(crate) fn ask(&mut self, awaited: Awaited, question: Question, compose: Compose) {
-        self.asked.push_back(Inquiry { awaited, question, then: None, parts: Vec::new(), compose });
+        let (then, parts, surveyed) = (None, Vec::new(), None);
+        self.asked.push_back(Inquiry { awaited, question, then, parts, surveyed, compose });
     }
 
     /// Whether a question is to be asked or answered.

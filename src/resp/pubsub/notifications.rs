@@ -1,10 +1,9 @@
 //! The setting `notify-keyspace-events`, which holds for the whole cluster.
 
 use sunstar_base::Slot;
-use sunstar_wire::pubsub::{Audience, Notifications, Request};
+use sunstar_wire::pubsub::{Notifications, Request};
 
 use super::state::PubSub;
-use super::waiter::Waiter;
 use crate::context::Context;
 use crate::node::View;
 use crate::node_wide::Inquiries;
@@ -58,12 +57,6 @@ impl PubSub {
         let stamp = cx.wall_time().0.max(self.notifications.stamp.saturating_add(1));
         let request =
             Request::Configure(Notifications { stamp, letters, spread: cx.listeners.has_plain() });
-        let inquiry = inquiries.asked.pop_back().expect("the caller has asked");
-        self.submit_to_broker(
-            cx,
-            Audience::Cluster,
-            request.into(),
-            Waiter::Inquiry(Box::new(inquiry)),
-        );
+        self.survey_first(cx, inquiries, request.into());
     }
 }

@@ -62,6 +62,17 @@ impl PubSub {
         self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Nobody);
     }
 
+    /// Has every gateway of the cluster serve a batch, before this node's cores get the inquiry that was just asked.
+    pub(crate) fn survey_first(
+        &mut self,
+        cx: &mut Context,
+        inquiries: &mut Inquiries,
+        batch: Batch,
+    ) {
+        let inquiry = inquiries.asked.pop_back().expect("the caller has asked");
+        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Inquiry(Box::new(inquiry)));
+    }
+
     /// Clients of Redis Cluster ask every node and add up.
     pub(crate) fn survey(
         &mut self,
@@ -113,7 +124,10 @@ impl PubSub {
                 None if matches!(shape, Shape::ReceiversOfLong) => writer.error(TOO_OLD_FOR_LONG),
                 None => writer.error(TOO_OLD),
             }),
-            Waiter::Inquiry(inquiry) => inquiries.asked.push_back(*inquiry),
+            Waiter::Inquiry(mut inquiry) => {
+                inquiry.surveyed = answers.and_then(<[Answer]>::first).cloned();
+                inquiries.asked.push_back(*inquiry);
+            }
             Waiter::Nobody => {}
         }
     }
