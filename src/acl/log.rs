@@ -64,6 +64,8 @@ pub struct Log {
     next_id: u64,
     /// By [`Reason`], since the start.
     totals: [u64; 4],
+    /// In place of [`Log::ENTRIES_MAX`].
+    entries_max: Option<usize>,
 }
 
 impl Reason {
@@ -79,8 +81,13 @@ impl Reason {
 }
 
 impl Log {
-    /// Entries that are kept.
+    /// Entries that are kept by default.
     pub const ENTRIES_MAX: usize = 128;
+
+    /// Keeps this many entries, from the next refusal on.
+    pub const fn limit(&mut self, entries_max: usize) {
+        self.entries_max = Some(entries_max);
+    }
 
     /// Records a refusal.
     pub fn add(&mut self, mut event: Event, mut client: String, now: Time) {
@@ -101,7 +108,7 @@ impl Log {
             LogEntry { event, client, count: 1, id: self.next_id - 1, created: now, updated: now }
         };
         self.entries.push_front(entry);
-        self.entries.truncate(Self::ENTRIES_MAX);
+        self.entries.truncate(self.entries_max.unwrap_or(Self::ENTRIES_MAX));
     }
 
     /// The entries, newest first.

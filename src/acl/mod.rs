@@ -32,4 +32,4 @@ pub use password::Digest;
 pub use selector::{Catalogue, Demand, Selector};
 pub use session_cipher::SessionCipher;
 pub use user::{DEFAULT_USER, User};
-pub use users::{Edit, Users};
+pub use users::{Edit, PUBSUB_DEFAULT, Users};

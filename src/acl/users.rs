@@ -12,6 +12,9 @@ use crate::password::Digest;
 use crate::selector::{Catalogue, has_spaces};
 use crate::user::{DEFAULT_USER, User};
 
+/// The setting that says whether new users and selectors begin with all channels.
+pub const PUBSUB_DEFAULT: &str = "acl-pubsub-default";
+
 /// That of a table without settings, which programs before cluster version 5 read too.
 const PLAIN_FORMAT: &[u8] = b"1";
 /// Bytes of a name, at most: it has to fit a native client's handshake.
@@ -213,7 +216,11 @@ impl Users {
         check_count(rules)?;
         let mut user =
             self.get(name).map_or_else(|| User::new(name, self.version), |old| User::clone(old));
-        user.apply(&join_selectors(rules)?, Some(catalogue)).map_err(|(rule, cause)| {
+        let mut rules = join_selectors(rules)?;
+        if self.settings.get(PUBSUB_DEFAULT) == Some("allchannels") {
+            rules = with_all_channels(rules, self.get(name).is_none());
+        }
+        user.apply(&rules, Some(catalogue)).map_err(|(rule, cause)| {
             format!(
                 "ERR Error in ACL SETUSER modifier '{}': {cause}",
                 String::from_utf8_lossy(rule)
@@ -232,6 +239,20 @@ fn check_count(rules: &[Vec<u8>]) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Adds `allchannels` wherever a selector begins. Stored rules name their channels, so they never depend on the setting.
+fn with_all_channels(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
+    const ALL: &[u8] = b"allchannels";
+    let mut all = Vec::from_iter(is_new_user.then(|| ALL.to_vec()));
+    for rule in rules {
+        match rule.strip_prefix(b"(") {
+            Some(rest) => all.push([b"(", ALL, b" ", rest].concat()),
+            None if rule.eq_ignore_ascii_case(b"reset") => all.extend([rule, ALL.to_vec()]),
+            None => all.push(rule),
+        }
+    }
+    all
 }
 
 /// A selector may be typed as several arguments: `(+get`, `~key)`.

@@ -14,6 +14,11 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 type Outcome = Result<Vec<Unchanged>, String>;
 
+enum Request {
+    Reload(Sender<Outcome>),
+    SetLogFilter(&'static str),
+}
+
 /// Where a node's settings come from.
 pub trait Reload: Send + 'static {
     /// Reads everything again.
@@ -24,6 +29,9 @@ pub trait Reload: Send + 'static {
 
     /// Called every few seconds. Returns new settings if the certificates' files have changed and can be used.
     fn renew(&mut self) -> Option<Security>;
+
+    /// A client has chosen what is logged. That holds over the node's settings, also after a reload.
+    fn set_log_filter(&mut self, _filter: &str) {}
 }
 
 /// A setting that a reload did not apply.
@@ -38,7 +46,7 @@ pub struct Unchanged {
 /// A handle of the thread, which ends with the last one.
 #[derive(Clone)]
 pub struct Reloader {
-    requests: Sender<Sender<Outcome>>,
+    requests: Sender<Request>,
     /// For core 0.
     results: Receiver<Security>,
 }
@@ -64,11 +72,12 @@ impl Reloader {
     /// If it cannot be started.
     pub fn spawn(mut source: impl Reload) -> io::Result<Self> {
         let ((requests, inbox), (publish, results)) =
-            (flume::unbounded::<Sender<Outcome>>(), flume::unbounded());
+            (flume::unbounded::<Request>(), flume::unbounded());
         let serve = move || {
             loop {
                 match inbox.recv_timeout(WATCH_INTERVAL) {
-                    Ok(asker) => {
+                    Ok(Request::SetLogFilter(filter)) => source.set_log_filter(filter),
+                    Ok(Request::Reload(asker)) => {
                         let outcome = source.reload().map(|(security, unchanged)| {
                             _ = publish.send(security);
                             unchanged
@@ -94,8 +103,13 @@ impl Reloader {
     /// Why the settings stay as they are.
     pub fn reload(&self) -> Outcome {
         let (asker, answer) = flume::bounded(1);
-        _ = self.requests.send(asker);
+        _ = self.requests.send(Request::Reload(asker));
         answer.recv().unwrap_or_else(|_| Err("this node has no settings to read".to_owned()))
+    }
+
+    /// Does not wait: the log's filter is behind a lock.
+    pub(super) fn set_log_filter(&self, filter: &'static str) {
+        _ = self.requests.send(Request::SetLogFilter(filter));
     }
 
     pub(super) fn poll(&self) -> Option<Security> {

@@ -6,7 +6,7 @@ use crate::access::Access;
 use crate::blocking::{Blocking, PERSISTENCE};
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
-use crate::node::{Settings, View};
+use crate::node::{Parameter, Settings, View};
 use crate::node_wide::{Inquiries, Monitors, Sentinel};
 use crate::plan::{Steps, Way};
 use crate::protocol::Verdict;
@@ -42,6 +42,9 @@ impl Gateway {
     pub fn new(settings: Settings, view: View) -> Self {
         let mut cx = Context::new(settings, view);
         cx.calls.core.linger_for(PERSISTENCE);
+        cx.stats
+            .parameters
+            .preset(Parameter::KeepaliveSeconds, cx.settings.keepalive_seconds.into());
         Self {
             router: Router::new(&cx),
             cx,

@@ -76,6 +76,40 @@ fn the_admin_port_stores_only_what_config_set_would() {
 }
 
 #[test]
+fn loglevel_and_tcp_keepalive_reach_the_log_and_the_sockets() {
+    let (cluster, doors) = start(Shape { nodes: 1, smp: 2 }, true);
+    let (node, mut redis) = (&cluster.all()[0], Connection::connect(doors[0]));
+    for (seconds, has_timer) in [(0, false), (1_000_000, true)] {
+        assert_eq!(redis.ask(&format!("CONFIG SET tcp-keepalive {seconds}")), "+OK");
+        let mut client = Connection::connect(doors[0]);
+        assert_eq!(client.ask("PING"), "+PONG");
+        let ports = [doors[0], client.stream().local_addr().unwrap()];
+        let [local, remote] = ports.map(|it| format!(":{:04X}", it.port()));
+        // The sixth column is the socket's timer: 0 for none, and 2 for keepalive.
+        wait_until("the node's end of the connection has that timer", || {
+            fs::read_to_string("/proc/net/tcp").unwrap().lines().any(|line| {
+                let columns: Vec<_> = line.split_whitespace().collect();
+                columns[1].ends_with(&local)
+                    && columns[2].ends_with(&remote)
+                    && columns[5].starts_with(if has_timer { "02:" } else { "00:" })
+            })
+        });
+    }
+
+    assert_eq!(redis.ask("CONFIG SET loglevel nothing"), "+OK");
+    wait_until("the filter is in force", || node.log().contains("off,sunstar::audit=info"));
+    assert_eq!(http::post(node.config().admin, "/reload", "").unwrap().0, 200);
+    // The node warns of a client that speaks HTTP before it closes the connection.
+    let warnings = || {
+        assert!(Connection::connect(doors[0]).ask_all(&["POST /"]).is_err());
+        node.log().matches("it sends HTTP").count()
+    };
+    assert_eq!(warnings(), 0);
+    assert_eq!(redis.ask("CONFIG SET loglevel warning"), "+OK");
+    wait_until("warnings are logged again", || warnings() > 0);
+}
+
+#[test]
 fn a_sentinel_names_a_node_that_serves_whichever_dies() {
     let (mut cluster, doors) = start(Shape { nodes: 3, smp: 2 }, true);
     for dead in 0..3 {

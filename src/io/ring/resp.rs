@@ -10,7 +10,7 @@ use super::authentication::EditAsker;
 use super::core::Core;
 use super::dialling::Caller;
 use super::letter::Letter;
-use super::resp_listener::{KEEPALIVE_SECONDS, figures_of};
+use super::resp_listener::figures_of;
 use super::role::CloseReason;
 use super::sockets::Token;
 use crate::system::allocator;
@@ -21,7 +21,7 @@ impl Core {
             return;
         };
         let address = socket.address;
-        if let Err(error) = socket.keep_alive(KEEPALIVE_SECONDS) {
+        if let Err(error) = socket.keep_alive(listener.transport.gateway.keepalive_seconds()) {
             tracing::warn!(core = %self.id, %address, %error, "a client may be gone unnoticed");
         }
         let (local, elsewhere) =

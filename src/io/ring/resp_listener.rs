@@ -9,6 +9,7 @@ use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
 use sunstar_resp::{Gateway, NodeFigures, NodeView, Settings, Transport, View};
+use tracing::level_filters::LevelFilter;
 
 use super::authentication::Authentication;
 use super::shared::{CoreFigures, Node};
@@ -21,7 +22,7 @@ use crate::system::process;
 const PATIENCE: Micros = Micros::from_secs(4);
 
 /// After how many seconds of silence it is asked whether a client is still there: what Redis does.
-pub(super) const KEEPALIVE_SECONDS: u32 = 300;
+const KEEPALIVE_SECONDS: u32 = 300;
 
 /// How often the figures of `INFO` are taken, and abandoned transactions are looked for.
 const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
@@ -36,6 +37,8 @@ pub(super) struct RespListener {
     /// The reactor has worked since the view, or this core's figures, were made. Both take time for every group.
     is_view_stale: bool,
     are_figures_stale: bool,
+    /// On core 0: what the node's log was last given for `loglevel`.
+    log_filter: Option<&'static str>,
 }
 
 impl RespListener {
@@ -95,6 +98,7 @@ impl RespListener {
             figures_at: Time(0),
             is_view_stale: true,
             are_figures_stale: true,
+            log_filter: None,
         }
     }
 
@@ -145,6 +149,12 @@ impl RespListener {
             (&node.figures[self.core].lacks_room, gateway.share_want(is_wanted));
         if own.load(Ordering::Relaxed) != lacks_room {
             own.store(lacks_room, Ordering::Relaxed);
+        }
+        gateway.see_log_level(LevelFilter::current());
+        if let Some(filter) = gateway.log_filter().filter(|_| self.core == 0)
+            && self.log_filter.replace(filter) != Some(filter)
+        {
+            node.config.reloader.set_log_filter(filter);
         }
         gateway.tick(now);
     }

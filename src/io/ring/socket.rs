@@ -443,18 +443,23 @@ impl Socket {
         self.stream.local_addr()
     }
 
-    /// Has the system ask the other side, after so many seconds of silence, whether it is still there.
+    /// Has the system ask the other side, after so many seconds of silence, whether it is still there; 0: never.
     ///
     /// # Errors
     /// If the system refuses.
-    pub(super) fn keep_alive(&self, seconds: u32) -> io::Result<()> {
+    pub(super) fn keep_alive(&self, seconds: u64) -> io::Result<()> {
         use rustix::net::sockopt::{
             set_socket_keepalive, set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl,
         };
-        let silence = Duration::from_secs(u64::from(seconds));
+        if seconds == 0 {
+            return Ok(());
+        }
+        // Linux takes whole seconds, from 1 to 32,767.
+        let silence = Duration::from_secs(seconds.min(32_767));
+        let interval = (silence / KEEPALIVE_QUESTIONS).max(Duration::from_secs(1));
         set_socket_keepalive(&self.stream, true)?;
         set_tcp_keepidle(&self.stream, silence)?;
-        set_tcp_keepintvl(&self.stream, silence / KEEPALIVE_QUESTIONS)?;
+        set_tcp_keepintvl(&self.stream, interval)?;
         set_tcp_keepcnt(&self.stream, KEEPALIVE_QUESTIONS)?;
         Ok(())
     }

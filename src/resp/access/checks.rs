@@ -12,6 +12,7 @@ use super::discovery::is_discovery;
 use super::rights::{check, check_again, grants_of};
 use crate::connection::{Connection, OUTAGE_MAX, told};
 use crate::context::{Context, touches_data};
+use crate::node::Parameter;
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
 
 const CUT_OFF: &str =
@@ -172,6 +173,11 @@ impl Access {
     fn log_refusal(&self, cx: &Context, state: &Connection, event: Event) {
         let client = state.describe(cx.now).trim_end().to_owned();
         self.guard.borrow_mut().log.add(event, client, cx.now);
+    }
+
+    /// Has the core keep as many refusals as `acllog-max-len` says.
+    pub(crate) fn limit_refusals(&self, cx: &Context) {
+        self.guard.borrow_mut().log.limit(cx.stats.parameters.size(Parameter::RefusalsMax));
     }
 
     /// This core's entries, under numbers that no other core uses.

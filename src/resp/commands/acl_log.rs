@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use sunstar_acl::{Log, LogEntry};
+use sunstar_acl::LogEntry;
 use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
@@ -11,6 +11,7 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
+use crate::node::Parameter;
 use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
 
 const SHOWN_BY_DEFAULT: usize = 10;
@@ -26,13 +27,17 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Some(None) => return state.fail(NOT_AN_INTEGER),
     };
     gateway.ask(state, Question::Refusals, move |cx, parts, writer| {
-        let entries = parts.into_iter().flat_map(|part| match part {
-            Part::Refusals(entries) => entries,
-            _ => Vec::new(),
-        });
-        let mut entries: Vec<_> = entries.collect();
+        // As in Redis, a lower limit drops entries only when the next one comes.
+        let (mut entries, mut kept) =
+            (Vec::new(), cx.stats.parameters.size(Parameter::RefusalsMax));
+        for part in parts {
+            if let Part::Refusals(own) = part {
+                kept = kept.max(own.len());
+                entries.extend(own);
+            }
+        }
         entries.cold_sort_by_key(|entry| Reverse(entry.updated));
-        entries.truncate(count.min(Log::ENTRIES_MAX));
+        entries.truncate(count.min(kept));
         writer.array(entries.len());
         for entry in &entries {
             describe_refusal(cx, entry, writer);

@@ -7,13 +7,14 @@ use sunstar_acl::{DEFAULT_USER, Edit};
 use sunstar_base::Time;
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS};
 use sunstar_wire::pubsub::Notifications;
+use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
 use super::config_table::{Changes, Setting, names, settings, unusable_settings, value_of};
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::node::{Assignment, Listener, Parameter, Stamp};
+use crate::node::{Assignment, LOG_LEVELS, Listener, Parameter, Stamp};
 use crate::protocol::{Args, Verdict, patterns};
 use crate::pubsub::letters_of;
 
@@ -189,6 +190,38 @@ pub(crate) fn follow_settings(gateway: &mut Gateway, version: u64, stored: &Clus
 }
 
 impl Gateway {
+    /// After how many seconds of silence a new client's system is to be asked whether it is still there; 0: never.
+    pub const fn keepalive_seconds(&self) -> u64 {
+        self.cx.stats.parameters.amount(Parameter::KeepaliveSeconds)
+    }
+
+    /// The most that the node logs by its own settings. `loglevel` shows that until it is set.
+    pub fn see_log_level(&mut self, level: LevelFilter) {
+        let position = match level {
+            LevelFilter::TRACE => 0,
+            LevelFilter::DEBUG => 1,
+            LevelFilter::INFO => 2,
+            LevelFilter::OFF => 4,
+            _ => 3,
+        };
+        self.cx.stats.parameters.preset(Parameter::LogLevel, position);
+    }
+
+    /// The filter of the node's log, once `loglevel` was set. Scripts send that for Redis, so it silences no audit.
+    pub fn log_filter(&self) -> Option<&'static str> {
+        const FILTERS: [&str; LOG_LEVELS.len()] = [
+            "info,sunstar=trace",
+            "info,sunstar=debug",
+            "info",
+            "warn,sunstar::audit=info",
+            "off,sunstar::audit=info",
+        ];
+        let parameters = &self.cx.stats.parameters;
+        parameters
+            .is_changed(Parameter::LogLevel)
+            .then(|| FILTERS[parameters.size(Parameter::LogLevel)])
+    }
+
     /// The settings that were made before the cluster could store them, if it now can and has not.
     pub fn unstored_settings(&self) -> Option<ClusterSettings> {
         let Notifications { letters, spread, .. } = self.pubsub.notifications;

@@ -1,15 +1,16 @@
 //! The settings of `CONFIG`: whose they are, and how their values are read and written.
 
+use sunstar_acl::PUBSUB_DEFAULT;
 use sunstar_base::eviction::{Eviction, POLICIES};
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
 use self::Form::{Bytes, Choice, Names, Number, Numbers, Policy, Switch};
-use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, Node, OfListener};
+use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, MinReplicas, Node, OfListener};
 use super::sentinel::FIRST_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
-    ARGUMENT_MAX, Class, Listener, MASTER_NAMES, Parameter, QUERY_MAX, REPLICA_ROLE, SIZE_MIN,
-    WITHOUT_PASSWORD,
+    ARGUMENT_MAX, Class, LOG_LEVELS, Listener, MASTER_NAMES, Parameter, QUERY_MAX, REPLICA_ROLE,
+    SIZE_MIN, WITHOUT_PASSWORD,
 };
 use crate::pubsub::{each_letter, letters_of, text_of};
 
@@ -32,6 +33,8 @@ pub(super) enum Kind {
     Cluster(Form, &'static str),
     /// Likewise; by default it is the node's `--memory`.
     MaxMemory,
+    /// Likewise; at most the other replicas that have every write before it is answered.
+    MinReplicas,
     /// Likewise, from cluster version 5 on: the classes of keyspace events.
     Events,
 }
@@ -64,6 +67,8 @@ const COUNT: Form = Number(0, i64::MAX);
 
 /// The settings that mean something here, by name.
 const EFFECTIVE: &[(&str, Kind)] = &[
+    (PUBSUB_DEFAULT, Cluster(Choice(&["allchannels", "resetchannels"]), "resetchannels")),
+    ("acllog-max-len", Node(Parameter::RefusalsMax, COUNT)),
     // Every write is in the log of most replicas, durably, before it is answered.
     ("appendfsync", Fixed(|_| "always".to_owned())),
     ("appendonly", Fixed(|_| "yes".to_owned())),
@@ -79,12 +84,13 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     ("latency-tracking", Node(Parameter::LatencyTracking, Switch)),
     ("lfu-decay-time", Cluster(Number(0, INT_MAX), "1")),
     ("lfu-log-factor", Cluster(Number(0, INT_MAX), "10")),
+    ("loglevel", Node(Parameter::LogLevel, Choice(&LOG_LEVELS))),
     ("maxclients", Node(Parameter::ClientsMax, Number(1, 4_294_967_295))),
     ("maxmemory", MaxMemory),
     ("maxmemory-clients", Fixed(|_| "0".to_owned())),
     ("maxmemory-policy", Cluster(Policy, "noeviction")),
     ("maxmemory-samples", Cluster(Number(1, Eviction::SAMPLES_MAX as i64), "5")),
-    ("min-replicas-to-write", Fixed(|_| "0".to_owned())),
+    ("min-replicas-to-write", MinReplicas),
     (KEYSPACE_EVENTS, Events),
     ("port", OfListener(|listener| listener.port.to_string())),
     ("protected-mode", Fixed(|gateway| yes_no(gateway.access.guard().policy().protected_mode))),
@@ -97,7 +103,7 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     ("slaveof", Fixed(|_| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowMicros, Number(-1, i64::MAX))),
     ("slowlog-max-len", Node(Parameter::SlowCommandsMax, COUNT)),
-    ("tcp-keepalive", Fixed(|gateway| gateway.cx.settings.keepalive_seconds.to_string())),
+    ("tcp-keepalive", Node(Parameter::KeepaliveSeconds, Number(0, INT_MAX))),
     ("timeout", Node(Parameter::IdleSeconds, Number(0, INT_MAX))),
 ];
 
@@ -124,6 +130,7 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("list-compress-depth", Cluster(Number(0, INT_MAX), "0")),
     ("list-max-listpack-size", Cluster(Number(-INT_MAX - 1, INT_MAX), "-2")),
     ("maxmemory-eviction-tenacity", Cluster(Number(0, 100), "10")),
+    ("min-replicas-max-lag", Cluster(Number(0, INT_MAX), "10")),
     ("rdbcompression", Cluster(Switch, "no")),
     ("repl-backlog-size", Cluster(Bytes(1, i64::MAX), "1048576")),
     ("replica-read-only", Cluster(Switch, "yes")),
@@ -145,6 +152,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("hash-max-ziplist-value", "hash-max-listpack-value"),
     ("list-max-ziplist-size", "list-max-listpack-size"),
     ("lua-time-limit", "busy-reply-threshold"),
+    ("min-slaves-max-lag", "min-replicas-max-lag"),
     ("min-slaves-to-write", "min-replicas-to-write"),
     ("slave-read-only", "replica-read-only"),
     ("zset-max-ziplist-entries", "zset-max-listpack-entries"),
@@ -201,6 +209,7 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
         Fixed(read) => read(gateway),
         OfListener(read) => read(listener),
         Node(parameter, Switch) => yes_no(parameters.get(*parameter) != 0),
+        Node(parameter, Choice(choices)) => choices[parameters.size(*parameter)].to_owned(),
         Node(parameter, _) => parameters.get(*parameter).to_string(),
         Limits => {
             let classes = Class::ALL.map(|class| {
@@ -211,8 +220,19 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
         }
         Cluster(_, default) => stored.unwrap_or(default).to_owned(),
         MaxMemory => stored.map_or_else(|| gateway.cx.settings.memory.to_string(), str::to_owned),
+        // Groups may have shrunk since it was stored.
+        MinReplicas => stored
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(0)
+            .min(replicas_written(gateway))
+            .to_string(),
         Events => text_of(gateway.pubsub.notifications),
     }
+}
+
+/// How many replicas beside its leader have any write before it is answered.
+fn replicas_written(gateway: &Gateway) -> usize {
+    gateway.cx.view.map.groups.iter().map(|group| group.members.len() / 2).min().unwrap_or(0)
 }
 
 impl Kind {
@@ -236,6 +256,7 @@ impl Kind {
             Node(_, form) | Cluster(form, _) => form.read(text),
             Limits => Ok(read_limits(text).map(|_| text.to_owned())?),
             MaxMemory => Bytes(0, i64::MAX).read(text),
+            MinReplicas => Number(0, INT_MAX).read(text),
             Events => Ok(each_letter(letters_of(text)?)),
         }
     }
@@ -243,6 +264,11 @@ impl Kind {
     /// What `text` makes of a node's own parameters.
     pub(super) fn parameters(&self, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
         match self {
+            Node(parameter, Choice(choices)) => {
+                let value = self.read(text)?;
+                let found = (0..).zip(*choices).filter(|(_, choice)| **choice == value);
+                Ok(found.map(|(position, _)| (*parameter, position)).collect())
+            }
             Node(parameter, _) => {
                 let value = self.read(text)?;
                 Ok(vec![(*parameter, value.parse().unwrap_or((value == "yes").into()))])
@@ -265,6 +291,22 @@ impl Changes {
         match kind {
             Fixed(_) | OfListener(_)
                 if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
+            // Older programs would pass over these.
+            _ if (*name == PUBSUB_DEFAULT || matches!(kind, MinReplicas))
+                && !gateway.cx.version.has_provisioning_settings() =>
+            {
+                if kind.read(text)? != value_of(gateway, listener, setting) {
+                    return Err(
+                        "it needs cluster version 6: finish the upgrade of all nodes".to_owned()
+                    );
+                }
+            }
+            MinReplicas if text.parse().is_ok_and(|it: usize| it > replicas_written(gateway)) => {
+                return Err(format!(
+                    "argument must be at most {}, the other replicas in a majority of the smallest group: raise the number of replicas first",
+                    replicas_written(gateway)
+                ));
+            }
             Node(..) | Limits => self.parameters.extend(kind.parameters(text)?),
             Events => self.add_events(letters_of(text)?, gateway.cx.listeners.has_plain()),
             _ => self.stored.set(name, &kind.read(text)?),

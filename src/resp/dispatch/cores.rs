@@ -101,6 +101,7 @@ impl Gateway {
                 for &change in changes {
                     cx.change_parameter(change);
                 }
+                self.access.limit_refusals(cx);
             }
             Question::ForgetStatistics => cx.stats.statistics.forget(&figures()),
             Question::ForgetSlowCommands => cx.stats.slow_log.forget(),

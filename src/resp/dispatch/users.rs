@@ -56,6 +56,8 @@ impl Gateway {
             self.review_subscriptions(id);
         }
         self.cx.release_postponed();
+        drop(guard);
+        self.access.limit_refusals(&self.cx);
     }
 
     /// Ends a wait for an element if the user has lost the right to it.

@@ -8,7 +8,7 @@ mod view;
 
 pub(crate) use listeners::{Listener, Listeners, Mode};
 pub(crate) use parameters::{
-    ARGUMENT_MAX, Assignment, Class, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
+    ARGUMENT_MAX, Assignment, Class, LOG_LEVELS, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
 };
 pub(crate) use sentinel::{MASTER_NAMES, REPLICA_ROLE, SentinelEvent, WITHOUT_PASSWORD};
 pub(crate) use settings::REDIS_VERSION;

@@ -23,6 +23,12 @@ pub(crate) enum Parameter {
     ArgumentMax,
     /// Bytes of a command, of a transaction, and of a pipeline that waits (`client-query-buffer-limit`).
     QueryMax,
+    /// Seconds of silence after which a new client's system is asked whether it is there (`tcp-keepalive`); 0: never.
+    KeepaliveSeconds,
+    /// Refusals that are remembered (`acllog-max-len`).
+    RefusalsMax,
+    /// A position in [`LOG_LEVELS`] (`loglevel`).
+    LogLevel,
     /// Of [`Class::limits`].
     NormalHard,
     NormalSoft,
@@ -42,6 +48,9 @@ pub(crate) const ARGUMENT_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
 pub(crate) const QUERY_MAX: i64 = (LONG_CALL_MAX as u64).cast_signed();
 pub(crate) const SIZE_MIN: i64 = 1 << 20;
 
+/// Redis' names for how much is logged, from most to least.
+pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
+
 /// What Redis begins with.
 const DEFAULTS: [i64; COUNT] = [
     10_000,
@@ -52,6 +61,9 @@ const DEFAULTS: [i64; COUNT] = [
     0,
     ARGUMENT_MAX,
     QUERY_MAX,
+    300,
+    128,
+    2,
     0,
     0,
     0,
@@ -148,6 +160,16 @@ impl Parameters {
     /// See [`Assignment::is_own`].
     pub(crate) const fn is_own(&self, parameter: Parameter) -> bool {
         self.are_own[parameter as usize]
+    }
+
+    /// Whether `CONFIG SET` has changed it, here or for the cluster.
+    pub(crate) fn is_changed(&self, parameter: Parameter) -> bool {
+        self.stamps[parameter as usize] > Stamp(Time(0), 0)
+    }
+
+    /// Sets the value that holds until `CONFIG SET` changes it.
+    pub(crate) fn preset(&mut self, parameter: Parameter, value: i64) {
+        self.change(Assignment { parameter, value, stamp: Stamp(Time(0), 0), is_own: false });
     }
 
     /// Takes a change, unless a later one was there first.

@@ -38,7 +38,7 @@ pub struct Settings {
     pub run: String,
     /// Where its data are.
     pub directory: String,
-    /// After how many seconds of silence a client's system is asked whether it is still there.
+    /// After how many seconds of silence a client's system is asked whether it is still there, until `CONFIG SET` changes it.
     pub keepalive_seconds: u32,
     /// Fills bytes with what nobody can guess.
     pub unguessable: fn(&mut [u8]),

@@ -139,6 +139,37 @@ fn a_node_that_is_cut_off_refuses_a_transaction_as_a_whole() {
 }
 
 #[test]
+fn acl_pubsub_default_gives_all_channels_to_what_is_new_or_reset() {
+    let (mut door, admin, _) = door_with("+@all");
+    door.say(admin, "ACL SETUSER cleared +get\r\nCONFIG SET acl-pubsub-default allchannels\r\n");
+    for rules in ["u +ping", "new on", "narrow resetchannels &a (+get)", "cleared reset"] {
+        door.check(admin, &format!("ACL SETUSER {rules}"), "+OK");
+    }
+    door.check(admin, "CONFIG SET acl-pubsub-default resetchannels;ACL SETUSER late", "+OK +OK");
+    let list = door.say(admin, "ACL LIST\r\n");
+    let channels = |name| {
+        let line = list.lines().find(|it| it.starts_with(&format!("user {name} "))).expect(&list);
+        line.split([' ', '(']).filter(|it| it.starts_with('&')).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(
+        ["u", "new", "narrow", "cleared", "late"].map(channels),
+        ["", "&*", "&a &*", "&*", ""]
+    );
+}
+
+#[test]
+fn acllog_max_len_bounds_the_refusals_that_are_kept() {
+    let (mut door, admin, user) = door_with("+get");
+    for kept in [200, 3, 0] {
+        door.check(admin, &format!("CONFIG SET acllog-max-len {kept}"), "+OK");
+        for key in 0..210 {
+            door.say(user, &format!("GET {key}\r\n"));
+        }
+        assert!(door.say(admin, "ACL LOG 999\r\n").starts_with(&format!("*{kept}\r\n")), "{kept}");
+    }
+}
+
+#[test]
 fn passwords_reach_no_monitor_and_no_log() {
     let (mut door, admin, user) = door_with("+@all");
     door.say(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");

@@ -1,9 +1,56 @@
 //! What the server says of itself and its commands.
 
-use sunstar_base::Micros;
+use sunstar_base::{ClusterVersion, Micros};
 use sunstar_fake_cluster::cluster::Faults;
+use tracing::level_filters::LevelFilter;
 
 use super::{Door, NodeFigures, View};
+
+#[test]
+fn keepalive_and_log_level_are_the_nodes_own_until_they_are_set() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    door.gateway.see_log_level(LevelFilter::ERROR);
+    door.check(client, "CONFIG GET loglevel", "*2 loglevel warning");
+    assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (300, None));
+    door.check(client, "CONFIG SET loglevel NOTICE tcp-keepalive 60", "+OK");
+    door.gateway.see_log_level(LevelFilter::ERROR);
+    door.check(client, "CONFIG GET loglevel tcp-keepalive", "*4 loglevel notice tcp-keepalive 60");
+    assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (60, Some("info")));
+    assert!(
+        door.say(client, "CONFIG SET loglevel info\r\n").contains("one of the following: debug")
+    );
+}
+
+#[test]
+fn min_replicas_to_write_takes_what_a_majority_gives_anyway() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    assert!(door.say(client, "CONFIG SET min-replicas-to-write 2\r\n").contains("at most 1,"));
+    door.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
+    door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
+    let mut view = door.gateway.view().clone();
+    std::rc::Rc::make_mut(&mut view.map).groups[1].members.truncate(1);
+    door.gateway.see(view);
+    door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 0");
+}
+
+#[test]
+fn what_older_nodes_would_pass_over_waits_for_the_upgrade() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    door.gateway.see_version(ClusterVersion::FIFTH);
+    door.check(
+        client,
+        "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels",
+        "+OK",
+    );
+    for setting in ["min-replicas-to-write 1", "acl-pubsub-default allchannels"] {
+        let reply = door.say(client, &format!("CONFIG SET {setting}\r\n"));
+        assert!(reply.contains("needs cluster version 6"), "{reply}");
+    }
+    assert!(door.gateway.cx.stored.is_empty());
+}
 
 #[test]
 fn settings_are_changed_all_or_none() {

@@ -22,6 +22,8 @@ pub(super) struct Running {
     /// The configuration file, the flags, and the machine at the start.
     sources: (Option<PathBuf>, ArgMatches, Machine),
     refilter: Refilter,
+    /// `CONFIG SET loglevel` has replaced the level of the settings.
+    has_clients_filter: bool,
     /// At the start: what holds for the settings that do not reload.
     started: Layers,
     /// Of the last reload.
@@ -42,8 +44,16 @@ impl Running {
         let watch = Watch::new(config.settings.tls_files().as_ref());
         let (security, access) = config.load_security()?;
         warn_of_certificates(&security);
-        let running =
-            Self { sources, refilter, started, config, security: security.clone(), watch };
+        let has_clients_filter = false;
+        let running = Self {
+            sources,
+            refilter,
+            has_clients_filter,
+            started,
+            config,
+            security: security.clone(),
+            watch,
+        };
         Ok((running, security, access))
     }
 
@@ -94,12 +104,20 @@ impl Reload for Running {
         let watch = Watch::new(config.settings.tls_files().as_ref());
         let (security, _) = config.load_security()?;
         self.check_form(&config, &security)?;
-        (self.refilter)(&config.settings.log_level);
+        if !self.has_clients_filter {
+            (self.refilter)(&config.settings.log_level);
+        }
         warn_of_certificates(&security);
         let unchanged = self.unchanged(&newer, &security);
         unchanged.iter().for_each(Unchanged::log);
         (self.config, self.security, self.watch) = (config, security.clone(), watch);
         Ok((security, unchanged))
+    }
+
+    fn set_log_filter(&mut self, filter: &str) {
+        self.has_clients_filter = true;
+        (self.refilter)(filter);
+        tracing::info!(target: "sunstar::audit", filter, "loglevel has set the filter of the log");
     }
 
     /// Leaves the configuration file alone: somebody may be preparing it for a later step.
