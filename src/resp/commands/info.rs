@@ -168,6 +168,7 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     }
     line(text, format_args!("used_memory_peak_perc:{}%", hundredths(used * 100, peak)));
     let data = used.saturating_sub(report.figures.working_bytes);
+    line(text, format_args!("used_memory_overhead:{}", used - data));
     line(text, format_args!("used_memory_dataset:{data}"));
     line(text, format_args!("used_memory_dataset_perc:{}%", hundredths(data * 100, used)));
     line(text, format_args!("mem_not_counted_for_evict:{}", used - data));
@@ -185,7 +186,7 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     line(text, format_args!("lazyfree_pending_objects:{}", report.figures.unreclaimed_keys));
     none_of(
         text,
-        "used_memory_overhead used_memory_startup used_memory_lua used_memory_vm_eval \
+        "used_memory_startup used_memory_lua used_memory_vm_eval \
          used_memory_scripts_eval \
          used_memory_vm_functions used_memory_vm_total used_memory_functions used_memory_scripts \
          mem_replication_backlog mem_total_replication_buffers \
@@ -194,7 +195,7 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
 }
 
 /// `part` by `whole` with two decimals; of nothing it is nothing.
-fn hundredths(part: u64, whole: u64) -> String {
+pub(super) fn hundredths(part: u64, whole: u64) -> String {
     let hundredths = u128::from(part) * 100 / u128::from(whole).max(1);
     let hundredths = if whole == 0 { 0 } else { hundredths };
     format!("{}.{:02}", hundredths / 100, hundredths % 100)

@@ -2,6 +2,7 @@
 
 use sunstar_base::eviction::Eviction;
 
+use super::info::hundredths;
 use crate::connection::Connection;
 use crate::context::{Question, sum_of};
 use crate::gateway::Gateway;
@@ -34,25 +35,55 @@ pub(super) fn purge(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.broadcast(state, Question::Purge)
 }
 
-/// The figures of Redis that mean something here.
+/// The figures of `INFO memory`, under the names that Redis has for them here.
+///
+/// Like a Redis whose allocator tells nothing, it takes all resident memory for the allocator's.
 pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.ask(state, Question::Report, |cx, parts, writer| {
         let report = sum_of(parts);
-        let (figures, clients) = (&report.figures, report.client_bytes as u64);
-        let fields = [
-            ("peak.allocated", report.peak_bytes.max(figures.state_bytes)),
-            ("total.allocated", figures.state_bytes),
+        let (figures, resident) = (&report.figures, cx.view.figures.resident_bytes);
+        let (used, peak) = (figures.state_bytes, report.peak_bytes.max(figures.state_bytes));
+        let data = used.saturating_sub(figures.working_bytes);
+        let amounts = [
+            ("peak.allocated", peak),
+            ("total.allocated", used),
+            ("startup.allocated", 0),
+            ("replication.backlog", 0),
             ("clients.slaves", 0),
-            ("clients.normal", clients),
+            ("clients.normal", report.client_bytes as u64),
+            ("cluster.links", 0),
+            ("aof.buffer", 0),
+            ("lua.caches", 0),
+            ("functions.caches", 0),
+            ("overhead.total", used - data),
             ("keys.count", figures.keys),
-            ("keys.bytes-per-key", figures.state_bytes / figures.held_keys.max(1)),
-            ("dataset.bytes", figures.state_bytes.saturating_sub(figures.working_bytes)),
-            ("allocator.resident", cx.view.figures.resident_bytes),
+            ("keys.bytes-per-key", used / figures.held_keys.max(1)),
+            ("dataset.bytes", data),
+            ("allocator.allocated", used),
+            ("allocator.active", resident),
+            ("allocator.resident", resident),
         ];
-        writer.map(fields.len());
-        for (name, value) in fields {
+        let percentages = [("dataset", data, used), ("peak", used, peak)];
+        let ratios = [
+            ("allocator-fragmentation.ratio", "allocator-fragmentation.bytes", used),
+            ("allocator-rss.ratio", "allocator-rss.bytes", resident),
+            ("rss-overhead.ratio", "rss-overhead.bytes", resident),
+            ("fragmentation", "fragmentation.bytes", used),
+        ];
+        writer.map(amounts.len() + percentages.len() + 2 * ratios.len());
+        for (name, value) in amounts {
             writer.text(name);
             writer.integer(value.cast_signed());
+        }
+        for (name, part, whole) in percentages {
+            writer.text(&format!("{name}.percentage"));
+            writer.double(&hundredths(part * 100, whole));
+        }
+        for (ratio, difference, base) in ratios {
+            writer.text(ratio);
+            writer.double(&hundredths(resident, base));
+            writer.text(difference);
+            writer.integer(resident.cast_signed() - base.cast_signed());
         }
     })
 }

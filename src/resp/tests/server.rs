@@ -262,6 +262,18 @@ fn memory_and_keys_are_those_of_this_moment() {
     ] {
         assert!(info.lines().any(|own| own == line), "{line}: {info}");
     }
+    let view = door.gateway.view().clone();
+    door.gateway.see(View { figures: NodeFigures { working_bytes: 500, ..figures }, ..view });
+    let stats = door.say(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
+    for field in [
+        "overhead.total :500",
+        "dataset.percentage ,75.00",
+        "peak.percentage ,25.00",
+        "fragmentation ,1.60",
+        "fragmentation.bytes :1210",
+    ] {
+        assert!(stats.contains(&format!(" {field} ")), "{field}: {stats}");
+    }
 }
 
 #[test]
