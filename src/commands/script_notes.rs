@@ -89,12 +89,10 @@ impl<'a> Note<'a> {
     }
 }
 
-/// The arguments of a command for [`Note::Ran`], cut to about `bytes_max`. The interpreter has lost the case of its
-/// name, so that is in lower case, as most scripts write it.
-pub fn shown(args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
+/// A command for [`Note::Ran`], cut to about `bytes_max`. `name` is as the script wrote it.
+pub fn shown(name: &[u8], args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
     let mut call = Vec::new();
-    let name = args.first().map(|name| name.to_ascii_lowercase());
-    for argument in name.as_deref().into_iter().chain(args.iter().skip(1).copied()) {
+    for argument in [name].into_iter().chain(args.iter().copied()) {
         let Some(room) = bytes_max.checked_sub(call.len()) else { break };
         push_argument(&mut call, &argument[..argument.len().min(room)]);
     }
@@ -107,8 +105,8 @@ mod tests {
 
     #[test]
     fn notes_come_back_and_unknown_ones_are_skipped() {
-        let call = shown(&[b"SET", b"key", &[b'x'; 100], b"NX"], 20);
-        assert_eq!(arguments_of(&call), Some(vec![&b"set"[..], b"key", b"xxxxxx"]));
+        let call = shown(b"SET", &[b"key", &[b'x'; 100], b"NX"], 20);
+        assert_eq!(arguments_of(&call), Some(vec![&b"SET"[..], b"key", b"xxxxxx"]));
         let notes = [
             Note::Called { name: b"hset", calls: 7, failed: 1 },
             Note::Denied { client: b"3", user: b"app", reason: b"key", object: b"" },

@@ -40,6 +40,11 @@ pub trait Host {
     /// `args` begins with the name in upper case. `reply` is empty and takes one reply in stored RESP3.
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64;
 
+    /// What scripts use in place of [`call`](Self::call). `name` is in the script's own letters, and must not affect the result.
+    fn call_as(&mut self, _name: &[u8], args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
+        self.call(args, reply)
+    }
+
     /// Whether the caller may execute the command, for `redis.acl_check_cmd`.
     ///
     /// # Errors

@@ -43,7 +43,10 @@ fn call(run: &mut Run, args: Arguments, raises: bool) -> Result {
     let host = run.host.as_mut().ok_or(NO_HOST)?;
     let Buffers { words, reply } = run.buffers;
     reply.clear();
-    let work = with_command(args, words, |command| host.call(command, reply))?;
+    let work = with_command(args, words, |command| match args.values[0] {
+        Value::String(name) => host.call_as(name.bytes(), command, reply),
+        _ => host.call(command, reply),
+    })?;
     args.meter.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
     if run.prices.collects_garbage
         && let Some(credit) = host.take_credit()

@@ -105,13 +105,13 @@ fn the_commands_of_scripts_are_counted_shown_and_logged_once() {
     for mut door in doors(3) {
         let [client, monitor, limited] = [2, 2, 2].map(|node| door.connect_to(node));
         door.call(monitor, "MONITOR");
-        let script = "\"redis.call('incr','a') redis.pcall('llen','a') redis.call('incr','b')\"";
+        let script = "\"redis.call('incr','a') redis.pcall('llen','a') redis.call('Incr','b')\"";
         assert_eq!(door.call(client, &format!("EVAL {script} 2 a b")), "$-1");
         assert!(info(&mut door, client, "cmdstat_incr").starts_with("calls=2,"));
         assert!(info(&mut door, client, "cmdstat_llen").ends_with("failed_calls=1"));
         let shown = door.hear(monitor);
         let inner: Vec<_> = shown.split("[0 lua] ").skip(1).map(|it| &it[..10]).collect();
-        assert_eq!(inner, [r#""incr" "a""#, r#""llen" "a""#, r#""incr" "b""#], "{shown}");
+        assert_eq!(inner, [r#""incr" "a""#, r#""llen" "a""#, r#""Incr" "b""#], "{shown}");
 
         door.call(client, "ACL SETUSER limited on nopass ~* +@all -llen");
         door.call(limited, "AUTH limited any");

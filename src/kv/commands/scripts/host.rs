@@ -52,9 +52,13 @@ pub(super) struct Host<'h, 'k> {
 
 impl sunstar_lua::Host for Host<'_, '_> {
     fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
+        self.call_as(args[0], args, out)
+    }
+
+    fn call_as(&mut self, name: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
         let (held, is_whole) = (self.space.tables().nominal_bytes(), self.space.is_whole());
-        let mut outcome = self.execute(args, &mut reply, &mut work);
+        let mut outcome = self.execute(name, args, &mut reply, &mut work);
         if is_whole && !outcome.as_ref().is_err_and(Failure::is_limit) {
             outcome = whole::check_running(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
@@ -106,7 +110,13 @@ impl sunstar_lua::Host for Host<'_, '_> {
 }
 
 impl Host<'_, '_> {
-    fn execute(&mut self, args: &[&[u8]], reply: &mut Reply, work: &mut u64) -> Outcome {
+    fn execute(
+        &mut self,
+        name: &[u8],
+        args: &[&[u8]],
+        reply: &mut Reply,
+        work: &mut u64,
+    ) -> Outcome {
         let args = self.resolve(args).map_err(|cause| {
             fixed(match cause {
                 Uncallable::Unknown => "ERR Unknown Redis command called from script",
@@ -142,7 +152,7 @@ impl Host<'_, '_> {
         let mut notes = self.space.state().script_notes.borrow_mut();
         notes.count(args.command, outcome.is_err());
         if self.is_monitored {
-            let call = &shown(args.all, notes.room());
+            let call = &shown(name, &args.all[1..], notes.room());
             notes.push(Note::Ran { database, call });
         }
         outcome
