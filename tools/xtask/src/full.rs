@@ -19,6 +19,11 @@ pub(crate) const STEPS: &[Step] = &[
     Step::new("million", "A history of a million commands is checked", million),
     Step::new("clients", "Client libraries for Redis", clients),
     Step::new("frameworks", "Frameworks under kills, with one group and with three", frameworks),
+    Step::new(
+        "partition",
+        "Clients of Sentinel leave a node that is cut off; needs root",
+        partition,
+    ),
     Step::new("likeness", "Replies beside Redis and Valkey, on 1, 3 and 12 groups", |context| {
         ["1", "3", "12"].into_iter().try_for_each(|groups| likeness(context, &["--groups", groups]))
     }),
@@ -109,6 +114,7 @@ fn clients(context: &Context) -> Result<()> {
 }
 
 fn frameworks(context: &Context) -> Result<()> {
+    programs::debian(context, &[("sidekiq", "ruby-sidekiq")])?;
     programs::NODE.get(context)?;
     let (server, libraries) = (server_for_scripts(context)?, context.path("frameworks"));
     for shape in ["--groups=1", "--groups=3", "--atomic"] {
@@ -120,6 +126,15 @@ fn frameworks(context: &Context) -> Result<()> {
     }
     let failover = "tools/clients/frameworks/failover.py";
     Ok(cmd!(context.shell, "python3 {failover} {server} --libraries {libraries}").run()?)
+}
+
+fn partition(context: &Context) -> Result<()> {
+    let packages = [("ip", "iproute2"), ("nft", "nftables"), ("sidekiq", "ruby-sidekiq")];
+    programs::debian(context, &packages)?;
+    programs::NODE.get(context)?;
+    let (server, libraries) = (server_for_scripts(context)?, context.path("frameworks"));
+    let partition = "tools/clients/frameworks/partition.py";
+    Ok(cmd!(context.shell, "python3 {partition} {server} --libraries {libraries}").run()?)
 }
 
 fn zones(context: &Context) -> Result<()> {

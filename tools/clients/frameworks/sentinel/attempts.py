@@ -6,6 +6,8 @@ import time
 from collections.abc import Callable
 
 SENTINELS = [(host, int(port)) for host, port in (it.split(":") for it in os.environ["SENTINELS"].split())]
+# For the data only.
+PASSWORD = os.environ["PASSWORD"] or None
 
 
 def repeat(one_round: Callable[[], None]) -> None:

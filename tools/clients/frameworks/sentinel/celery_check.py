@@ -4,12 +4,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-from attempts import SENTINELS, repeat
+from attempts import PASSWORD, SENTINELS, repeat
 from celery import Celery
 
-URLS = ";".join(f"sentinel://{host}:{port}/1" for host, port in SENTINELS)
+LOGIN = f":{PASSWORD}@" if PASSWORD else ""
+URLS = ";".join(f"sentinel://{LOGIN}{host}:{port}/1" for host, port in SENTINELS)
 app = Celery("check", broker=URLS, backend=URLS)
 app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"master_name": "mymaster"}
+# Otherwise the worker exits if a partition leaves one of its commands with UNCERTAIN.
+app.conf.broker_channel_error_retry = True
 
 
 @app.task(name="square")

@@ -1,9 +1,9 @@
 """redis-py's `Sentinel`, with its default settings."""
 
-from attempts import SENTINELS, repeat
+from attempts import PASSWORD, SENTINELS, repeat
 from redis.sentinel import Sentinel
 
-master = Sentinel(SENTINELS).master_for("mymaster")
+master = Sentinel(SENTINELS).master_for("mymaster", password=PASSWORD)
 
 
 def one_round():
