@@ -24,6 +24,7 @@ mod fourth_version;
 mod histories;
 mod leaving;
 mod one_group;
+mod outages;
 mod rivals;
 mod settings;
 mod sizes;

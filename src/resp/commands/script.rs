@@ -45,8 +45,13 @@ pub(super) fn script_by_source(
         return Ok(program.clone());
     }
     sunstar_lua::check(source)?;
-    match gateway.router.consult_registry(&mut gateway.cx, state, &[WRITE, b"CACHE", source]) {
-        // The script does not need the registry's group to be available.
+    // The script does not need the registry's group to be available, nor waits for one that seems down.
+    let words = [WRITE, b"CACHE", source];
+    if state.prefetch.is_none() && gateway.cx.seems_down(Slot::default()) {
+        gateway.cx.send_unawaited(Slot::default(), &call_of(words));
+        return Ok(gateway.scripts.cache.insert(source)?);
+    }
+    match gateway.router.consult_registry(&mut gateway.cx, state, &words) {
         Err(Unresolved::Error(error)) if error != TOO_OLD => {}
         outcome => _ = outcome?,
     }

@@ -12,7 +12,7 @@ use super::loading::Service;
 use super::messages::{Content, Message, Pause};
 use super::output::{Outbox, Output};
 use crate::connection::{Connection, Connections, PART_BYTES};
-use crate::node::{Listeners, Mode, Parameter, Settings, View};
+use crate::node::{Listeners, Mode, Outages, Parameter, Settings, View};
 use crate::plan::Steps;
 use crate::protocol::{Budget, Verdict};
 use crate::stats::Stats;
@@ -26,6 +26,7 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) listeners: Listeners,
     pub(crate) view: View,
+    pub(crate) outages: Outages,
     /// Its map gives all slots to one group.
     pub(crate) has_one_owner: bool,
     /// The newest that the node knows to be in force, or expects in a moment.
@@ -94,6 +95,7 @@ impl Context {
             listeners: Listeners::new(&settings),
             has_one_owner: view.has_one_owner(),
             view,
+            outages: Outages::default(),
             version: ClusterVersion::NEWEST,
             stored: ClusterSettings::default(),
             script_notes: Vec::new(),
@@ -188,16 +190,29 @@ impl Context {
         Verdict::Rejected
     }
 
-    /// The slot for a call without keys: one that is led here, if there is any.
+    /// Whether the group of a slot may be unable to answer.
+    #[inline]
+    pub(crate) fn seems_down(&self, slot: Slot) -> bool {
+        self.outages.has_slot(&self.view, slot)
+    }
+
+    /// The slot for a call without keys: one that is led here, if there is any, and whose group does not seem down.
     pub(crate) fn any_slot(&self, mode: Mode) -> Slot {
-        self.steps(mode, 0).served_from(0).unwrap_or_default()
+        let steps = self.steps(mode, 0);
+        let first = steps.served_from(0).unwrap_or_default();
+        if !self.seems_down(first) {
+            return first;
+        }
+        let next = |slot: &Slot| steps.served_from(slot.number() + 1);
+        let mut served = std::iter::successors(Some(first), next);
+        served.find(|&slot| !self.seems_down(slot)).unwrap_or(first)
     }
 
     /// Steps to be asked for.
     pub(crate) fn steps(&self, mode: Mode, database: u8) -> Steps<'_> {
         let (when, rules) =
             ((self.now, self.wall_time()), (self.version, self.calls.core.call_max()));
-        let mut steps = Steps::new(&self.view, mode, database, when, rules);
+        let mut steps = Steps::new((&self.view, &self.outages), mode, database, when, rules);
         steps.room = self.budget.room();
         steps.string_max = self.stats.parameters.size(Parameter::ArgumentMax);
         steps

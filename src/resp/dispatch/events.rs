@@ -27,6 +27,7 @@ impl Gateway {
             self.cx.has_one_owner = self.cx.view.has_one_owner();
             self.pubsub.release_shard_channels(&mut self.cx);
         }
+        self.cx.outages.see(&self.cx.view);
     }
 
     /// The cluster version that is in force, or will be in a moment. Until this is said, it is the newest.
@@ -345,6 +346,10 @@ impl Gateway {
             }
             if self.router.sequencer.is_due() {
                 self.sequence();
+                continue;
+            }
+            if self.cx.outages.take_growth() {
+                self.router.review_outages(&mut self.cx);
                 continue;
             }
             if self.router.merger.is_due() {

@@ -1,12 +1,14 @@
 //! What a gateway knows of its node and cluster. It owns the view, the settings and the parameters of `CONFIG SET`.
 
 mod listeners;
+mod outages;
 mod parameters;
 mod sentinel;
 mod settings;
 mod view;
 
 pub(crate) use listeners::{Listener, Listeners, Mode};
+pub(crate) use outages::Outages;
 pub(crate) use parameters::{
     ARGUMENT_MAX, Assignment, Class, LOG_LEVELS, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
 };

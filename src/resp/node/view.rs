@@ -101,7 +101,11 @@ pub struct View {
 impl View {
     /// Whether the group of a slot may be unable to answer.
     pub(crate) fn seems_down(&self, slot: Slot) -> bool {
-        let group = self.group_of(slot);
+        self.lacks_quorum(self.group_of(slot))
+    }
+
+    /// Whether a majority of a group's members is down, or one is and no leader is known.
+    pub(crate) fn lacks_quorum(&self, group: GroupId) -> bool {
         let members = self.map.group(group).map_or(&[][..], |info| &info.members);
         let down =
             members.iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count();

@@ -8,7 +8,7 @@ use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{Source, Sources};
-use crate::node::{Mode, View};
+use crate::node::{Mode, Outages, View};
 use crate::protocol::{NO_ROOM, Rope, Shared};
 
 /// Bytes of replies that one command collects although the budget is used up, at most.
@@ -26,6 +26,7 @@ pub(crate) struct Step {
 #[derive(Debug)]
 pub(crate) struct Steps<'a> {
     pub(crate) view: &'a View,
+    pub(crate) outages: &'a Outages,
     pub(crate) now: Time,
     pub(crate) wall: WallTime,
     /// Decides which slots a command on the whole keyspace covers.
@@ -77,7 +78,7 @@ pub(crate) struct Merged {
 
 impl<'a> Steps<'a> {
     pub(crate) const fn new(
-        view: &'a View,
+        (view, outages): (&'a View, &'a Outages),
         mode: Mode,
         database: u8,
         (now, wall): (Time, WallTime),
@@ -86,6 +87,7 @@ impl<'a> Steps<'a> {
         let (is_followed, is_kept_alone) = (false, false);
         Self {
             view,
+            outages,
             now,
             wall,
             mode,

@@ -317,6 +317,12 @@ impl EncodedMultiStep for Atomic {
         }
     }
 
+    fn review_outages(&mut self, steps: &mut Steps<'_>) {
+        if let Phase::Crossing(crossing) = &mut self.phase {
+            crossing.review_outages(steps);
+        }
+    }
+
     fn has_reply(&self) -> bool {
         self.has_reply
     }

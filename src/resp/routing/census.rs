@@ -140,6 +140,12 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
         }
     }
 
+    fn review_outages(&mut self, steps: &mut Steps<'_>) {
+        if let Phase::Repeating(atomic) = &mut self.phase {
+            atomic.review_outages(steps);
+        }
+    }
+
     fn has_reply(&self) -> bool {
         matches!(&self.phase, Phase::Repeating(atomic) if atomic.has_reply())
     }

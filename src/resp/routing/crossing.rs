@@ -118,6 +118,22 @@ impl Crossing {
         )
     }
 
+    /// Further groups seem down: it releases its locks if it needs one of them.
+    pub(super) fn review_outages(&mut self, steps: &mut Steps<'_>) {
+        let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
+        self.machine.review_outages(&mut leader);
+    }
+
+    /// Whether it has no locks, and waits for a group that seems down.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.machine.is_stalled()
+    }
+
+    /// Lets a stalled transaction make no further attempt.
+    pub(super) fn give_up(&mut self) {
+        self.machine.give_up();
+    }
+
     /// Whether further work may join it, because it has no locks and is to begin again.
     pub(super) const fn is_yielding(&self) -> bool {
         self.machine.is_yielding()
@@ -228,7 +244,15 @@ impl Host<Rope> for Leader<'_, '_> {
     }
 
     fn seems_down(&self, slot: Slot) -> bool {
-        self.steps.view.seems_down(slot)
+        self.steps.outages.has_slot(self.steps.view, slot)
+    }
+
+    fn has_outages(&self) -> bool {
+        !self.steps.outages.is_empty()
+    }
+
+    fn group_of(&self, slot: Slot) -> u32 {
+        self.steps.view.group_of(slot).0
     }
 
     fn date(&self) -> u64 {

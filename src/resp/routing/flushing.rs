@@ -60,6 +60,12 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Flushing<J> {
         }
     }
 
+    fn review_outages(&mut self, steps: &mut Steps<'_>) {
+        if let Some(atomic) = &mut self.atomic {
+            atomic.review_outages(steps);
+        }
+    }
+
     fn has_reply(&self) -> bool {
         self.atomic.as_ref().is_some_and(|it| it.has_reply() && !is_too_large(it))
     }

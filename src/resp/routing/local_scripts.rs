@@ -110,7 +110,11 @@ impl Router {
     }
 
     /// Makes the multi-step command of a script whose call has another outcome.
-    pub(super) fn promote_script(&mut self, number: u64, step: Step) -> Option<InFlight> {
+    pub(super) fn promote_script(
+        &mut self,
+        (number, step): (u64, Step),
+        pending: Pending,
+    ) -> Option<InFlight> {
         let Place { sent, mut call, slots } =
             std::mem::take(self.local_scripts.find(number, step)?);
         self.local_scripts.release(step.part);
@@ -120,6 +124,6 @@ impl Router {
         let spread =
             Spread { is_local: true, stops_chain, ..self.atomic_plan(work, way.at(step.slot)) };
         let job = Box::new(Atomic::sent(self.coordination.clone(), spread));
-        Some(InFlight { job, mode, database, awaited: 1, is_answered: false, in_burst })
+        Some(InFlight { job, pending, mode, database, awaited: 1, is_answered: false, in_burst })
     }
 }

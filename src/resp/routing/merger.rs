@@ -8,6 +8,9 @@
 //! waiting ── its keys are free ───▶ `crossing` of all that share keys ──┬─ committed ─▶ each gets its reply
 //!                                                                       └─ refused ───▶ each tries again by itself
 //! ```
+//!
+//! A transaction that waits for a group which seems down has no locks, and must not hold its other keys up here either. If it has
+//! several members, each tries again by itself. A single one is *set aside*, and only its own connection waits for it.
 
 use std::cell::{Cell, RefCell};
 
@@ -51,7 +54,9 @@ pub(crate) struct Merger {
     taken: Map<Need, SharedBatch>,
     /// What those that are decided have needed, and how many of them still have their locks.
     releasing: Map<Need, usize>,
-    /// How many of those in flight are rehearsed.
+    /// The connections whose work is set aside, each with the number of such batches.
+    aside: Map<ConnectionId, usize>,
+    /// How many of those in flight are rehearsed, and not set aside.
     rehearsed: usize,
     /// Some of those that wait may be able to go.
     has_changed: bool,
@@ -70,6 +75,8 @@ pub(super) enum Need {
 #[derive(Debug, Default)]
 pub(super) struct News {
     pub(super) decided: RefCell<Vec<(Batch, Told)>>,
+    /// Those that have a single member, and wait for a group that seems down.
+    pub(super) stalled: RefCell<Vec<SharedBatch>>,
     /// What one of them has needed until its last lock went.
     pub(super) released: RefCell<Vec<Need>>,
     /// One of them takes members again.
@@ -103,6 +110,8 @@ pub(super) struct Batch {
     pub(super) entry: Entry,
     /// Members have been added since its call was made.
     has_grown: bool,
+    /// It has been set aside, and needs no keys any more.
+    pub(super) is_aside: bool,
 }
 
 /// The merger adds members, and the transaction in flight takes them up before it goes on.
@@ -160,9 +169,19 @@ impl Merger {
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.has_changed
-            || !self.taken.is_empty()
-                && (self.news.has_opened.get() || !self.news.decided.borrow().is_empty())
+            || !(self.taken.is_empty() && self.aside.is_empty()) && self.news.concerns_batches()
             || !self.releasing.is_empty() && !self.news.released.borrow().is_empty()
+    }
+
+    /// Lets other connections use the keys of a batch of one member, unless it has ended meanwhile.
+    pub(super) fn set_aside(&mut self, batch: &mut Batch) {
+        let ([member], false) = (&mut batch.members[..], batch.is_aside) else { return };
+        for need in member.needs.drain(..) {
+            self.taken.remove(&need);
+        }
+        *self.aside.entry(member.pending.connection).or_default() += 1;
+        self.rehearsed -= usize::from(batch.method == Method::Rehearsed);
+        batch.is_aside = true;
     }
 
     /// Frees the keys of a batch that is decided, and returns its members with their outcomes. Its `RUN`s have been sent,
@@ -170,7 +189,13 @@ impl Merger {
     ///
     /// If it has waited in vain, so would those behind it. They fail too, unless they came after `late`.
     pub(super) fn end(&mut self, batch: Batch, told: Told, late: Time) -> Vec<(Member, Told)> {
-        self.rehearsed -= usize::from(batch.method == Method::Rehearsed);
+        let aside = batch.is_aside.then(|| batch.members[0].pending.connection);
+        if let Some(connection) = aside {
+            let count = self.aside.remove(&connection).expect("it was set aside");
+            self.aside.extend((count > 1).then_some((connection, count - 1)));
+        } else {
+            self.rehearsed -= usize::from(batch.method == Method::Rehearsed);
+        }
         for need in batch.needs() {
             self.taken.remove(&need);
             *self.releasing.entry(need).or_default() += 1;
@@ -179,7 +204,9 @@ impl Merger {
         if told.as_ref().is_err_and(|it| is_outage(it) || it == UNCERTAIN) {
             let stuck: Set<_> = batch.needs().collect();
             let is_doomed = |it: &mut Member| {
-                it.since <= late && it.needs.iter().any(|need| stuck.contains(need))
+                let is_behind = aside == Some(it.pending.connection)
+                    || it.needs.iter().any(|need| stuck.contains(need));
+                it.since <= late && is_behind
             };
             doomed.extend(
                 self.waiting.extract_if(.., is_doomed).map(|it| (it, Err(LATE.to_owned()))),
@@ -219,6 +246,10 @@ impl Merger {
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
         for member in std::mem::take(&mut self.waiting) {
+            if !self.aside.is_empty() && self.aside.contains_key(&member.pending.connection) {
+                self.waiting.push(member);
+                continue;
+            }
             let needs = &member.needs;
             let mut shared = needs.iter().filter_map(|need| self.taken.get(need));
             let found = shared.next().cloned();
@@ -249,6 +280,14 @@ impl Merger {
             }
         }
         batches
+    }
+}
+
+impl News {
+    fn concerns_batches(&self) -> bool {
+        self.has_opened.get()
+            || !self.decided.borrow().is_empty()
+            || !self.stalled.borrow().is_empty()
     }
 }
 

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use sunstar_base::{Micros, Time};
 
-use super::crossing::{Crossing, Told};
-use super::merger::{Entry, Need, News, SharedBatch};
+use super::crossing::{Crossing, Told, Whose};
+use super::merger::{APART, Entry, Need, News, SharedBatch};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
@@ -23,11 +23,16 @@ struct Flight {
     news: Rc<News>,
     /// Of its members, from its decision until its keys are free.
     needs: Vec<Need>,
+    /// Its members have their outcomes.
+    is_decided: bool,
 }
 
 impl Router {
     /// Answers those that are decided, and sends those that can go.
     pub(crate) fn send_merged(&mut self, cx: &mut Context) {
+        for batch in self.merger.news.stalled.take() {
+            self.merger.set_aside(&mut batch.borrow_mut());
+        }
         for (batch, told) in self.merger.news.decided.take() {
             let is_committed = told.is_ok();
             let members = self.merger.end(
@@ -53,39 +58,70 @@ impl Router {
                 (batch.method, batch.whose()),
                 &mut steps,
             );
-            batch.entry = entry_of(&crossing);
             drop(batch);
             let (requests, news) = (steps.into_requests(), self.merger.news.clone());
-            let flight = Flight { crossing, batch: shared, news, needs: Vec::new() };
+            let mut flight =
+                Flight { crossing, batch: shared, news, needs: Vec::new(), is_decided: false };
+            flight.tell_merger();
             self.send_unawaited(cx, flight, requests);
         }
     }
 }
 
-impl EncodedMultiStep for Flight {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
-        let mut batch = self.batch.borrow_mut();
-        if let Some(call) = batch.take_call() {
+impl Flight {
+    /// Hands the members over with the transaction's outcome, unless they have left it.
+    fn decide(&mut self, told: Told) {
+        if !std::mem::replace(&mut self.is_decided, true) {
+            let batch = self.batch.take();
+            self.needs.extend(batch.needs());
+            self.news.decided.borrow_mut().push((batch, told));
+        }
+    }
+
+    /// Takes up the members that have joined while the transaction was yielding.
+    fn take_members(&mut self) {
+        if let Some(call) = self.batch.borrow_mut().take_call() {
             self.crossing.extend(call);
         }
-        if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
-            self.needs.extend(batch.needs());
-            self.news.decided.borrow_mut().push((std::mem::take(&mut batch), told));
+    }
+
+    /// Tells what the transaction's new phase means for other work on its keys.
+    fn tell_merger(&mut self) {
+        let is_stalled = self.crossing.is_stalled();
+        if is_stalled && self.batch.borrow().whose() == Whose::Several {
+            // Some of the members may not need the group that is down.
+            self.crossing.give_up();
+            self.decide(Err(APART.to_owned()));
+        } else if is_stalled && !self.batch.borrow().is_aside {
+            self.news.stalled.borrow_mut().push(self.batch.clone());
         }
-        if self.crossing.has_released() {
+        if is_stalled || self.crossing.has_released() {
             self.news.released.borrow_mut().append(&mut self.needs);
+        }
+        let is_open = self.crossing.is_yielding() && !self.batch.borrow().is_aside;
+        self.batch.borrow_mut().entry = if is_open { Entry::Unbound } else { Entry::Nobody };
+        self.news.has_opened.update(|it| it || is_open);
+    }
+}
+
+impl EncodedMultiStep for Flight {
+    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+        self.take_members();
+        if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
+            self.decide(told);
         }
         let pause = Micros(FORGET_PERIOD.0 - steps.now.0 % FORGET_PERIOD.0);
         if let Some(last) = steps.last_request().filter(|_| self.crossing.is_forgetting()) {
             last.pause = pause;
         }
-        batch.entry = entry_of(&self.crossing);
-        self.news.has_opened.update(|it| it || self.crossing.is_yielding());
+        self.tell_merger();
+    }
+
+    fn review_outages(&mut self, steps: &mut Steps<'_>) {
+        self.take_members();
+        self.crossing.review_outages(steps);
+        self.tell_merger();
     }
 
     fn finish(&mut self, _: &mut Connection) {}
-}
-
-fn entry_of(crossing: &Crossing) -> Entry {
-    if crossing.is_yielding() { Entry::Unbound } else { Entry::Nobody }
 }

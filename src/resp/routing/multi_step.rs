@@ -46,6 +46,7 @@ impl Router {
         let (database, in_burst) = (state.modes.database, state.burst.reached.len());
         let mut in_flight = InFlight {
             job: Box::new(job),
+            pending,
             mode: state.mode(),
             database,
             awaited: 0,
@@ -74,6 +75,7 @@ impl Router {
         self.begun += 1;
         let mut in_flight = InFlight {
             job: Box::new(job),
+            pending,
             mode: Mode::Plain,
             database: 0,
             awaited: 0,
@@ -93,8 +95,9 @@ impl Router {
         pending: Pending,
     ) {
         let in_flight = self.multi_steps.remove(&number);
-        let mut in_flight =
-            in_flight.or_else(|| self.promote_script(number, step)).expect("a step is awaited");
+        let mut in_flight = in_flight
+            .or_else(|| self.promote_script((number, step), pending))
+            .expect("a step is awaited");
         in_flight.awaited -= 1;
         let mut steps = cx.steps(in_flight.mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
@@ -119,6 +122,21 @@ impl Router {
             note_rest(cx, &pending, number, in_flight.awaited);
         }
         self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
+    }
+
+    /// Further groups seem down. The transactions that wait for one of them release their locks in the others.
+    #[cold]
+    pub(crate) fn review_outages(&mut self, cx: &mut Context) {
+        let mut multi_steps = std::mem::take(&mut self.multi_steps);
+        for (&number, in_flight) in &mut multi_steps {
+            let (mut steps, pending) =
+                (cx.steps(in_flight.mode, in_flight.database), in_flight.pending);
+            steps.in_flight = in_flight.awaited;
+            in_flight.job.review_outages(&mut steps);
+            let requests = steps.into_requests();
+            self.take_steps(cx, in_flight, number, requests, pending);
+        }
+        self.multi_steps = multi_steps;
     }
 
     /// When the next step is due that waits for its time.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Slot, Time, sources};
+use sunstar_base::{GroupId, Index, Slot, Time, sources};
 use sunstar_client::{self as client, Applied, Rejection};
 use sunstar_kv::KeyLock;
 use sunstar_txn::{Answer, Step as Kind};
@@ -117,9 +117,10 @@ impl Pipeline {
     }
 
     /// There is a command left, and none in flight.
-    pub(super) fn choose(&mut self, version: ClusterVersion) -> Course {
+    pub(super) fn choose(&mut self, cx: &Context) -> Course {
         let (rest, end) = (self.rest(), self.rest()[0].call.start + WINDOW_BYTES);
         let window = &rest[..rest.partition_point(|it| it.call.start < end).min(self.window)];
+        let window = before_outage(cx, window);
         let mut stretches = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
         let first = stretches.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.reads()).count();
@@ -129,7 +130,9 @@ impl Pipeline {
         } else if reads > first && (reads == window.len() || reads >= WINDOW_MIN || self.plain > 0)
         {
             Course::Aged(reads)
-        } else if self.plain == 0 && version.locks_keys() && stretches.nth(SERIAL_MAX - 1).is_some()
+        } else if self.plain == 0
+            && cx.version.locks_keys()
+            && stretches.nth(SERIAL_MAX - 1).is_some()
         {
             Course::Locked(window.len())
         } else {
@@ -289,4 +292,17 @@ impl Pipeline {
             replies.extend(hit.map(|it| (it.pending, Err(refusal(rejection)))));
         }
     }
+}
+
+/// The commands before the first whose group seems down, or those on that command's slot if it comes first. A lock would
+/// keep keys of healthy groups from others while it waits for that group.
+fn before_outage<'a>(cx: &Context, commands: &'a [DeferredCommand]) -> &'a [DeferredCommand] {
+    if cx.outages.is_empty() {
+        return commands;
+    }
+    let count = match commands.iter().position(|it| cx.seems_down(it.slot)) {
+        Some(0) => commands.iter().take_while(|it| it.slot == commands[0].slot).count(),
+        position => position.unwrap_or(commands.len()),
+    };
+    &commands[..count]
 }

@@ -178,7 +178,7 @@ impl Sequencer {
             self.pipelines.remove(&connection);
             return;
         }
-        match pipeline.choose(cx.version) {
+        match pipeline.choose(cx) {
             Course::Plain(count) => pipeline.send_plain(cx, count),
             Course::Aged(count) => {
                 pipeline.send_aged(cx, count, |group| {

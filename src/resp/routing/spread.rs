@@ -189,7 +189,7 @@ impl Router {
             && state.tracking.is_none()
             && may_merge(work)
             && state.burst.merges(way, self.crosses(cx, state, work))
-            && !work.slots.iter().any(|&slot| cx.view.seems_down(slot))
+            && !work.slots.iter().any(|&slot| cx.seems_down(slot))
     }
 
     pub(super) fn send_spread(

@@ -140,6 +140,9 @@ pub(crate) trait EncodedMultiStep: fmt::Debug {
     fn finish(&mut self, state: &mut Connection);
     fn answer(&self, _: &mut Writer<'_>) {}
 
+    /// Further groups seem down. It may ask for steps, but gets no reply this way.
+    fn review_outages(&mut self, _: &mut Steps<'_>) {}
+
     /// Whether it can be finished and answered although steps are in flight.
     fn has_reply(&self) -> bool {
         false
@@ -170,6 +173,8 @@ impl<E: MultiStep> EncodedMultiStep for E {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     pub(super) job: Box<dyn EncodedMultiStep>,
+    /// Whom its steps belong to.
+    pub(super) pending: Pending,
     pub(super) mode: Mode,
     pub(super) database: u8,
     pub(super) awaited: usize,

@@ -64,6 +64,16 @@ pub trait Host<B: Buffer> {
         false
     }
 
+    /// Whether any group [seems down](Self::seems_down).
+    fn has_outages(&self) -> bool {
+        false
+    }
+
+    /// A number that slots share only if one group has them.
+    fn group_of(&self, slot: Slot) -> u32 {
+        slot.number().into()
+    }
+
     /// The last fence that a slot has told, or 0. An outdated one only aborts an attempt, because fences never fall.
     fn fence_of(&self, _: Slot) -> u64 {
         0

@@ -12,12 +12,14 @@
 //! One that rehearses it says itself what each round is to ask (`rehearsed`), and `Trying` is the commit.
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
-//! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). Whatever is left undone here, the resolver of some node finishes.
+//! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). It waits for a group that seems down only without locks (`outage`).
+//! Whatever is left undone here, the resolver of some node finishes.
 //!
 //! Gateways and the Rust client share it, each as a [`Host`].
 
 mod conflicts;
 mod host;
+mod outage;
 mod rehearsed;
 #[cfg(test)]
 mod tests;
@@ -107,6 +109,8 @@ pub struct Coordinator<B: Buffer, E> {
     window: usize,
     in_flight: usize,
     conflicts: Conflicts,
+    /// The groups that have answered a probe although they seemed down.
+    trusted: BTreeSet<u32>,
 }
 
 /// How far this attempt's rehearsal has come.
@@ -135,12 +139,24 @@ enum Phase<E> {
     Queued,
     /// Its locks are being released, and it waits for its turn. The next attempt may have this primary.
     Yielding(Slot),
+    /// Its locks are being released, and groups have to answer before it takes any again.
+    Probing(Probe<E>),
     /// Whether it has committed is asked.
     Resolving,
     /// The slots are being released for good. Whether the decision can go then.
     Ending(bool),
     /// It is going.
     Forgetting,
+}
+
+/// The wait for groups that have to answer before the next attempt.
+#[derive(Debug)]
+struct Probe<E> {
+    since: Time,
+    /// The transaction ends with this error, once the steps in flight have.
+    error: Option<Failure<E>>,
+    /// The groups that are asked because they seem down. With any, the wait may be long.
+    suspects: BTreeSet<u32>,
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -205,6 +221,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             window: 0,
             in_flight: 0,
             conflicts: Conflicts::default(),
+            trusted: BTreeSet::new(),
         }
     }
 
@@ -245,6 +262,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Phase::Trying => return self.tried(outcome, host),
             Phase::Resolving => self.resolved(outcome, host),
             Phase::Preparing => self.prepared(slot, outcome, host),
+            Phase::Probing(_) => self.probed(slot, outcome, host),
             Phase::Ending(is_done) => {
                 *is_done &= outcome.is_ok() || makes(Mistake::DecisionForgottenEarly);
             }
@@ -279,6 +297,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                     self.phase = Phase::Yielding(primary);
                 }
                 Phase::Yielding(primary) => self.begin_again(primary, host),
+                Phase::Probing(probe) => self.phase = self.end_probe(probe),
                 Phase::Ending(true) => {
                     self.phase = Phase::Forgetting;
                     self.send(self.transaction.home, Step::Forget, host);
@@ -333,6 +352,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn attempt(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        if self.maybe_stall(host) {
+            return;
+        }
         // Most calls need the same of other slots whatever happens at the primary meanwhile, and leave it free. This one has not.
         let step = if self.rounds > 0 { Step::TryHolding } else { Step::Try };
         self.renew(host.now());
@@ -419,7 +441,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 host.note(Event::Met(primary));
                 (self.rehearsal.plan, self.phase) = (None, Phase::Preparing);
             }
-            Some(Answer::NeedsRuns) if self.ranges.is_none() => self.need_ranges(),
+            Some(Answer::NeedsRuns) if self.ranges.is_none() => self.need_ranges(host),
             Some(Answer::Busy(_)) => self.meet_lock(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
@@ -438,12 +460,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// It waits for all who hold slots of its ranges, so none of them may wait for it.
-    fn need_ranges(&mut self) {
+    fn need_ranges(&mut self, host: &mut impl Host<B>) {
         let primary = self.transaction.home;
         (self.is_bound, self.transaction.since) = (true, 0);
         self.ranges = Some(SlotRanges::new([], primary));
         self.stop_drafting();
-        self.phase = Phase::Failing(None, primary);
+        self.probe_all(host);
     }
 
     fn is_endless(&self, now: Time) -> bool {
@@ -481,6 +503,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn begin_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        if self.maybe_stall(host) {
+            return;
+        }
         self.unsent = self.requests.keys().copied().collect();
         (self.phase, self.sent_at, self.window) = (Phase::Preparing, host.now(), 0);
         self.send_requests(pause, host);

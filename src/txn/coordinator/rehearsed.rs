@@ -46,7 +46,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.settle_primary(&[slot], host);
                 self.begin_step(Step::Prepare, [(slot, body)], pause, host);
             }
-            Cue::Ranges => self.need_ranges(),
+            Cue::Ranges => self.need_ranges(host),
             Cue::Pause => {
                 (self.phase, self.in_flight) = (Phase::Paused, 1);
                 host.send(Micros(1), self.transaction.home, B::default());
@@ -111,12 +111,16 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn commit(&mut self, plan: Plan, pause: Micros, host: &mut impl Host<B>) {
+        self.step = Step::Commit;
+        if self.maybe_stall(host) {
+            return;
+        }
         self.renew(host.now());
         let mut call = B::from(Step::Commit.on_terms(&self.transaction, &self.terms));
         let own = plan.parts.first().map_or(&[][..], |(_, body)| body);
         call.add_bytes(&call_of([&bytes_of(&plan.writers)[..], &plan.closing, own]));
         self.add_last_slot(&mut call, self.transaction.home);
-        (self.phase, self.step, self.sent_at) = (Phase::Trying, Step::Commit, host.now());
+        (self.phase, self.sent_at) = (Phase::Trying, host.now());
         (self.rehearsal.plan, self.in_flight) = (Some(plan), 1);
         host.send(pause, self.transaction.home, call);
     }

@@ -1,0 +1,127 @@
+//! Keeps a transaction from holding locks in healthy groups while it waits for a group that is down.
+//!
+//! ```text
+//! it needs a group that seems down ─┐                                           ┌─ all answer ─▶ begin again
+//! it is about to lock all slots ────┴─▶ Probing: release all, ask those groups ─┴─ one is silent ─▶ fail
+//! ```
+//!
+//! The probe is a `DROP`. That changes nothing where the attempt has no hold, waits for no lock, and is answered only by a
+//! group that can commit. A wrong suspicion thus costs one attempt, and a change of leader causes no error.
+//!
+//! Nothing can be released once the commit has been sent, because the primary may have executed it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::Slot;
+
+use super::host::{Buffer, Failure, Host};
+use super::{Coordinator, Phase, Probe, Told};
+use crate::step::Step;
+
+impl<B: Buffer, E> Coordinator<B, E> {
+    /// Whether it has released its locks, and waits for a group that seems down.
+    pub fn is_stalled(&self) -> bool {
+        matches!(&self.phase, Phase::Probing(probe) if !probe.suspects.is_empty())
+    }
+
+    /// Lets a stalled transaction make no further attempt. It has had no effect, and will have none.
+    ///
+    /// # Panics
+    /// If it is not stalled: a bug of ours.
+    pub fn give_up(&mut self) {
+        let Phase::Probing(probe) = &mut self.phase else { panic!("only a stalled one gives up") };
+        probe.error.get_or_insert(Failure::TimedOut);
+    }
+
+    /// Further groups seem down. Releases the locks at once if the steps in flight may have to wait for one of these.
+    pub fn review_outages(&mut self, host: &mut impl Host<B>) {
+        let is_undecided = matches!(
+            self.phase,
+            Phase::Preparing
+                | Phase::Queued
+                | Phase::Failing(..)
+                | Phase::Yielding(_)
+                | Phase::Probing(_)
+        );
+        if is_undecided && self.in_flight > 0 && !self.is_stalled() {
+            self.maybe_stall(host);
+        }
+    }
+
+    /// Begins to probe if this round needs a group that seems down. Returns whether it has.
+    pub(super) fn maybe_stall(&mut self, host: &mut impl Host<B>) -> bool {
+        if !host.has_outages() {
+            return false;
+        }
+        // A rehearsal that has only read may still choose another primary.
+        let is_reading = self.step == Step::Ask && self.participants.is_empty();
+        let primary = (!is_reading).then_some(self.transaction.home);
+        let ranges = self.ranges.iter().flat_map(|_| host.range_starts());
+        let needed = self.requests.keys().chain(&self.participants).copied();
+        let suspects: BTreeMap<_, _> = needed
+            .chain(primary)
+            .chain(ranges)
+            .filter(|&slot| host.seems_down(slot))
+            .map(|slot| (host.group_of(slot), slot))
+            .filter(|(group, _)| !self.trusted.contains(group))
+            .collect();
+        if suspects.is_empty() {
+            return false;
+        }
+        let groups = suspects.keys().copied().collect();
+        self.probe(suspects.into_values().collect(), groups, host);
+        true
+    }
+
+    /// It is about to lock all slots. Their groups are asked even if none seems down, because the host may not know yet,
+    /// and every client would pay for that.
+    pub(super) fn probe_all(&mut self, host: &mut impl Host<B>) {
+        if !self.maybe_stall(host) {
+            let starts = host.range_starts().into_iter();
+            let groups: BTreeMap<_, _> = starts.map(|slot| (host.group_of(slot), slot)).collect();
+            self.probe(groups.into_values().collect(), BTreeSet::new(), host);
+        }
+    }
+
+    /// Ends this attempt, and asks the groups of `slots`.
+    fn probe(&mut self, slots: Vec<Slot>, suspects: BTreeSet<u32>, host: &mut impl Host<B>) {
+        let (since, is_stalled) = (host.now(), !suspects.is_empty());
+        let error = match std::mem::replace(&mut self.phase, Phase::Paused) {
+            Phase::Failing(error, _) | Phase::Probing(Probe { error, .. }) => error,
+            _ => None,
+        };
+        self.phase = Phase::Probing(Probe { since, error, suspects });
+        // A prepare in flight may still lock its slot behind the `DROP`, so that slot gets another at the end.
+        let unsettled =
+            if self.in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
+        self.participants.extend(slots);
+        self.drop_all(host);
+        self.participants = unsettled;
+        self.conflicts.forget_round();
+        if is_stalled {
+            let calls = self.conflicts.leave(self.terms.ticket);
+            self.send_all(calls, host);
+        }
+    }
+
+    /// A probe, or a step that was in flight before it, has its outcome.
+    pub(super) fn probed(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
+        let Phase::Probing(probe) = &mut self.phase else { unreachable!("the caller has looked") };
+        // A quick refusal comes from a group that serves. The next attempt finds out whether it matters.
+        let is_slow = host.now().since(probe.since).0 >= host.patience().0 / 4;
+        match outcome {
+            Err(Failure::Uncertain(_)) => _ = probe.error.get_or_insert(Failure::TimedOut),
+            Err(error @ Failure::Refused(_)) if is_slow || host.seems_down(slot) => {
+                probe.error.get_or_insert(error);
+            }
+            _ => {}
+        }
+    }
+
+    /// All steps have their outcomes. Returns the phase that follows.
+    pub(super) fn end_probe(&mut self, probe: Probe<E>) -> Phase<E> {
+        // The host may go on suspecting a group that has answered, which must not stop every attempt.
+        self.trusted.extend(probe.suspects);
+        Phase::Failing(probe.error, self.transaction.home)
+    }
+}

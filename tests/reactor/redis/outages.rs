@@ -1,0 +1,163 @@
+//! A group that is down stops only its own keys, whatever else waits for it.
+//!
+//! The last two of five nodes are a majority of the group that has `c`. Those of `b` and `f` can do without them.
+
+use sunstar::base::{ConnectionId, NodeId, Slot};
+
+use super::rivals::{cluster, multi, warmed};
+use crate::front_door::Door;
+
+const LOST: [NodeId; 2] = [NodeId(4), NodeId(5)];
+
+/// Longer than a command waits for its group.
+const OUTAGE_MS: u64 = 6_000;
+
+/// A few rounds.
+const PROMPT_MS: u64 = 60;
+
+/// Work on the whole keyspace. `keys`: those that its scripts declare, behind their number.
+fn wide_work(keys: &str) -> Vec<String> {
+    let scripts = ["flushdb'", "keys', '*'", "scan', 0"];
+    let scripts = scripts.map(|it| format!("EVAL \"return redis.call('{it})\" {keys}"));
+    let commands = ["FLUSHDB", "FLUSHALL", "SWAPDB 1 2", "KEYS *", "DBSIZE"].map(str::to_owned);
+    commands.into_iter().chain(scripts).chain([multi("INCR b; DBSIZE")]).collect()
+}
+
+/// Work that needs `c` besides keys which the bystanders use.
+fn keyed_work() -> Vec<String> {
+    let undeclared = "EVAL \"redis.call('del', 'b', 'f') return redis.call('incr', 'c')\" 2 b f";
+    let commands = ["MSET b 0 f 0 c 0", "MSET c 0 f 0", "DEL f b c", "RENAME b c", undeclared];
+    commands.map(str::to_owned).into_iter().chain([multi("DEL b; DEL f; INCR c")]).collect()
+}
+
+/// A client that sends its commands again as soon as they have failed.
+struct Stubborn {
+    client: ConnectionId,
+    commands: String,
+    failures: usize,
+}
+
+impl Stubborn {
+    fn start(door: &mut Door, commands: String) -> Self {
+        let client = door.connect_to(1);
+        door.ask(client, &commands);
+        Self { client, commands, failures: 0 }
+    }
+
+    fn turn(&mut self, door: &mut Door) {
+        let commands = &self.commands;
+        if let Some(replies) = door.take_replies(self.client, commands.lines().count()) {
+            let is_refused = replies.contains("-CLUSTERDOWN") || replies.contains("-TRYAGAIN");
+            assert!(is_refused, "{commands}: {replies}");
+            self.failures += 1;
+            door.ask(self.client, commands);
+        }
+    }
+}
+
+/// Clients of the stubborn ones' gateway and of another, which use `b` and `f` in every way.
+struct Bystanders {
+    clients: [ConnectionId; 2],
+    increments: u64,
+}
+
+impl Bystanders {
+    fn new(door: &mut Door) -> Self {
+        Self { clients: [1, 2].map(|node| door.connect_to(node)), increments: 0 }
+    }
+
+    #[track_caller]
+    fn assert_served(&mut self, door: &mut Door) {
+        let script = "EVAL \"redis.call('incr', 'f') return redis.call('incr', 'b')\" 2 f b";
+        let pipeline = "INCR {f}p\r\nINCR {b}p\r\nINCR f\r\nINCR b";
+        for commands in ["INCR b", &multi("INCR f; INCR b"), script, pipeline] {
+            for client in self.clients {
+                let (before, replies) = (door.now_ms(), door.call(client, commands));
+                let waited = door.now_ms() - before;
+                self.increments += 1;
+                assert!(
+                    replies.ends_with(&format!(":{}", self.increments)),
+                    "{commands}: {replies}"
+                );
+                assert!(waited < PROMPT_MS, "{commands} took {waited} ms");
+            }
+        }
+    }
+}
+
+/// The surviving groups have leaders again, and no gateway has been told of the loss.
+fn after_the_loss() -> Door {
+    let mut door = warmed(Door::on_every_node(cluster(5, 5), 0));
+    for node in LOST {
+        door.crash(node);
+    }
+    door.pass(300);
+    door
+}
+
+fn assert_nobody_else_waits(door: &mut Door, work: Vec<String>) {
+    let mut stubborn: Vec<_> = work.into_iter().map(|it| Stubborn::start(door, it)).collect();
+    let (mut bystanders, began) = (Bystanders::new(door), door.now_ms());
+    while let Some(Stubborn { commands, .. }) = stubborn.iter().find(|it| it.failures == 0) {
+        // Work that has shared a transaction in vain tries once more by itself.
+        assert!(door.now_ms() < began + 2 * OUTAGE_MS, "{commands} has no reply");
+        door.pass(400);
+        for client in &mut stubborn {
+            client.turn(door);
+        }
+        door.pass(20);
+        bystanders.assert_served(door);
+    }
+}
+
+#[test]
+fn work_that_is_retried_for_a_dead_group_holds_up_no_other() {
+    let mut door = after_the_loss();
+    door.update_view();
+    let pipeline = "GET f\r\nSET {b}p 1\r\nSET {c}p 1\r\nSET {f}p 1\r\nSET {b}p 1".to_owned();
+    assert_nobody_else_waits(&mut door, [wide_work("1 b"), keyed_work(), vec![pipeline]].concat());
+}
+
+#[test]
+fn the_whole_keyspace_is_not_locked_for_a_group_that_nobody_misses_yet() {
+    assert_nobody_else_waits(&mut after_the_loss(), wide_work("0"));
+}
+
+#[test]
+fn a_group_that_has_failed_a_call_counts_as_down_whatever_the_view_says() {
+    let mut door = after_the_loss();
+    let client = door.connect_to(1);
+    door.ask(client, "GET c");
+    door.pass(usize::try_from(OUTAGE_MS).unwrap());
+    assert!(door.heard(client).starts_with("-CLUSTERDOWN"));
+    assert_nobody_else_waits(&mut door, keyed_work());
+}
+
+#[test]
+fn locks_go_as_soon_as_the_outage_is_noticed_and_the_work_goes_on_when_it_ends() {
+    let mut door = after_the_loss();
+    let (client, mut bystanders) = (door.connect_to(1), Bystanders::new(&mut door));
+    door.ask(client, "MSET {b}1 1 f 1000 c 1");
+    door.pass(100);
+    door.update_view();
+    door.pass(20);
+    bystanders.assert_served(&mut door);
+    assert_eq!(door.heard(client), "");
+    for node in LOST {
+        door.cluster.start(node);
+    }
+    assert_eq!(door.await_replies(client, 1), "+OK");
+    assert_eq!(door.call(client, "MGET {b}1 f c"), "*3 $1 1 $4 1000 $1 1");
+}
+
+#[test]
+fn a_new_script_does_not_wait_for_the_group_of_slot_0() {
+    let mut door = warmed(Door::on_every_node(cluster(5, 5), 0));
+    let map = door.cluster.map().clone();
+    let first = &map.group(map.group_of(Slot::default())).unwrap().members;
+    first.iter().filter(|&&node| node != NodeId(1)).for_each(|&node| door.crash(node));
+    door.pass(300);
+    door.update_view();
+    let client = door.connect_to(1);
+    assert_eq!(door.say_briefly(client, "EVAL \"return 7\" 0"), ":7");
+}
