@@ -6,8 +6,11 @@
 //!
 //! Comparing needs no holds: all signs were taken before any is compared, so at a moment in between every key was as it
 //! was read. The marks that no `EXEC` has released are released last.
+//!
+//! Two phases would keep keys locked in healthy groups while they wait for one that is down. So the slots that the attempt has
+//! not read are *probed* by a read, together with the first step, which locks nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::{Micros, Slot, Time, WallTime};
@@ -38,8 +41,17 @@ enum Way {
     /// With the reply that each slot gives if nothing has changed.
     Comparing(BTreeMap<Slot, Reply>),
     Plain,
-    TwoPhase(Box<Coordinator<Vec<u8>, TransactionError>>),
+    TwoPhase(Box<TwoPhase>),
     Releasing,
+}
+
+#[derive(Debug)]
+struct TwoPhase {
+    coordinator: Coordinator<Vec<u8>, TransactionError>,
+    /// The slots whose probes have no outcome yet.
+    probed: BTreeSet<Slot>,
+    /// The coordinator has given the reply.
+    is_told: bool,
 }
 
 #[derive(Debug)]
@@ -123,9 +135,18 @@ impl Exchange for Commit {
                 }
             }
             Way::Plain => self.take_exec(outcome.map(|it| it.value).map_err(Into::into)),
-            Way::TwoPhase(coordinator) => {
-                if let Some(told) = coordinator.take(slot, step_outcome(outcome), &mut self.outbox)
-                {
+            Way::TwoPhase(phases) if phases.probed.contains(&slot) => {
+                phases.probed.remove(&slot);
+                // The first step precedes the probes, so its outcome is known, and what follows from it is not sent yet.
+                if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.is_told) {
+                    (self.way, self.outbox.round) = (Way::Releasing, Round::default());
+                    self.verdict = Err(error.into());
+                }
+            }
+            Way::TwoPhase(phases) => {
+                let outcome = step_outcome(outcome);
+                if let Some(told) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
+                    phases.is_told = true;
                     self.take_exec(told.map_err(error_of));
                 }
             }
@@ -147,7 +168,27 @@ fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
         return Way::Plain;
     }
     let how = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
-    Way::TwoPhase(Box::new(Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox)))
+    let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox);
+    // With one slot besides the primary, no other is locked while that one is waited for.
+    let others = if slots.len() > 2 { &slots[1..] } else { &[] };
+    let mut probed = BTreeSet::new();
+    for key in attempt.written.keys() {
+        let slot = Slot::of_key(key);
+        let is_unheard =
+            others.binary_search(&slot).is_ok() && !attempt.watched.contains_key(&slot);
+        if is_unheard && probed.insert(slot) {
+            let bytes = call_of([&b"VERSION"[..], key]);
+            outbox.round.calls.push(Call { slot, bytes, reads: true });
+        }
+    }
+    Way::TwoPhase(Box::new(TwoPhase { coordinator, probed, is_told: false }))
+}
+
+const fn is_outage(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Rejected(Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut)
+    )
 }
 
 fn compare(attempt: Attempt, outbox: &mut Outbox) -> Way {

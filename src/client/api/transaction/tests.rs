@@ -61,6 +61,26 @@ fn a_mark_is_released_only_if_the_commit_certainly_has_not() {
 }
 
 #[test]
+fn nothing_is_locked_while_a_group_that_was_not_read_is_down() {
+    let mut attempt = Attempt::default();
+    for key in ["a", "b", "c"] {
+        attempt.queue(call_of(["SET", key, "1"]));
+    }
+    let mut commit = Commit::begin(attempt, true, (Time(0), WallTime(0)), PATIENCE);
+    let calls = commit.round().unwrap().calls;
+    let [primary, healthy, down] = [0, 1, 2].map(|at| calls[at].slot);
+    let answer =
+        |value| Ok(Answer { effect: Effect::Done, number: 0, value, place: Place::default() });
+    let needs = sunstar_txn::Answer::Needs(0, vec![(healthy, b""), (down, b"")]);
+    let silence = ClientError::Rejected(Rejection::NoLeader);
+    commit.take(primary, answer(needs.to_bytes()), Time(0));
+    commit.take(healthy, answer(b"*1\r\n_\r\n".to_vec()), Time(0));
+    commit.take(down, Err(silence), Time(0));
+    assert!(commit.round().is_none());
+    assert_eq!(commit.finish(), Err(silence.into()));
+}
+
+#[test]
 fn a_failed_read_leaves_no_doubt_about_the_transaction() {
     let mut attempt = Attempt::default();
     let mut reading = Reading::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
