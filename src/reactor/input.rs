@@ -1,7 +1,7 @@
 //! What can happen to a core.
 
 use sunstar_base::{
-    ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, UserTable,
+    ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, Time, UserTable,
 };
 use sunstar_wal::{SegmentId, WriteId};
 use sunstar_wire::pubsub::ToBroker;
@@ -164,6 +164,11 @@ pub enum Input<'a> {
     TellChanges {
         /// Whether it is.
         wanted: bool,
+    },
+    /// This node's Redis clients are paused. The groups led here remove no keys, except for what others write.
+    KeepData {
+        /// When the pause ends. It replaces the end that was told before.
+        until: Time,
     },
     /// From this core's Redis gateway.
     PubSub(ToBroker),

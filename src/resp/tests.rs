@@ -191,7 +191,10 @@ impl Door {
                 Output::Export { ticket, .. } => {
                     self.gateway.exported(ticket, Err("there is no disk".to_owned()), self.now);
                 }
-                Output::Hold { .. } | Output::TellChanges { .. } | Output::Purge => {}
+                Output::Hold { .. }
+                | Output::KeepData { .. }
+                | Output::TellChanges { .. }
+                | Output::Purge => {}
                 Output::Tell { core, message } => self.letters.push((core, message)),
             }
         }

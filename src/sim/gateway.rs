@@ -141,6 +141,9 @@ impl Process {
             Output::Tell { core: to, message } => {
                 reach.out.post(self.place(CoreId(to)), Letter::Gateway(core, Box::new(message)));
             }
+            Output::KeepData { until } => {
+                self.core(core).step(reach.now, Input::KeepData { until });
+            }
             Output::TellChanges { wanted } => {
                 self.core(core).step(reach.now, Input::TellChanges { wanted });
             }

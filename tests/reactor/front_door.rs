@@ -409,6 +409,7 @@ impl Door {
                 | Output::Resume { .. }
                 | Output::Hold { .. }
                 | Output::Purge => {}
+                Output::KeepData { until } => self.cluster.step(at, Input::KeepData { until }),
                 Output::TellChanges { wanted } => {
                     self.cluster.step(at, Input::TellChanges { wanted });
                 }

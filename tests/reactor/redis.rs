@@ -25,6 +25,7 @@ mod histories;
 mod leaving;
 mod one_group;
 mod outages;
+mod pauses;
 mod rivals;
 mod settings;
 mod sizes;

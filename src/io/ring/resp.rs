@@ -108,6 +108,7 @@ impl Core {
             }
             Output::Export { ticket, connection } => self.begin_export(ticket, connection),
             Output::Purge => allocator::purge(),
+            Output::KeepData { until } => self.step(Input::KeepData { until }),
             Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
             Output::Core(_) => unreachable!("the transport routes the client core"),

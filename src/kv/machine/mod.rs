@@ -136,6 +136,20 @@ impl Machine {
     /// # Panics
     /// If the index does not increase or the term decreases: a bug of the caller's.
     pub fn begin_entry(&mut self, index: Index, term: Term, timestamp: WallTime) {
+        self.pass_time(index, term, timestamp);
+        self.tables_mut().remove_due(DUE_PER_ENTRY);
+    }
+
+    /// Whether the group's rules know entries that are begun by [`pass_time`](Self::pass_time).
+    pub const fn can_pass_time_alone(&self) -> bool {
+        self.applied.version.0 >= ClusterVersion::SIXTH.0
+    }
+
+    /// Begins an entry that hides the keys which are due, and leaves their removal to a later one.
+    ///
+    /// # Panics
+    /// As [`begin_entry`](Self::begin_entry).
+    pub fn pass_time(&mut self, index: Index, term: Term, timestamp: WallTime) {
         let applied = self.applied;
         assert!(index > applied.index, "entry {index} begun after {}", applied.index);
         assert!(term >= applied.term, "entry of term {term} begun after {}", applied.term);
@@ -149,7 +163,6 @@ impl Machine {
         self.state_mut().overruns.clear();
         self.expire_read_copies(clock);
         self.tell_moment();
-        self.tables_mut().remove_due(DUE_PER_ENTRY);
     }
 
     /// By whose rules the next entry goes.

@@ -81,7 +81,8 @@ fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     // A quota that cannot be met now is dropped. It would be out of date later, and the next survey brings another.
     replica.room.evicting = Evicting { proposed, ..Evicting::default() };
     let data = replica.machine.data().bytes;
-    let bytes = quota.bytes.min(data.saturating_sub(quota.data));
+    let floor = quota.data.max(replica.time.kept_data(now).unwrap_or(0));
+    let bytes = quota.bytes.min(data.saturating_sub(floor));
     if !may_choose || bytes == 0 {
         return;
     }

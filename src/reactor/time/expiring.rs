@@ -10,21 +10,33 @@
 //! second: a key may outlive its expiry by so much when nothing else is written. But nobody reads it then: a read
 //! that meets it waits, and the leader lets time pass at once. It does so too while entries have left something that
 //! is due: what nobody can read is not to fill the memory.
+//!
+//! While the node's clients are paused, that entry is an eviction without victims instead. It lets time pass and removes
+//! nothing, so due keys are hidden and no read waits.
 
 use sunstar_base::{Bytes, Index, Micros, Time, WallTime};
+use sunstar_wire::movement::Order;
 
 use super::Alarms;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
-use crate::state::time::Expiring;
+use crate::state::time::{Expiring, Standstill};
 
 /// Between two entries proposed for keys that nobody asks for, at least.
 const PAUSE: Micros = Micros::from_millis(100);
 
 /// When it is tried again, if an entry could not be proposed.
 const RETRY_AFTER: Micros = Micros::from_millis(20);
+
+/// Has the groups of this core keep their keys until a pause of its clients ends.
+pub(crate) fn keep_data(host: &mut Host, now: Time, until: Time) {
+    for replica in &mut host.replicas {
+        let data = replica.time.kept_data(now).unwrap_or_else(|| replica.machine.data().bytes);
+        replica.time.standstill = Standstill { until, data };
+    }
+}
 
 impl Alarms {
     /// Sees to it that a turn comes when the first key of a replica is due.
@@ -71,10 +83,16 @@ impl Replica {
         self.log_time(core, now);
         let at = self.time.log_clock.when(due);
         let Expiring { proposed_at, failed_at, is_awaited, .. } = self.time.expiring;
-        let is_left = due <= self.machine.clock() && !makes(Mistake::DueKeysPileUp);
+        let is_left = due <= self.machine.clock()
+            && !self.keeps_due_keys(now)
+            && !makes(Mistake::DueKeysPileUp);
         let paused_until = proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + PAUSE);
         let at = at.max(paused_until.unwrap_or_default());
         Some(at.max(failed_at.map(|at| at + RETRY_AFTER).unwrap_or_default()))
+    }
+
+    fn keeps_due_keys(&self, now: Time) -> bool {
+        self.time.kept_data(now).is_some() && self.machine.can_pass_time_alone()
     }
 
     /// Proposes an entry without commands.
@@ -89,7 +107,13 @@ impl Replica {
             return;
         }
         let wall = self.log_time(core, now);
-        if let Ok((_, index)) = self.raft.propose(now, wall, Bytes::default(), &mut self.output) {
+        let mut payload = Bytes::default();
+        if self.keeps_due_keys(now) {
+            let mut order = Vec::new();
+            Order::PASS_TIME.encode(&mut order);
+            payload = Bytes::copy_of(&order);
+        }
+        if let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output) {
             let (at, proposed_at) = (self.time.expiring.at, Some(now));
             self.time.expiring =
                 Expiring { at, proposed_at, proposed: index, ..Expiring::default() };

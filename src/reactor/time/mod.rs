@@ -4,7 +4,7 @@
 //! timestamp for a new entry is the replica's (`replica::clock`).
 
 mod dates;
-mod expiring;
+pub(crate) mod expiring;
 pub(crate) mod stamps;
 
 use sunstar_base::Time;

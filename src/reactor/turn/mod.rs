@@ -47,6 +47,7 @@ use crate::storage::durable::{let_go_of_entries, release};
 use crate::storage::old_entries::{log_read, read_old_entries};
 use crate::storage::rewriting::free_segments;
 use crate::time::Alarms;
+use crate::time::expiring::keep_data;
 use crate::users::state::Users;
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
@@ -117,6 +118,7 @@ impl Reactor {
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
             Input::HandOver => self.handovers.leave(&mut self.host, now),
             Input::TellChanges { wanted } => self.changes.tell_changes(&mut self.host, wanted),
+            Input::KeepData { until } => keep_data(&mut self.host, now, until),
             Input::PubSub(message) => {
                 let (broker, nodes) = self.host.core.pubsub();
                 broker.take_from_gateway(nodes, now, message);

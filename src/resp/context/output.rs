@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use sunstar_acl::Edit;
-use sunstar_base::ConnectionId;
+use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::Action;
 use sunstar_wire::pubsub::ToBroker;
 
@@ -108,6 +108,11 @@ pub enum Output {
     Purge,
     /// For this core's reactor (`Input::PubSub`), which answers by `brokered`.
     PubSub(ToBroker),
+    /// Clients are paused, so this core's reactor is to remove no keys by itself (`Input::KeepData`).
+    KeepData {
+        /// When the pause ends. It replaces the end that was told before.
+        until: Time,
+    },
     /// This core's reactor is to tell what changes, or no longer (`Input::TellChanges`); `changed` has it.
     TellChanges {
         /// Whether it is.

@@ -3,6 +3,7 @@
 use sunstar_base::Micros;
 
 use super::messages::Pause;
+use super::output::Output;
 use super::state::Context;
 use crate::connection::Connection;
 use crate::protocol::Verdict;
@@ -17,6 +18,8 @@ impl Context {
         let present = self.postponed.pause.filter(|pause| now < pause.until);
         self.postponed.pause =
             pause.map(|pause| present.map_or(pause, |present| present.and(pause)));
+        let until = self.postponed.pause.map_or(now, |pause| pause.until);
+        self.outbox.emit(Output::KeepData { until });
         self.release_postponed();
     }
 

@@ -190,6 +190,14 @@ impl Award {
 }
 
 impl Order<'_> {
+    /// An eviction without victims. From cluster version 6 on, its entry removes no keys that are due either.
+    pub const PASS_TIME: Order<'static> = Order::Evict { victims: &[] };
+
+    /// Whether an entry with this payload is [`Self::PASS_TIME`].
+    pub fn only_passes_time(payload: &[u8]) -> bool {
+        matches!(Self::short(payload), Some(Order::Evict { victims: [] }))
+    }
+
     /// To which version an entry with this payload raises its group, if it does. Costs nothing for most entries.
     pub fn raises(payload: &[u8]) -> Option<ClusterVersion> {
         match Self::short(payload)? {
@@ -216,7 +224,10 @@ impl Order<'_> {
         let start = out.len();
         self.fields().encode(FrameKind::Order, out);
         let frame = &out[start..];
-        if matches!(self, Order::Raise { .. } | Order::SetDate { .. }) {
+        if matches!(
+            self,
+            Order::Raise { .. } | Order::SetDate { .. } | Order::Evict { victims: [] }
+        ) {
             assert!(frame.len() <= SHORT_BYTES_MAX, "`short` would overlook {self:?}");
         }
     }

@@ -15,6 +15,16 @@ pub(crate) struct GroupTime {
     pub expiring: Expiring,
     /// What time it is in the group.
     pub log_clock: LogClock,
+    /// The last pause of the node's clients.
+    pub standstill: Standstill,
+}
+
+/// A pause of the node's clients, during which a leader removes no keys by itself.
+#[derive(Debug, Default)]
+pub(crate) struct Standstill {
+    pub until: Time,
+    /// The bytes of data that the group had when the pause began.
+    pub data: u64,
 }
 
 impl GroupTime {
@@ -31,6 +41,11 @@ impl GroupTime {
     /// Whether the count includes every outage.
     pub(crate) fn has_counted(&self) -> bool {
         self.log_clock.has_counted()
+    }
+
+    /// During a pause, the bytes of data that eviction has to leave. Clients of other nodes may still write, and get room.
+    pub(crate) fn kept_data(&self, now: Time) -> Option<u64> {
+        (now < self.standstill.until).then_some(self.standstill.data)
     }
 
     /// A read has met a key that is due, and waits for the log to expire it.

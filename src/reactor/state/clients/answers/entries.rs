@@ -12,6 +12,7 @@ use sunstar_wire::client::{
     parse_request,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
+use sunstar_wire::movement::Order;
 
 use super::{Answers, Context, Signpost, whom_to_ask};
 use crate::convert;
@@ -101,7 +102,11 @@ impl Answers {
         let entry = applying.entry;
         let _entered = Entered::new(id_of(hosted.group, entry), &entry.payload, None);
         hosted.machine.set_limits(self.limits);
-        hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
+        if Order::only_passes_time(&entry.payload) && hosted.machine.can_pass_time_alone() {
+            hosted.machine.pass_time(entry.index, entry.term, entry.timestamp);
+        } else {
+            hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
+        }
         allow(hosted.machine, &entry.payload);
         self.apply_from(hosted, applying, (At::default(), None), replies)
     }
