@@ -51,7 +51,16 @@ pub(crate) fn read(
     if input.rules.has_consumer_groups() {
         let room = size_max.saturating_sub(decoder.stream.size());
         match groups::read(input, (code, length), room)? {
-            Some(state) => decoder.stream.set_stream_state(state),
+            Some(mut state) => {
+                if code == groups::PLAIN && input.rules.estimates_entries_read() {
+                    let first =
+                        decoder.stream.elements().nth(1).map(|[id, _]| StreamId::from_bytes(id));
+                    for group in &mut state.groups {
+                        group.entries_read = entries_up_to(group.last, (first, last), length);
+                    }
+                }
+                decoder.stream.set_stream_state(state);
+            }
             None => decoder.is_too_large = true,
         }
     } else if groups::skip_all(input, code)? > 0 {
@@ -65,6 +74,20 @@ pub(crate) fn read(
     }
     stream.first_value_mut().copy_from_slice(&last.to_bytes());
     Ok(Value::Collection(stream))
+}
+
+/// How many entries a group has read that stands at `id`, for the encoding of Redis 5 and 6, which does not say. Like Redis,
+/// it assumes that no entry was ever removed, and knows the count only at the ends of the stream.
+fn entries_up_to(
+    id: StreamId,
+    (first, last): (Option<StreamId>, StreamId),
+    length: u64,
+) -> Option<u64> {
+    match first {
+        None => Some(0),
+        Some(_) if id == last => Some(length),
+        Some(first) => (id <= first).then_some((id == first).into()),
+    }
 }
 
 struct Decoder {

@@ -1,6 +1,6 @@
 //! Consumer groups, through a gateway.
 
-use sunstar::base::{GroupId, NodeId, Slot};
+use sunstar::base::{ClusterVersion, GroupId, NodeId, Slot};
 use sunstar::reactor::PlacementOperation;
 
 use super::rivals::owner;
@@ -109,4 +109,35 @@ fn each_stream_gives_as_many_entries_as_were_asked_for() {
     let reply = door.say(client, "XREAD COUNT 3 STREAMS {t}long {t}s 0 +");
     assert_eq!(reply.matches('x').count(), 900_000);
     assert!(reply.ends_with(&delivery(2)[3..]));
+}
+
+/// A dump of Redis 6: the entries 1-0, 2-0 and 3-0, and a group that has been given those up to `last`.
+fn old_stream(last: u8) -> Vec<u8> {
+    let head = b"\x0f\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x33\x33\0\0\0\x14\0\x03\x01\0\x01\x01\x01\x81f\x02\0\x01";
+    let entry = |ms| [2, 1, ms, 1, 0, 1, 0x81, b'v', 2, 4, 1];
+    let tail = [0xff, 3, 3, 0, 1, 1, b'g', last, 0, 0, 0, 9, 0];
+    let mut payload = [&head[..], &entry(0), &entry(1), &entry(2), &tail].concat();
+    let step = |crc: u64, _| crc >> 1 ^ (0x95ac_9329_ac4b_c9b5 * (crc & 1));
+    let checksum = payload.iter().fold(0, |crc, &byte| (0..8).fold(crc ^ u64::from(byte), step));
+    payload.extend(checksum.to_le_bytes());
+    payload
+}
+
+#[test]
+fn a_dump_without_counters_gets_the_counts_that_redis_works_out() {
+    let group_after = |door: &mut Door, last| {
+        let (client, payload) = (door.connect(u64::from(last) + 1), old_stream(last));
+        let head =
+            format!("*4\r\n$7\r\nRESTORE\r\n$1\r\n{last}\r\n$1\r\n0\r\n${}\r\n", payload.len());
+        assert_eq!(
+            door.exchange(client, &[head.as_bytes(), &payload, b"\r\n"].concat()),
+            b"+OK\r\n"
+        );
+        let info = door.say(client, &format!("XINFO GROUPS {last}"));
+        info.split_once("entries-read ").expect(&info).1.replace(" $3 lag", "")
+    };
+    let mut door = Door::new(1, true);
+    let counts = [0, 1, 2, 3, 4].map(|last| group_after(&mut door, last));
+    assert_eq!(counts, [":0 :3", ":1 :2", "$-1 $-1", ":3 :0", "$-1 $-1"]);
+    assert_eq!(group_after(&mut Door::of_version(1, true, ClusterVersion::FIFTH), 1), "$-1 :2");
 }
