@@ -381,7 +381,10 @@ pub fn value_size(text: &str) -> Result<usize, String> {
     })
 }
 
-/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds.
+/// As good as for ever. Longer spans would overflow when they are added up, or counted in microseconds.
+const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+
+/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, and cuts it to a century.
 ///
 /// # Errors
 /// A text that says what was expected.
@@ -397,7 +400,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     };
     let number: f64 =
         number.parse().map_err(|_| format!("`{text}` is not a duration: write 10s or 500ms"))?;
-    Duration::try_from_secs_f64(number * scale).map_err(|error| format!("`{text}`: {error}"))
+    Ok(Duration::from_secs_f64((number * scale).min(DURATION_MAX.as_secs_f64())))
 }
 
 #[cfg(test)]
@@ -410,6 +413,7 @@ mod tests {
         assert_eq!(duration("1.5"), Ok(Duration::from_millis(1_500)));
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("2m"), Ok(Duration::from_mins(2)));
+        assert_eq!(duration("9999999999999999999"), Ok(DURATION_MAX));
         for bad in ["", "s", "10x", "-1s", "1..5s"] {
             assert!(duration(bad).is_err(), "{bad}");
         }

@@ -117,6 +117,8 @@ file (--config), in that order of precedence. `sunstar config print` lists all s
 mod tests {
     use std::path::PathBuf;
 
+    use clap::Arg;
+
     use super::config::layers::Layers;
     use super::sources::{add_flags, file_of};
     use super::*;
@@ -124,6 +126,34 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command().debug_assert();
+    }
+
+    /// Gives each flag of `command` and of its subcommands the largest spans and sizes, which must not panic.
+    fn parse_extremes(command: &Command) {
+        let max = u64::MAX;
+        let units = ["", "s", "s1000ms", "s 0.5s 500ms", "years", ".9h", "TiB", "9"];
+        for flag in command.get_arguments().filter(|it| it.get_action().takes_values()) {
+            let alone = Arg::new("flag").value_parser(flag.get_value_parser().clone());
+            let mut alone = Command::new("sunstar").arg(alone);
+            for unit in units {
+                let text = format!("{max}{unit}");
+                let Ok(read) = alone.try_get_matches_from_mut(["sunstar", &text]) else { continue };
+                let is_span = flag.get_value_names().is_some_and(|names| names[0] == "SECONDS");
+                if let Some(seconds) =
+                    read.try_get_one::<u64>("flag").ok().flatten().filter(|_| is_span)
+                {
+                    assert!(seconds.checked_mul(1_000_000).is_some(), "{}: {text}", flag.get_id());
+                }
+            }
+        }
+        command.get_subcommands().for_each(parse_extremes);
+    }
+
+    #[test]
+    fn no_span_or_size_overflows() {
+        let mut command = command();
+        command.build();
+        parse_extremes(&command);
     }
 
     #[test]

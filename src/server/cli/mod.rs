@@ -4,8 +4,6 @@ pub(crate) mod nearest;
 pub(crate) mod seconds;
 pub(crate) mod table;
 
-use std::time::Duration;
-
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches};
 
@@ -30,9 +28,7 @@ pub(crate) fn span(name: &'static str) -> Arg {
 
 /// Reads a number of seconds, or a span such as `90s` or `5m`, which it rounds up.
 pub(crate) fn whole_seconds(text: &str) -> Result<u64, String> {
-    let rounded =
-        |span: Duration| span.as_secs().saturating_add(u64::from(span.subsec_nanos() > 0));
-    text.parse().or_else(|_| duration(text).map(rounded))
+    duration(text).map(|span| span.as_secs() + u64::from(span.subsec_nanos() > 0))
 }
 
 /// `--output`, which [`is_json`] reads.

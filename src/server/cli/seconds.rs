@@ -26,12 +26,29 @@ pub(crate) fn parse_setting(text: &str) -> Result<u32, String> {
     let seconds = match text.trim().to_ascii_lowercase().as_str() {
         "never" | "off" => Some(0),
         // In lower case, `M` is minutes and not months.
-        text => text.parse().ok().or_else(|| {
-            let span = humantime::parse_duration(text).ok()?;
-            u32::try_from(span.as_nanos().div_ceil(1_000_000_000)).ok()
-        }),
+        text => text
+            .parse()
+            .ok()
+            .or_else(|| u32::try_from(nanos_in(text)?.div_ceil(1_000_000_000)).ok()),
     };
-    seconds.ok_or_else(|| "not a span of time: write one such as 30s, 5m, 12h or 7d".to_owned())
+    seconds.ok_or_else(|| {
+        "not a span of time of up to 136 years: write one such as 30s, 5m, 12h or 7d".to_owned()
+    })
+}
+
+/// Adds the terms of a span up. `humantime` gets one at a time, because its own sum can overflow and panic.
+fn nanos_in(mut text: &str) -> Option<u128> {
+    let mut sum = 0;
+    loop {
+        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
+        let end =
+            text[unit..].find(|it: char| it.is_ascii_digit()).map_or(text.len(), |at| unit + at);
+        sum += humantime::parse_duration(&text[..end]).ok()?.as_nanos();
+        text = &text[end..];
+        if text.is_empty() {
+            return Some(sum);
+        }
+    }
 }
 
 /// What [`parse`] reads as the same.
