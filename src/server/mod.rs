@@ -69,6 +69,7 @@ pub fn main() -> ExitCode {
         ("config", Some(("check", matches))) => config::commands::check(file, matches),
         ("config", Some(("print", matches))) => config::commands::print(file.as_deref(), matches),
         ("inspect", Some(("backup", matches))) => backup::inspect(matches),
+        ("inspect", Some(("backups", matches))) => backup::list(matches),
         ("inspect", Some((name, matches))) => inspect::inspect(name, matches),
         ("recover-password", _) => node::recover_password::run(file.as_deref(), matches),
         ("recover-quorum", _) => node::recover_quorum::run(file.as_deref(), matches),

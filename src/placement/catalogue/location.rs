@@ -28,6 +28,12 @@ impl RunName {
         date.replace(':', "-").chars().take(TIME.len() - 1).chain(['Z']).collect()
     }
 
+    /// When the run began, in RFC 3339.
+    pub fn date(&self) -> String {
+        let (day, time) = self.time.split_once('T').unwrap_or((&self.time, ""));
+        format!("{day}T{}", time.replace('-', ":"))
+    }
+
     /// The name with which `location` ends, if it is a run's.
     pub fn of(location: &str) -> Option<Self> {
         let name = location.trim_end_matches('/').rsplit('/').next()?;
@@ -105,6 +111,7 @@ mod tests {
     fn a_run_is_known_by_its_name_and_nothing_else_is() {
         let name = RunName::after(&[], "2026-03-02T14:30:00.118123Z", 0xab);
         assert_eq!(name.below("s3://b/x//"), "s3://b/x/2026-03-02T14-30-00.118Z-1-000000ab");
+        assert_eq!(name.date(), "2026-03-02T14:30:00.118Z");
         assert_eq!(RunName::of(&name.below("/")), Some(name));
         assert_eq!(RunName::of("/b/2026-03-02T14-30-00.118Z/").unwrap().serial, None);
         let time = "/b/2026-03-02T14-30-00.118Z";

@@ -9,7 +9,7 @@ use super::outage::Retries;
 use super::reading::Choice;
 use super::store::Store;
 use crate::base::WallTime;
-use crate::server::cli::byte_size;
+use crate::server::cli::{byte_size, span};
 use crate::server::failure::Failure;
 
 const BACKUP_HELP: &str = "\
@@ -48,10 +48,7 @@ pub(super) fn copy_arguments() -> [Arg; 2] {
 }
 
 fn timeout_argument() -> Arg {
-    Arg::new("timeout")
-        .long("timeout")
-        .value_name("SECONDS")
-        .value_parser(value_parser!(u64))
+    span("timeout")
         .default_value("60")
         .help("Give up if the store fails or is silent for this long")
 }
@@ -85,6 +82,13 @@ pub(crate) fn inspect_command() -> Command {
         .arg(timeout_argument())
 }
 
+pub(crate) fn list_command() -> Command {
+    Command::new("backups")
+        .about("List the backups in a schedule's location, newest first, without verifying them")
+        .arg(location_argument())
+        .arg(timeout_argument())
+}
+
 pub(super) fn location(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("location").expect("required")
 }
@@ -100,6 +104,11 @@ pub(super) fn timeout(matches: &ArgMatches) -> Duration {
 /// Opens a store for reading, with the command's timeout.
 pub(super) fn store(matches: &ArgMatches, location: &str) -> Result<Store, Failure> {
     Store::open(location, &Retries::within(timeout(matches)))
+}
+
+/// The bytes of the backup at a location, which a schedule may have deleted just now.
+pub(super) fn size_at(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
+    Ok(Store::look_at(location, &Retries::within(timeout(matches)))?.bytes)
 }
 
 pub(super) fn choice(matches: &ArgMatches) -> Choice {

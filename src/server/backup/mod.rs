@@ -1,4 +1,4 @@
-//! `sunstar ctl backup`, `sunstar ctl restore` and `sunstar inspect backup`.
+//! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
 //! cluster ──links──▶ taking ──▶ store ──reading──▶ spool ──▶ rehearsal ──▶ restoring ──native client──▶ cluster
@@ -12,6 +12,7 @@ mod choosing;
 mod directory;
 mod exporting;
 mod links;
+mod listing;
 mod noting;
 mod outage;
 mod progress;
@@ -32,7 +33,9 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use serde_json::json;
 
-pub(super) use self::arguments::{backup_arguments, inspect_command, restore_arguments};
+pub(super) use self::arguments::{
+    backup_arguments, inspect_command, list_command, restore_arguments,
+};
 pub(super) use self::exporting::{export, export_command, export_for_sync};
 pub(super) use self::progress::wall;
 use self::progress::{date, size};
@@ -54,6 +57,11 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 /// `sunstar inspect backup`.
 pub(super) fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, verify(matches))
+}
+
+/// `sunstar inspect backups`.
+pub(super) fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+    report(matches, listing::list(matches))
 }
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {

@@ -29,6 +29,7 @@ pub(crate) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(part("superblock", "Show both superblock slots and which is current"))
         .subcommand(backup::inspect_command().arg(output()))
+        .subcommand(backup::list_command().arg(output()))
         .subcommand(part("map", "Show the node's shard map: nodes, groups, slots"))
         .subcommand(
             of_cores("log", "Show log segments, batches, and each group's entries in them")

@@ -82,6 +82,11 @@ fn the_newest_sound_backup_of_a_schedule_is_found_without_its_cluster() {
     }
     let runs = complete(&source);
     source.kill_all();
+    let output = testbed().command().args(["inspect", "backups", root, "--output=json"]).output();
+    let listed: Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+    let listed = listed["backups"].as_array().unwrap();
+    assert!(listed.iter().map(|it| &it["location"]).eq(runs.iter().rev()), "{listed:?}");
+    assert!(listed.iter().all(|it| it["bytes"].as_u64() > Some(0)), "{listed:?}");
     let second = inspect(&[&runs[1]]);
     assert_eq!(inspect(&[root])["location"], runs[2]);
     assert_eq!(inspect(&[root, "--at", second["time"].as_str().unwrap()])["location"], runs[1]);
