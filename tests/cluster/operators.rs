@@ -1,7 +1,8 @@
 //! What operators and their machinery do: health checks, growing and shrinking, and waiting for a start.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_linger;
@@ -52,6 +53,29 @@ fn a_load_balancer_drops_a_node_while_it_has_no_majority() {
     wait_until("it fails", || check() == (false, false));
     cluster.node(2).start();
     wait_until("it passes again", || check() == (true, true));
+}
+
+#[test]
+fn a_node_that_dies_during_a_request_is_not_taken_for_a_wrong_port() {
+    let complaint = |answer: &'static str| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut command = testbed().command();
+        command.args(["ctl", "status", "--admin-addr", &address]);
+        let ctl = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let (mut stream, _) = listener.accept().unwrap();
+        // Bytes that are left unread would turn the close into a reset.
+        BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+        stream.write_all(answer.as_bytes()).unwrap();
+        drop((listener, stream));
+        let Output { stdout, stderr, .. } = ctl.wait_with_output().unwrap();
+        String::from_utf8([stdout, stderr].concat()).unwrap()
+    };
+    for part in ["", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"] {
+        let text = complaint(part);
+        assert!(text.contains("closed the connection") && !text.contains("admin port"), "{text}");
+    }
+    assert!(complaint("-ERR unknown command\r\n").contains("not an admin port"));
 }
 
 #[test]

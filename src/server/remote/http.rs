@@ -71,15 +71,25 @@ fn exchange(
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }
     let request = request.body(body.to_owned()).map_err(io::Error::other)?;
-    converse(stream, request).map_err(|error| {
-        let mut causes = std::iter::successors(Some(&*error as &dyn Error), |&it| it.source());
-        match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
-            Some(cause) => io::Error::new(cause.kind(), cause.to_string()),
-            None => io::Error::other(format!(
-                "{address} does not speak HTTP, so it is not an admin port"
-            )),
+    converse(stream, request).map_err(|error| in_words(&*error))
+}
+
+/// Why an exchange has failed. Only bytes that are no HTTP prove that the port is another one.
+fn in_words(error: &(dyn Error + 'static)) -> io::Error {
+    let mut causes = std::iter::successors(Some(error), |&it| it.source());
+    let is_foreign = error.downcast_ref::<hyper::Error>().is_none_or(hyper::Error::is_parse);
+    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) if cause.kind() != ErrorKind::UnexpectedEof => {
+            io::Error::new(cause.kind(), cause.to_string())
         }
-    })
+        None if is_foreign => {
+            io::Error::other("it does not speak HTTP, so it is not an admin port")
+        }
+        _ => io::Error::new(
+            ErrorKind::UnexpectedEof,
+            "it closed the connection before it had answered, as a node does that stops",
+        ),
+    }
 }
 
 pub(crate) fn converse(
