@@ -77,6 +77,13 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app.kubernetes.io/name: sunstar}
+      # A preference, so that the pods also run where workers have no zones.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: sunstar}
       securityContext:
         runAsNonRoot: true
         runAsUser: 7400
@@ -103,14 +110,19 @@ spec:
                 set -- --join "sunstar.$POD_NAMESPACE.svc:7402" --join-as "$(addresses "$ordinal")"
               fi
               exec sunstar start --node-id "n$((ordinal + 1))" "$@"
-          # Create it once the cluster runs, so that pods with lost volumes found no other: see docs/install.md.
           envFrom:
+            # Create it once the cluster runs, so that pods with lost volumes found no other: see docs/install.md.
             - configMapRef: {name: sunstar-founded, optional: true}
+            # The object store's credentials for scheduled backups, such as AWS_ACCESS_KEY_ID.
+            - secretRef: {name: sunstar-backup, optional: true}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # Kubernetes 1.35 and later copy this label from the worker. Without it the node has no zone.
+            - name: SUNSTAR_NODE_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: SUNSTAR_PASSWORD
               valueFrom: {secretKeyRef: {name: sunstar, key: password}}
             - {name: SUNSTAR_NETWORK_CLIENT_ADDR, value: "0.0.0.0:7400"}

@@ -108,6 +108,11 @@ def a_first_start_survives_until_names_resolve(cluster):
     expect(reply.startswith("NOAUTH"), f"the Secret's password is not required: {reply}")
 
 
+def every_node_has_the_zone_of_its_pod(cluster):
+    lines = [f"the loss of zone {pod.zone} (n{number})" for number, pod in enumerate(cluster.pods, 1)]
+    eventually(lambda: expect(all(line in cluster.ctl("health") for line in lines), "a node has no zone"))
+
+
 def a_rolling_update_changes_every_address(cluster):
     for number, pod in enumerate(reversed(cluster.pods), 11):
         expect(pod.terminate() == 0, f"{pod.name} did not stop cleanly")
@@ -161,6 +166,7 @@ STEPS = [
     a_profile_without_io_uring_is_explained,
     the_image_runs_one_protected_node,
     a_first_start_survives_until_names_resolve,
+    every_node_has_the_zone_of_its_pod,
     a_rolling_update_changes_every_address,
     ordinal_zero_vanishes_and_returns_elsewhere,
     two_pods_swap_addresses_while_dns_is_stale,

@@ -47,6 +47,7 @@ class Pod:
     def __init__(self, ordinal, image, switch, folder):
         self.name = f"{SET['metadata']['name']}-{ordinal}"
         self.host = f"{self.name}.{SET['spec']['serviceName']}.{NAMESPACE}.svc"
+        self.zone = "abc"[ordinal % 3]
         self.image, self.switch, self.bundle = image, switch, folder / self.name
         self.runc = ["runc", "--root", folder / "runc"]
         self.id = f"{self.name}-{os.getpid()}"
@@ -109,7 +110,8 @@ class Pod:
             return variable["value"]
         if "secretKeyRef" in variable["valueFrom"]:
             return PASSWORD
-        fields = {"metadata.name": self.name, "metadata.namespace": NAMESPACE}
+        fields = {"metadata.name": self.name, "metadata.namespace": NAMESPACE,
+                  "metadata.labels['topology.kubernetes.io/zone']": self.zone}
         return fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
 
     def oci_spec(self, inside):
