@@ -3,6 +3,7 @@
 //! The rules stay independent, because alerts and scripts ask for each by name. Only what people read is folded.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use sunstar_base::NodeId;
 use sunstar_base::collections::ColdSort;
@@ -51,6 +52,7 @@ const EXPLANATIONS: &[Explanation] = &[
         on_its_nodes: &["replica_down"],
         anywhere: &["no_leader", SYMPTOM],
     },
+    Explanation { cause: "drained_node_down", on_its_nodes: &["replica_down"], anywhere: &[] },
     Explanation { cause: "catching_up", on_its_nodes: &["replica_lagging"], anywhere: &[] },
     Explanation { cause: "disk_stalled", on_its_nodes: &["replica_lagging"], anywhere: &[] },
     Explanation { cause: "no_leader", on_its_nodes: &[], anywhere: &[SYMPTOM] },
@@ -77,10 +79,10 @@ impl Explanation {
     fn apply(&self, problems: &mut [Problem]) {
         let mut own = problems.iter().filter(|it| it.cause == self.cause).peekable();
         let Some(&first) = own.peek() else { return };
-        // The summary shows the first message and the other subjects: a node named in neither keeps its own line.
+        // A node that none of them names keeps its own line.
         let nodes: Vec<NodeId> = match nodes_in(&first.subject).next() {
             Some(_) => own.flat_map(|it| nodes_in(&it.subject)).collect(),
-            None => nodes_in(&first.message).collect(),
+            None => own.flat_map(|it| nodes_in(&it.message)).collect(),
         };
         for problem in problems.iter_mut().filter(|it| it.cause == it.rule) {
             let rule = problem.rule.as_str();
@@ -96,6 +98,14 @@ fn summary(cause: &str, problems: &[Problem]) -> Problem {
     let all = || problems.iter().filter(|it| it.cause == cause);
     let of_rule = |rule: &str| merged(&all().filter(|it| it.rule == rule).collect::<Vec<_>>());
     let mut summary = of_rule(cause);
+    // The summary has only the first message, and must hide no node that is down.
+    let shown: Vec<_> = nodes_in(&summary.message).collect();
+    let down = all().filter(|it| it.rule == rules::NODE_DOWN.name && it.rule != cause);
+    let hidden = down.flat_map(|it| nodes_in(&it.subject)).filter(|it| !shown.contains(it));
+    let hidden = Vec::from_iter(hidden.collect::<BTreeSet<_>>());
+    if !hidden.is_empty() {
+        summary.message = format!("{}; also down: {}", summary.message, named(&hidden));
+    }
     let worst = all().min_by_key(|it| Reverse(it.severity));
     if let Some(worst) = worst.filter(|it| it.severity > summary.severity) {
         summary.message = format!("{}; {}", summary.message, of_rule(&worst.rule).message);
@@ -175,10 +185,14 @@ mod tests {
             ("node_down", "n2", "n2 is down"),
             ("node_down", "n3", "n3 is down"),
             ("node_down", "n4", "n4 is down"),
+            ("node_down", "n5", "n5 is down"),
         ];
         assert_eq!(
             lines(&problems),
-            ["critical: g0 has no majority without n2,n3 (also g1)", "warning: n4 is down"]
+            [
+                "critical: g0 has no majority without n2,n3 (also g1); also down: n4",
+                "warning: n5 is down"
+            ]
         );
     }
 

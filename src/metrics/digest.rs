@@ -23,7 +23,9 @@ pub struct Digest {
     pub(crate) load: Load,
     /// The groups that it leads.
     pub(crate) groups: Vec<Leadership>,
-    /// Their bytes and commands.
+    /// The replicas here that know no leader, each with its keys.
+    pub(crate) leaderless: Vec<(GroupId, u64)>,
+    /// The bytes and commands of the groups that it leads.
     pub(crate) usage: Usage,
     /// The slots that these are still to receive or to give up.
     pub(crate) in_transit: Vec<SlotRange>,
@@ -174,6 +176,7 @@ impl Digest {
             leads: core.meters.led.len(),
         };
         let in_transit = report.cores.iter().flat_map(|core| &core.meters.in_transit);
+        let leaderless = report.replicas().filter(|it| it.leader.is_none());
         Self {
             load: Load {
                 version: report.version.to_owned(),
@@ -185,6 +188,7 @@ impl Digest {
             },
             forecast: report.keys.forecast,
             groups: report.led().map(|led| Leadership::of(led, &usage)).collect(),
+            leaderless: leaderless.map(|it| (it.group, it.keys)).collect(),
             usage,
             in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
             ..Self::default()

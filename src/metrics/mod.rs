@@ -26,6 +26,7 @@ mod sample;
 mod supervision;
 #[cfg(test)]
 mod tests;
+mod unserved;
 mod usage;
 
 pub use digest::{Digest, Problem, RedisListener};

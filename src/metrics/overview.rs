@@ -16,6 +16,7 @@ use crate::monitor::{NAMED_MAX, POINTS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
 use crate::supervision::SupervisionReport;
+use crate::unserved::{Reports, Unserved};
 use crate::usage::Usage;
 
 const EVENTS_MAX: usize = 100;
@@ -63,6 +64,7 @@ pub struct Overview {
     supervision: Option<SupervisionReport>,
     slots: Vec<SlotRange>,
     in_transit: Vec<SlotRange>,
+    unserved: Option<Unserved>,
     /// Oldest first, at equal distances; without rates where no node has a sample.
     history: Vec<(u64, Option<Rates>)>,
     /// Newest first.
@@ -128,8 +130,9 @@ impl Survey {
             }),
             slots: self.map.ranges(),
             in_transit: in_transit(&parts),
+            unserved: self.unserved(&parts, &down),
             history: history(&parts, at_ms),
-            events: events(&parts),
+            events: events(&parts, self.outlook.as_deref()),
         }
     }
 
@@ -192,6 +195,13 @@ impl Survey {
         let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
         problems.cold_sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
         (problems, abridged)
+    }
+
+    fn unserved(&self, parts: &Parts, down: &[NodeId]) -> Option<Unserved> {
+        let outdated = parts.values().filter(|it| !it.up).filter_map(|it| it.digest.as_ref());
+        let reports =
+            Reports { down, current: current(parts).collect(), outdated: outdated.collect() };
+        Unserved::find(&self.map, &reports)
     }
 
     fn node_row(&self, info: &NodeInfo, part: Option<&Part>) -> NodeRow {
@@ -274,9 +284,20 @@ fn history(parts: &Parts, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
     steps.map(|back| at((now_ms / STEP_MS).saturating_sub(back) * STEP_MS)).collect()
 }
 
-fn events(parts: &Parts) -> Vec<Event> {
+/// The cluster's own steps are no node's, and have the node 0.
+fn events(parts: &Parts, outlook: Option<&Outlook>) -> Vec<Event> {
+    let step = |(at_ms, why): &(u64, String)| Event {
+        at_ms: *at_ms,
+        text: why.clone(),
+        ..Event::default()
+    };
+    let steps: Vec<_> = outlook.into_iter().flat_map(|it| &it.steps).map(step).collect();
     let digests = parts.values().filter_map(|part| part.digest.as_ref());
     let mut events: Vec<_> = digests.flat_map(|digest| &digest.events).collect();
     events.cold_sort_by_key(|event| event.at_ms);
-    events.into_iter().rev().take(EVENTS_MAX).cloned().collect()
+    // A step makes every node note an epoch, which must not crowd the steps out.
+    events.drain(..events.len().saturating_sub(EVENTS_MAX));
+    events.extend(&steps);
+    events.cold_sort_by_key(|event| event.at_ms);
+    events.into_iter().rev().cloned().collect()
 }

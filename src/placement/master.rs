@@ -109,6 +109,14 @@ impl Master {
         self.past.changes()
     }
 
+    /// The last steps that the cluster took by itself, newest first: each one's Unix milliseconds, and why.
+    pub(crate) fn last_steps(&self) -> Vec<(u64, String)> {
+        /// Every node is told them with each answer to its state.
+        const STEPS_MAX: usize = 20;
+        let steps = self.history().rev().filter(|it| matches!(it.reason, Reason::Step(_)));
+        steps.take(STEPS_MAX).map(|it| (it.at.0 / 1_000, it.reason.to_string())).collect()
+    }
+
     /// No group ever had this id or a higher one.
     pub fn next_group(&self) -> GroupId {
         self.next_group

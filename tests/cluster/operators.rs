@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_linger;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sunstar_testbed::resp::Connection;
 use sunstar_testbed::{Cluster, Node, NodeConfig, Shape, http, wait_for, wait_until};
 
@@ -76,6 +76,45 @@ fn a_node_that_dies_during_a_request_is_not_taken_for_a_wrong_port() {
         assert!(text.contains("closed the connection") && !text.contains("admin port"), "{text}");
     }
     assert!(complaint("-ERR unknown command\r\n").contains("not an admin port"));
+}
+
+#[test]
+fn a_dead_zone_is_one_cause_and_only_a_warning_once_it_is_drained() {
+    let mut cluster = testbed().prepare(Shape { nodes: 5, smp: 1 });
+    for (position, zone) in "aabcc".chars().enumerate() {
+        cluster.node(position).config_mut().set("zone", zone);
+    }
+    cluster.start_all();
+    let ctl = cluster.ctl();
+    wait_until("no zone's loss would stop anything", || {
+        let (code, health) = ctl.json(&["health"]);
+        let zones = health["zones"].as_array().into_iter().flatten();
+        code == 0 && zones.filter(|it| it["stops"] == json!([])).count() == 3
+    });
+    wait_until("the page tells of the steps that parted the replicas", || {
+        let events = overview(&cluster.all()[0]).map(|mut it| it["events"].take());
+        events.iter().filter_map(Value::as_array).flatten().any(|it| it["node"] == 0)
+    });
+    let await_one_cause = |text: &str| {
+        wait_until(text, || {
+            let (_, health) = ctl.json(&["health"]);
+            health["causes"].as_array().is_some_and(|it| it.len() == 1)
+                && health["causes"][0].as_str().is_some_and(|it| it.contains(text))
+        });
+    };
+    cluster.node(3).kill();
+    await_one_cause("n4 is down");
+    cluster.node(4).kill();
+    await_one_cause("(also n5)");
+
+    for node in ["n4", "n5"] {
+        wait_until("it is drained", || ctl.json(&["drain", node]).0 == 0);
+    }
+    let text = wait_for("only warnings are left", || Some(health(&cluster)).filter(|it| it.0)).1;
+    assert!(
+        text.contains("n4 is drained and down (also n5)") && !text.contains("Start it"),
+        "{text}"
+    );
 }
 
 #[test]

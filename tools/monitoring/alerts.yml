@@ -52,6 +52,14 @@ groups:
         annotations:
           summary: "Another node is unreachable"
           description: "Start it, or check the network to its peer port. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarDrainedNodeDown
+        expr: sunstar_health_problems{rule="drained_node_down"} > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node that was drained is unreachable"
+          description: "No data depends on it. If it is gone for good, run `sunstar ctl decommission`. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarNodeFlapping
         expr: sunstar_health_problems{rule="node_flapping"} > 0
         for: 5m

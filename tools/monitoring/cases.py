@@ -365,6 +365,13 @@ def drained(cluster):
     cluster.ctl("drain n4")
 
 
+@trouble("drained_node_down", {"A drained node is stopped and forgotten": []}, size=4)
+def drained_and_stopped(cluster):
+    cluster.start()
+    cluster.ctl("drain n4 --wait")
+    cluster[4].kill()
+
+
 @trouble("node_removed", {"A decommissioned node keeps running": []}, size=4)
 def removed(cluster):
     cluster.start()

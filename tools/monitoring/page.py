@@ -114,6 +114,8 @@ def check_failures(tab, look, cluster):
     cluster.ctl("move 6000-6999 --to g1")
     shows(tab, "#moves", "1000–1999 to g3; 6000–6999 to g1")
     shows(tab, "#groups tr:first-child", "n3 down")
+    shows(tab, "#summary", "keys are not served (g3)")
+    check(tab.locator("#slots .unserved").get_attribute("d"), "the slots of g3 are marked")
     look("critical")
     tab.set_viewport_size({"width": 340, "height": 700})
     tab.emulate_media(color_scheme="dark")

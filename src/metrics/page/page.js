@@ -84,10 +84,10 @@ function show(answer) {
   overview = answer;
   byId("details").hidden = false;
   byId("details").className = "";
-  const { cluster, epoch, node, at_ms, nodes, groups, events, verdict } = overview;
+  const { cluster, epoch, node, at_ms, nodes, groups, events, verdict, unserved } = overview;
   byId("identity").textContent = `cluster ${cluster} · epoch ${epoch} · seen from n${node} at ${clock(at_ms)}`;
   const up = nodes.filter((it) => it.up).length;
-  showVerdict(verdict, TITLES[verdict], `${up} of ${nodes.length} nodes up, ${leadersText(groups)}.`);
+  showVerdict(verdict, TITLES[verdict], `${up} of ${nodes.length} nodes up, ${leadersText(groups)}.${unserved ? ` ${unserved.text}.` : ""}`);
   fill("problems", overview.causes.map(causeItem));
   fill("charts", CHARTS.map(chart));
   fill("nodes", [...nodes].sort((a, b) => a.up - b.up).map(nodeRow));
@@ -235,11 +235,17 @@ function showSlots() {
   const owners = [...byOwner(overview.slots)].sort(([a], [b]) => a - b);
   const area = ([group, ranges]) =>
     svg("path", { fill: colourOf(group), d: bars(ranges, 0, 9) }, svg("title", {}, `g${group}: ${rangesText(ranges)}`));
-  fill("slots", [...owners.map(area), svg("path", { fill: "#000", d: bars(overview.in_transit, 3, 3) })]);
+  const unserved = overview.slots.filter(([, , group]) => isUnserved(group));
+  const stripes = [svg("path", { class: "unserved", d: bars(unserved, 7, 2) }), svg("path", { fill: "#000", d: bars(overview.in_transit, 3, 3) })];
+  fill("slots", [...owners.map(area), ...stripes]);
   fill("legend", owners.length > LEGEND_SHOWN ? [] : owners.map(([group]) => groupLabel(group, `g${group}`, true)));
   const moves = [...byOwner(overview.in_transit)].map(([group, ranges]) => `${rangesText(ranges)} to g${group}`);
   const text = moves.length ? `A black stripe marks slots in transit: ${abridged(moves, 6, "; ")}.` : "No slots are in transit.";
-  fill("moves", [new Text(`${count(SLOTS_PER_ROW)} slots per row. ${text}`)]);
+  fill("moves", [new Text(`${count(SLOTS_PER_ROW)} slots per row. ${unserved.length ? "Grey slots with a red edge are not served. " : ""}${text}`)]);
+}
+
+function isUnserved(group) {
+  return overview.unserved?.groups.includes(group);
 }
 
 // A path with one rectangle for each part of a range that lies within one row.
@@ -301,6 +307,7 @@ function groupLabel(group, name, ownsSlots) {
 
 // Steps of the golden angle keep neighbours apart; the lightness alternates for those who confuse hues.
 function colourOf(group) {
+  if (isUnserved(group)) return "hsl(0 0% 60%)";
   return `hsl(${(75 + group * 137.5) % 360} 55% ${group % 2 ? 55 : 72}%)`;
 }
 
@@ -308,7 +315,7 @@ function eventRow({ at_ms, node, severity, text }) {
   const isToday = new Date(at_ms).toDateString() === new Date(overview.at_ms).toDateString();
   const time = isToday ? clock(at_ms) : `${new Date(at_ms).toLocaleDateString()} ${clock(at_ms)}`;
   const what = html("td", { class: severity === "notice" ? "" : severity }, ...withCode(text));
-  return html("tr", {}, html("td", { class: "muted" }, time), html("td", {}, `n${node}`), what);
+  return html("tr", {}, html("td", { class: "muted" }, time), html("td", {}, node ? `n${node}` : "cluster"), what);
 }
 
 // Formats

@@ -21,7 +21,7 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
 pub(crate) use self::nodes::{CORE_UNRESPONSIVE, differing_modes, not_reporting, unresponsive};
-pub use self::nodes::{NODE_DOWN, NODE_REFUSED, NODE_REMOVED};
+pub use self::nodes::{DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_text};
 use crate::digest::Problem;
 use crate::monitor::NAMED_MAX;
 use crate::report::{CoreReport, NodeReport, PeerReport};

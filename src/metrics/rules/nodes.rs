@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ClusterVersion, NodeId};
 use sunstar_peering::clocks_apart;
+use sunstar_placement::ShardMap;
 
 use super::Severity::{Critical, Notice, Warning};
 use super::{Check, Facts, Finding, Found, Rule, about, named};
@@ -14,6 +15,7 @@ pub(super) const RULES: &[Rule] = &[
     NODE_REMOVED,
     NODE_REFUSED,
     NODE_DOWN,
+    DRAINED_NODE_DOWN,
     Rule {
         name: "node_flapping",
         severity: Warning,
@@ -157,9 +159,33 @@ pub const NODE_DOWN: Rule = Rule {
             facts.report.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&peer.node));
         let more =
             if is_lost { ", and was replaced: `sunstar ctl decommission` removes it" } else { "" };
-        (!peer.up).then(|| format!("{} is down or unreachable{more}", peer.node))
+        (!peer.up && !is_drained(&facts.report.map, peer.node))
+            .then(|| format!("{} is down or unreachable{more}", peer.node))
     }),
 };
+
+/// `ctl health` also checks this by itself.
+pub const DRAINED_NODE_DOWN: Rule = Rule {
+    name: "drained_node_down",
+    severity: Warning,
+    grace_s: 2,
+    alert_after: Some("1h"),
+    condition: "A node that was drained is unreachable",
+    remedy: "No data depends on it. If it is gone for good, run `sunstar ctl decommission`.",
+    check: Check::Peer(|facts, peer| {
+        (!peer.up && is_drained(&facts.report.map, peer.node)).then(|| drained_text(peer.node))
+    }),
+};
+
+/// The message of [`DRAINED_NODE_DOWN`].
+pub fn drained_text(node: NodeId) -> String {
+    format!("{node} is drained and down")
+}
+
+/// A draining node keeps the replicas that no other node can take.
+fn is_drained(map: &ShardMap, node: NodeId) -> bool {
+    map.draining.contains(&node) && !map.all_groups().any(|it| it.members.contains(&node))
+}
 
 pub(crate) const CORE_UNRESPONSIVE: Rule = Rule {
     name: "core_unresponsive",

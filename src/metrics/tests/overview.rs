@@ -59,6 +59,35 @@ fn the_leader_with_the_highest_term_is_shown() {
 }
 
 #[test]
+fn unserved_keys_are_counted_by_whoever_is_left() {
+    let down = |node, digest: Digest| (PeerReport { up: false, ..peer(node) }, digest.encode());
+    let unserved = |own, peers| overview(own, peers)["unserved"].take();
+    let (idle, mut leader) = (Digest::default, busy(1));
+    leader.groups[0].keys = 70;
+    let survivor = || {
+        let mut digests = observe(1, |it, _| {
+            let core = &mut it.report.cores[0];
+            (core.status.groups[0].leader, core.status.groups[0].keys) = (None, 90);
+            core.meters.led.clear();
+        });
+        digests.pop().unwrap()
+    };
+    assert_eq!(
+        unserved(survivor(), vec![down(2, leader.clone()), down(3, idle())]),
+        json!({
+            "groups": [1], "slots": 16_384, "keys": 90, "uncounted": [],
+            "text": "16384 of 16384 slots with about 90 keys are not served (g1)",
+        })
+    );
+    assert_eq!(unserved(idle(), vec![down(2, leader.clone()), down(3, idle())])["keys"], 70);
+    assert_eq!(unserved(idle(), vec![down(2, idle()), down(3, idle())])["uncounted"], json!([1]));
+    let up = |node, digest: Digest| (peer(node), digest.encode());
+    assert_eq!(unserved(survivor(), vec![up(2, idle()), up(3, idle())])["keys"], 90);
+    assert!(unserved(survivor(), vec![up(2, leader), down(3, idle())]).is_null());
+    assert!(unserved(idle(), vec![up(2, idle()), down(3, idle())]).is_null(), "n2 may lead");
+}
+
+#[test]
 fn a_move_that_both_ends_report_is_shown_once() {
     let (g1, g2) = (GroupId(1), GroupId(2));
     let giver = Digest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy(1) };

@@ -1,10 +1,11 @@
 //! When findings become problems, and when they end.
 
 use sunstar_base::{GroupId, Index, Micros, NodeId, Time, WallTime};
+use sunstar_placement::ShardMap;
 use sunstar_reactor::{GroupStatus, LaneStatus};
 
-use super::{START_S, healthy, observe};
-use crate::{Digest, Host, Monitor, Sample};
+use super::{START_S, healthy, map, observe, peer};
+use crate::{Digest, Host, Monitor, PeerReport, Sample};
 
 fn rules(digest: &Digest) -> Vec<&str> {
     digest.problem_counts.keys().map(String::as_str).collect()
@@ -66,6 +67,20 @@ fn rules_apply_from_their_thresholds_on() {
         let applies = |value| rules(&observe(20, |it, n| change(it, n, value))[19]).contains(&rule);
         assert_eq!((applies(good), applies(bad)), (false, true), "{rule}");
     }
+}
+
+#[test]
+fn nobody_is_told_to_start_a_node_that_was_drained() {
+    let problems = |is_drained: bool| {
+        let digests = observe(5, |it, _| {
+            let mut map = ShardMap::clone(&map(4, 1));
+            map.draining.extend(is_drained.then_some(NodeId(4)));
+            it.report.map = map.into();
+            it.report.peers.push(PeerReport { up: false, ..peer(4) });
+        });
+        rules(&digests[4]).concat()
+    };
+    assert_eq!([false, true].map(problems), ["node_down", "drained_node_down"]);
 }
 
 #[test]

@@ -102,6 +102,9 @@ pub struct Outlook {
     pub next: Option<String>,
     /// What else is to be done, and what it waits for.
     pub waits: Vec<String>,
+    /// The last steps that were taken, newest first: each one's Unix milliseconds, and why.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<(u64, String)>,
     /// See [`BackupStatus`].
     pub backups: BackupStatus,
     /// What the node that is answered is to do.

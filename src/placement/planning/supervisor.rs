@@ -158,6 +158,7 @@ impl Supervisor {
             policy: situation.policy.clone(),
             next: plan.next.as_ref().map(|it| it.why.clone()).or(readmits),
             waits: plan.waits.iter().cloned().chain(unheeded_flag(situation)).collect(),
+            steps: situation.master.last_steps(),
             backups: situation
                 .master
                 .catalogue()

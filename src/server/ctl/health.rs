@@ -19,7 +19,7 @@ use super::plan::exposures;
 use super::views::{Movement, all_groups};
 use super::watching::{Shown, interval, show};
 use crate::base::{GroupId, NodeId};
-use crate::io::{GroupMembers, GroupPlacement, GroupRefusal, PlacementView};
+use crate::io::{GroupMembers, GroupPlacement, GroupRefusal, NodePlacement, PlacementView};
 use crate::placement::{Exposure, REPLICAS};
 use crate::server::cli::is_json;
 use crate::server::remote::asking::{Pauses, Unanswered};
@@ -61,6 +61,8 @@ struct Findings {
     /// Whether the shard master has answered, so that every group's leader was asked.
     has_master: bool,
     roster: Roster,
+    /// The nodes that are down, and hold nothing because they were drained.
+    drained: Vec<NodePlacement>,
 }
 
 /// Who belongs where, as far as the shard master and the leaders have said. A node learns seconds later that it has
@@ -129,6 +131,7 @@ impl HealthCommand {
             troubles: troubles_of_nodes(&view, &liveness),
             has_master: true,
             roster: Roster::of(&view),
+            drained: down(&view, &liveness).filter(|it| is_drained(&view, it)).cloned().collect(),
             ..Findings::default()
         };
         for group in all_groups(&view) {
@@ -203,8 +206,17 @@ impl HealthCommand {
 
     /// Adds what each node that was named says of itself.
     fn with_nodes(&self, mut findings: Findings) -> Findings {
+        let mut excused: Vec<_> =
+            findings.drained.iter().map(|it| host_of(&it.client_address).to_owned()).collect();
         for address in &self.master.addresses {
             let answer = status::ask(address, false);
+            // The map has no administration addresses, so each drained node accounts for one silent address on its host.
+            if let Some(at) =
+                excused.iter().position(|it| answer.is_err() && it == host_of(address))
+            {
+                excused.swap_remove(at);
+                continue;
+            }
             findings.troubles.extend(troubles_at(address, &answer, &findings.roster));
             findings.statuses.extend(answer);
         }
@@ -219,6 +231,10 @@ impl Findings {
     fn with(mut self, mut problems: Vec<Problem>) -> Self {
         problems.retain(|problem| self.troubles.iter().all(|found| found.rule != problem.rule));
         problems.retain(|problem| !self.refutes(problem));
+        let drained = self.drained.iter().map(|it| it.node);
+        let drained =
+            drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_text(it)));
+        problems.extend(drained.map(|it| it.to_problem()));
         self.problems = problems;
         self
     }
@@ -226,8 +242,14 @@ impl Findings {
     /// Whether the fresh answers would have shown a problem if it still held. Reported ones are a few seconds old.
     fn refutes(&self, problem: &Problem) -> bool {
         let rule = problem.rule.as_str();
-        if rules::is_about_members(rule) || rule == rules::SLOTS_MOVING.name {
+        let was_checked = [rules::SLOTS_MOVING, rules::DRAINED_NODE_DOWN];
+        if rules::is_about_members(rule) || was_checked.iter().any(|it| it.name == rule) {
             return self.has_master;
+        }
+        if rule == rules::NODE_DOWN.name
+            && self.drained.iter().any(|it| it.node.to_string() == problem.subject)
+        {
+            return true;
         }
         if rule == rules::MAJORITY_DOWN.name {
             return self.has_master && self.troubles.is_empty();
@@ -283,9 +305,8 @@ impl Findings {
         let Self { epoch, groups, nodes, zones, .. } = self;
         let (is_healthy, (causes, warnings)) = (self.is_healthy(), self.lines());
         let mut text = if as_json {
-            let reported = |fail| {
-                self.problems.iter().filter(move |it| fails(it) == fail).map(Problem::to_string)
-            };
+            let reported =
+                |fail| self.problems.iter().filter(move |it| fails(it) == fail).map(line);
             let reasons: Vec<_> =
                 messages(&self.troubles).into_iter().chain(reported(true)).collect();
             let all = json!({
@@ -340,14 +361,26 @@ fn messages(findings: &[Finding]) -> Vec<String> {
 }
 
 fn troubles_of_nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Finding> {
-    // Nothing depends on a node that was replaced, so that is only a warning.
+    // Nothing depends on a node that was replaced or drained, so that is only a warning.
     let is_replaced =
         |node: NodeId| view.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&node));
-    let down = view
-        .nodes
-        .iter()
-        .filter(|it| !liveness.contains(&(it.node.0, true)) && !is_replaced(it.node));
-    down.map(|node| node_down(node.node.0)).collect()
+    let missed = down(view, liveness).filter(|it| !is_replaced(it.node) && !is_drained(view, it));
+    missed.map(|node| node_down(node.node.0)).collect()
+}
+
+fn down<'a>(
+    view: &'a PlacementView,
+    liveness: &[(u64, bool)],
+) -> impl Iterator<Item = &'a NodePlacement> {
+    view.nodes.iter().filter(|it| !liveness.contains(&(it.node.0, true)))
+}
+
+fn is_drained(view: &PlacementView, node: &NodePlacement) -> bool {
+    node.draining && !all_groups(view).any(|it| it.members.contains(&node.node))
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 fn node_down(node: u64) -> Finding {
