@@ -224,6 +224,8 @@ fn a_wiped_founder_does_not_take_its_empty_table_of_users_for_the_clusters() {
     assert_eq!(Connection::connect(door).ask("ACL SETUSER default -@read"), "+OK");
     wipe(cluster.node(0));
     cluster.node(0).config_mut().set(EXISTING.0, EXISTING.1);
+    // A plain listener would send its client away, whatever it made of the users.
+    cluster.node(0).config_mut().set("resp-forward", false);
     cluster.node(0).start();
     identity(&cluster.all()[0]);
     let reply = Connection::connect(door).ask("GET balance");

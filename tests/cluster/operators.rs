@@ -44,15 +44,20 @@ pub(crate) fn check_and_reset(address: SocketAddr, request: &[u8], waits: bool) 
 #[test]
 fn a_load_balancer_drops_a_node_while_it_has_no_majority() {
     let (mut cluster, resp) = serving(3, &["--resp-forward"]);
-    let mut client = Connection::connect(resp[0]);
-    let mut check =
-        || (client.ask("PING").contains("PONG"), client.ask("INFO").contains("role:master"));
-    wait_until("it passes", || check() == (true, true));
+    // The node closes its connections once during the outage, which may meet a check.
+    let check = || {
+        let replies = Connection::connect(resp[0]).ask_all(&["PING", "INFO"]).ok()?;
+        Some((replies[0].contains("PONG"), replies[1].contains("role:master")))
+    };
+    wait_until("it passes", || check() == Some((true, true)));
+    let mut idle = Connection::connect(resp[0]);
+    assert_eq!(idle.ask_all(&["SET k v", "PING"]).unwrap(), ["+OK", "+PONG"]);
     cluster.node(1).kill();
     cluster.node(2).kill();
-    wait_until("it fails", || check() == (false, false));
+    wait_until("it fails", || check() == Some((false, false)));
+    assert_eq!(idle.receive().unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
     cluster.node(2).start();
-    wait_until("it passes again", || check() == (true, true));
+    wait_until("it passes again", || check() == Some((true, true)));
 }
 
 #[test]
