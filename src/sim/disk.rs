@@ -73,6 +73,14 @@ pub struct Disk {
     full: bool,
 }
 
+/// All that a disk holds, while it is not mounted.
+#[derive(Debug, Default)]
+pub(super) struct Files {
+    root: Volume,
+    layouts: VecMap<u32, Vec<CoreFiles>>,
+    layout: u32,
+}
+
 /// One core's files.
 #[derive(Debug, Default)]
 struct CoreFiles {
@@ -374,8 +382,16 @@ impl Disk {
     /// # Panics
     /// If something is under way.
     pub fn wipe(&mut self) {
+        self.mount(Files::default());
+    }
+
+    /// Likewise, but the other disk has `files`. Returns those that this one had.
+    pub(super) fn mount(&mut self, mut files: Files) -> Files {
         assert!(self.under_way.is_empty(), "a process writes to it");
-        (self.root, self.layouts, self.layout) = Default::default();
+        std::mem::swap(&mut self.root, &mut files.root);
+        std::mem::swap(&mut self.layouts, &mut files.layouts);
+        std::mem::swap(&mut self.layout, &mut files.layout);
+        files
     }
 
     /// Nothing completes, or all goes on.

@@ -15,6 +15,7 @@ use sunstar_base::{CoreId, GroupId, Micros, NodeId, SLOT_COUNT, Slot, Time};
 use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
 use sunstar_reactor::{
     AdminOutcome, GroupReason, Input, MasterRequest, PlacementAnswer, PlacementOperation,
+    PlacementView,
 };
 
 use super::clock::NodeClock;
@@ -29,6 +30,8 @@ use super::world::World;
 
 /// In every ticket of one who changes the map.
 const TICKET: u64 = 1 << 61;
+/// The ticket of all reports.
+const REPORT_TICKET: u64 = 1 << 60;
 /// How often what is not answered is asked again.
 const ROUND: Micros = Micros::from_millis(300);
 /// How long until what follows a change is asked for.
@@ -140,18 +143,29 @@ impl World {
         self.governor_round();
     }
 
-    /// Every node that runs reports to the shard master. No intent awaits the answers.
-    pub(super) fn report(&mut self, report_of: impl Fn(&Process) -> MasterRequest) {
+    /// Every node that runs reports to the shard master, at the time that its clock shows. Returns the answers to the
+    /// reports before.
+    pub(super) fn report(
+        &mut self,
+        report_of: impl Fn(&Process, Time) -> MasterRequest,
+    ) -> Vec<(NodeId, PlacementView)> {
+        let mut views = Vec::new();
         for node in self.nodes.values_mut() {
-            node.answers.retain(|answer| answer.ticket != TICKET);
+            for answer in node.answers.extract_if(.., |answer| answer.ticket == REPORT_TICKET) {
+                if let AdminOutcome::Placement(Ok(view)) = answer.answer {
+                    views.push((node.id, view));
+                }
+            }
+            let now = node.time(&self.out);
             let Some(process) = &mut node.process else { continue };
-            let request = Box::new(report_of(process));
+            let request = Box::new(report_of(process, now));
             process.give(
                 &mut self.out,
                 CoreId(0),
-                Letter::Input(Input::AskMaster { ticket: TICKET, request }),
+                Letter::Input(Input::AskMaster { ticket: REPORT_TICKET, request }),
             );
         }
+        views
     }
 
     /// Whether all that was wanted of the shard master is answered.

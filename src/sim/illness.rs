@@ -15,6 +15,7 @@ use super::faults::Fault;
 use super::node::{Failure, Standing};
 use super::replacement::Replacements;
 use super::swarm::span;
+use super::volumes::Volumes;
 use super::world::World;
 
 /// How often nodes that are ill are looked at.
@@ -31,6 +32,8 @@ const UNTOLD_ONE_IN: u32 = 4;
 pub(super) struct Ward {
     pub(super) atlas: Atlas,
     pub(super) replacements: Replacements,
+    /// In a run in which no administrator replaces nodes.
+    pub(super) volumes: Option<Volumes>,
     /// Another round is planned: there is one while anybody is ill.
     planned: bool,
     pub(super) random: fastrand::Rng,
@@ -39,7 +42,7 @@ pub(super) struct Ward {
 impl Ward {
     pub(super) fn new(random: fastrand::Rng) -> Self {
         let (atlas, replacements) = Default::default();
-        Self { atlas, replacements, planned: false, random }
+        Self { atlas, replacements, volumes: None, planned: false, random }
     }
 
     /// Whether no node waits for being let in.
@@ -51,6 +54,9 @@ impl Ward {
 impl World {
     /// A node's disk is harmed, if it may be.
     pub(super) fn harm_bytes(&mut self, fault: Fault, id: NodeId) {
+        if self.ward.volumes.is_some() {
+            return self.take_volume(id);
+        }
         if !self.may_harm(id) {
             return;
         }
@@ -170,7 +176,9 @@ impl World {
         self.take_answers();
         let ill: Vec<(NodeId, Illness)> = self.ward.atlas.ill().collect();
         for (id, illness) in ill {
-            let votes = illness == Illness::Lost && self.replace(id);
+            let is_unattended = self.ward.volumes.is_some();
+            let votes = illness == Illness::Lost
+                && if is_unattended { self.has_recovered(id) } else { self.replace(id) };
             let condition = self.condition(id, votes);
             let sound = self.ward.atlas.examine(id, condition);
             if sound {

@@ -57,6 +57,7 @@ mod trace;
 mod trials;
 mod turn;
 mod verdict;
+mod volumes;
 mod weather;
 mod witness;
 mod workload;

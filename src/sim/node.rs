@@ -10,7 +10,7 @@ use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, Recov
 use sunstar_wal::Superblock;
 
 use super::clock::NodeClock;
-use super::disk::{Disk, Done, Lost, Refusal, Settings, Speed, Start};
+use super::disk::{Disk, Done, Files, Lost, Refusal, Settings, Speed, Start};
 use super::event::{Event, Life};
 use super::letter::Letter;
 use super::network::Delivery;
@@ -48,6 +48,14 @@ pub(super) struct Node {
     pub(super) standing: Standing,
     /// The memory that it is started with, for all its cores, if it is not the shape's.
     pub(super) memory_max: Option<u64>,
+}
+
+/// A node's data directory while it is not mounted, with the first map that it had been given.
+#[derive(Debug)]
+pub(super) struct Unmounted {
+    files: Files,
+    first_map: ShardMap,
+    was_told: bool,
 }
 
 /// What a node is to the cluster.
@@ -253,6 +261,18 @@ impl Node {
     pub(super) fn is_told(&mut self, map: ShardMap) {
         assert!(self.process.is_none(), "{} runs", self.id);
         (self.first_map, self.was_told, self.standing) = (map, true, Standing::Member);
+    }
+
+    /// Takes its data directory away, and leaves a blank one.
+    pub(super) fn unmount(&mut self) -> Unmounted {
+        let files = self.disk.mount(Files::default());
+        Unmounted { files, first_map: self.first_map.clone(), was_told: self.was_told }
+    }
+
+    /// Gives it that directory back. The one that it had meanwhile is lost.
+    pub(super) fn remount(&mut self, Unmounted { files, first_map, was_told }: Unmounted) {
+        self.disk.mount(files);
+        (self.first_map, self.was_told) = (first_map, was_told);
     }
 
     /// It was removed: its process ends, and there will be no other.

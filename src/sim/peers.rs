@@ -37,11 +37,9 @@ impl Process {
                     }
                 }
                 Output::NodeUp(Reached { node, incarnation, first, smp }) => {
-                    self.missed.remove(&node);
                     self.core(core).step(now, Input::NodeUp { node, incarnation, first, smp });
                 }
                 Output::NodeDown(node) => {
-                    self.missed.entry(node).or_insert(out.now);
                     self.core(core).step(now, Input::NodeDown { node });
                 }
                 Output::LinkReset(peer) => self.core(core).step(now, Input::PeerLinkReset { peer }),

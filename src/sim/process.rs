@@ -42,8 +42,6 @@ pub(super) struct Process {
     /// Too much waits between its cores: none is given a client's command for another.
     pub(super) mesh_full: bool,
     pub(super) sent: Sent,
-    /// The nodes that it has lost, and when, in true time.
-    pub(super) missed: VecMap<NodeId, Time>,
 }
 
 /// One core.
@@ -86,7 +84,6 @@ impl Process {
             leaving: false,
             mesh_full: false,
             sent: Sent::default(),
-            missed: VecMap::new(),
         }
     }
 
@@ -96,6 +93,11 @@ impl Process {
 
     pub(super) fn cores(&self) -> impl Iterator<Item = &Core> {
         self.cores.iter()
+    }
+
+    /// Core 0's, which watches the other nodes and knows their disks.
+    pub(super) fn peering(&self) -> &Peering<Wire> {
+        &self.cores[0].peering
     }
 
     pub(super) fn smp(&self) -> u16 {

@@ -41,7 +41,7 @@ impl Replacements {
 
     /// Whether a group has committed that this incarnation is the one that counts; or the node does not belong
     /// to it yet, though the map has it so.
-    fn names(&self, group: GroupId, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(super) fn names(&self, group: GroupId, node: NodeId, incarnation: Incarnation) -> bool {
         self.members.get(&group).is_some_and(|members| {
             let named = members.incarnations.get(&node) == Some(&incarnation);
             let is_out = members.replicas.iter().all(|replica| replica.node != node);

@@ -38,7 +38,6 @@ use super::faults::{Fault, Tally};
 use super::plan::Plan;
 use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Relay, Samplers, Scripts};
 use super::siege::{Besieger, Siege};
-use super::swarm::HARMS;
 use super::verdict::{Commands, Failure, Limits, Report};
 use super::workload::OPEN_WRITES_MAX;
 use super::world::{Happened, World};
@@ -66,12 +65,7 @@ pub struct Watch<'a> {
 /// If what is simulated panics: its own asserts are part of what is checked. Whoever calls this catches it.
 pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     sunstar_lua::close_interpreters();
-    let mut limits = Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
-    if limits.supervised {
-        // As in any run in which members change.
-        limits.without.extend(HARMS.iter().map(|fault| fault.name().to_owned()));
-    }
-    let limits = &limits;
+    let limits = &Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
     let mut plan = limits.siege.map_or_else(|| Plan::of(seed), |kind| Plan::of_siege(seed, kind));
     if let Some(changes) = limits.map_changes {
         plan.stretch(changes);
@@ -151,6 +145,9 @@ impl<'a, 'b> Run<'a, 'b> {
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
+        if limits.supervised {
+            world.leave_disks_to_the_cluster(&limits.without);
+        }
         if watch.lines {
             world.begin_trace();
         }
@@ -198,6 +195,7 @@ impl<'a, 'b> Run<'a, 'b> {
         self.probe()?;
         self.drain()?;
         self.settle()?;
+        self.check_voters()?;
         self.probe_redis()?;
         self.ambush_tellers()?;
         self.audit_patient_clients()?;

@@ -127,6 +127,11 @@ impl Swarm {
         self.kinds[fault as usize].every = None;
     }
 
+    /// Whether there is this kind.
+    pub(super) fn has(&self, fault: Fault) -> bool {
+        self.kinds[fault as usize].every.is_some()
+    }
+
     /// There is this kind, so often.
     pub(super) fn demand(&mut self, fault: Fault, every: Micros) {
         self.kinds[fault as usize].every = Some(every);

@@ -37,7 +37,8 @@ impl Run<'_, '_> {
         let (now, map) = (self.world.now(), self.world.out.map.clone());
         if map.layout.is_automatic() && self.busy && self.spreading.report_at <= now {
             self.spreading.report_at = now + REPORT_EVERY;
-            self.world.report(|it| MasterRequest::Report { node: it.node, load: full_core(&map) });
+            self.world
+                .report(|it, _| MasterRequest::Report { node: it.node, load: full_core(&map) });
         }
     }
 }

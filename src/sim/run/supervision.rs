@@ -2,6 +2,8 @@
 //!
 //! Nodes report whom they reach and what they lead. Their zones and the bytes of slots are made up, and they are impatient,
 //! so that a storm is long enough for many steps. All that follows from the reports is the real thing.
+//!
+//! Unless members are changed by hand, disks are lost or unmounted too, and nobody but the cluster sees to it (`volumes`).
 
 use std::collections::BTreeSet;
 
@@ -9,8 +11,10 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::{Choices, GroupUsage, NodeState, Part, ShardMap};
 use sunstar_reactor::MasterRequest;
 
-use super::Run;
+use super::{LIVE_WITHIN, Run};
 use crate::process::Process;
+use crate::verdict::Failure;
+use crate::volumes::refused_disk;
 
 const REPORT_EVERY: Micros = Micros::from_secs(1);
 
@@ -28,14 +32,25 @@ pub(super) struct Supervision {
 impl Run<'_, '_> {
     pub(super) fn look_after_supervision(&mut self) {
         let (now, map) = (self.world.now(), self.world.out.map.clone());
-        if !self.limits.supervised || !self.busy || now < self.supervision.report_at {
+        let is_needed = self.busy || !self.world.ward.nobody_is_lost();
+        if !self.limits.supervised || !is_needed || now < self.supervision.report_at {
             return;
         }
         self.supervision.report_at = now + REPORT_EVERY;
-        self.world.report(|process| MasterRequest::State {
+        let answers = self.world.report(|process, now| MasterRequest::State {
             node: process.node,
             state: Box::new(state_of(process, &map, now)),
         });
+        for (by, view) in answers {
+            for node in view.outlook.into_iter().flat_map(|it| it.chores.readmit) {
+                if self.world.readmit(by, node) {
+                    self.ledger.count("node let in");
+                }
+            }
+        }
+        if let Some(event) = self.world.maybe_remount() {
+            self.ledger.count(event);
+        }
         let zones = |members: &[NodeId]| {
             members.iter().copied().map(zone_of).collect::<BTreeSet<_>>().len()
         };
@@ -47,6 +62,18 @@ impl Run<'_, '_> {
             self.ledger.count("report while a node holds nothing");
         }
     }
+
+    /// Every group comes to have the voters that the map names, each with the disk that it has.
+    pub(super) fn check_voters(&mut self) -> Result<(), Failure> {
+        if !self.limits.supervised {
+            return Ok(());
+        }
+        let until = self.world.now() + self.times_election_timeout(LIVE_WITHIN);
+        self.go_on_while(until, |run| run.world.group_with_other_voters().is_some())?;
+        let Some(group) = self.world.group_with_other_voters() else { return Ok(()) };
+        let detail = format!("{group}\n{}", self.world.describe());
+        Err(self.failure("a group has other voters than the map names", detail))
+    }
 }
 
 /// Neighbours share one, as they share the groups of a first map.
@@ -55,22 +82,29 @@ fn zone_of(node: NodeId) -> String {
 }
 
 fn state_of(process: &Process, map: &ShardMap, now: Time) -> NodeState {
+    let peers = process.peering().nodes();
     let replicas = process.cores().flat_map(|core| core.reactor.replicas());
     let usage = replicas.filter(|it| it.leads && it.group.lane() == 0).map(|replica| {
         let members = map.group(replica.group).into_iter().flat_map(|it| &it.members);
         GroupUsage {
             group: replica.group,
             epoch: if replica.arriving + replica.leaving == 0 { replica.epoch } else { 0 },
-            reached: members.copied().filter(|it| !process.missed.contains_key(it)).collect(),
+            reached: members
+                .copied()
+                .filter(|it| peers.get(it).is_none_or(|peer| peer.up))
+                .collect(),
             parts: parts_of(replica.group, map),
         }
     });
-    let down = process.missed.iter().map(|(&node, &since)| (node, now.since(since).0 / 1_000_000));
+    let down = peers.iter().filter(|(_, peer)| !peer.up);
+    let down = down.map(|(&node, peer)| (node, now.since(peer.lost_at).0 / 1_000_000));
+    let refused = peers.keys().copied().filter(|&node| refused_disk(process, now, node).is_some());
     NodeState {
         zone: zone_of(process.node),
         flags: Choices { replace_after_s: Some(1), balances: Some(true), ..Choices::default() },
         memory: u64::MAX,
         down: down.collect(),
+        refused: refused.collect(),
         groups: usage.collect(),
         ..NodeState::default()
     }
