@@ -1,6 +1,7 @@
 //! No entry takes a node beyond its memory, whoever leads its groups; and what one group frees, another can use.
 
 mod images;
+mod relief;
 
 use sunstar::base::call::call_of;
 use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, Slot};

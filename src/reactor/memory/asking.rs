@@ -113,11 +113,21 @@ impl Replica {
             let may_ask = !asking.is_short || now.since(asking.asked_at) >= REFUSAL_STANDS;
             !asking.is_open && may_ask && size + growth >= asking.half_used()
         };
+        // Clients send at once what was put off. While that is in vain, it is proposed only now and then.
+        let pause = asking
+            .refusal
+            .filter(|_| asking.awaits_relief)
+            .map(|it| it.at + Micros(REFUSAL_STANDS.0 / 2));
+        if let Some(until) = pause.filter(|&until| now < until && !self.is_merged()) {
+            self.room.wake(&mut core.memory, self.group, until);
+            return false;
+        }
         if is_due || has_new_members {
             let headroom = self.headroom(core) + 4 * growth + self.asking().boost;
             let for_slots = self.slot_headroom(core);
             self.ask_for_room(core, now, Wish { headroom, for_slots, lacking: None });
         }
+        self.review_relief(core, now);
         let asking = self.asking();
         let is_short = if asking.lacking() > 0 {
             asking.refusal.is_none()
@@ -320,12 +330,17 @@ impl Replica {
 
     /// Bytes that can be promised to arriving slots beyond what they were: every member has room for them, whatever
     /// entries in flight may take.
-    pub(crate) fn room_for_slots(&self) -> u64 {
+    pub(super) fn room_for_slots(&self) -> u64 {
+        self.room_beside(self.room.asking.as_deref().map_or(0, |it| it.offered))
+    }
+
+    /// What is left for slots if every member has room for a state of `offered` bytes.
+    pub(super) fn room_beside(&self, offered: u64) -> u64 {
         let asking = self.room.asking.as_deref().filter(|it| it.term == self.raft.term());
         let Some(asking) = asking else { return 0 };
         let is_in_use = asking.members_of.is_some() && self.unapplied() > 0;
         let taken = self.machine.bytes().max(if is_in_use { asking.allowance } else { 0 });
-        asking.offered.saturating_sub(taken + asking.promised)
+        offered.saturating_sub(taken + asking.promised)
     }
 
     /// Arriving slots were promised so many bytes. `lacking`: what the most modest one that waits lacks, and what all do.

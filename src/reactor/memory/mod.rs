@@ -15,6 +15,8 @@
 //! not use. Only if a member lacks it even so is the allowance *final*, and the command refused. A refusal stands for
 //! a moment, then it is asked for again: nobody has to remember whom to tell of room that became free.
 //!
+//! While slots leave a full node, or are about to, commands are put off for longer (`relief`).
+//!
 //! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them as
 //! far as it has room, and *stalls* otherwise (`applying`). Copies of states have room of their own (`images`).
 //!
@@ -30,6 +32,7 @@ pub(crate) mod applying;
 mod asking;
 mod claims;
 pub(crate) mod evicting;
+mod relief;
 mod share;
 pub(crate) mod shrinking;
 mod surveying;

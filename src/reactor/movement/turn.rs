@@ -197,7 +197,7 @@ impl Movement {
         let disk_full = persistence.is_full() || host.replicas[i].has_full_majority(Micros(0), now);
         let disk_full = disk_full && !makes(Mistake::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
-        let mut room = Room::new(host.replicas[i].room_for_slots(), segment);
+        let mut room = Room::new(host.replicas[i].room_on_loan(&host.core.map), segment);
         let promised = self.promising.iter().flat_map(|&i| host.replicas[i].promised());
         promised.for_each(|bytes| room.keep(bytes));
         let time = host.replicas[i].time.read(now);

@@ -34,6 +34,9 @@ pub(crate) struct Asking {
     pub refusal: Option<Refusal>,
     /// The member that has refused evicts keys for the request.
     pub awaits_eviction: bool,
+    /// Slots are about to leave the member that has refused (`memory::relief`).
+    pub awaits_relief: bool,
+    pub relief: Option<Relief>,
     /// The frame that says all that.
     pub frame: AlignedBuf,
     /// While the state and what waits stay below, there is nothing to decide; 0 if there is.
@@ -61,6 +64,16 @@ pub(crate) struct Refusal {
     pub at: Time,
     /// What this node's other states took then.
     pub others: u64,
+}
+
+/// How long commands wait for slots to move, rather than being refused.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Relief {
+    /// The map's epoch and the group's slots in transit when the wait was last renewed.
+    pub stage: (u64, usize),
+    pub until: Time,
+    /// When a command last lacked memory.
+    pub lacked_at: Time,
 }
 
 impl Asking {
@@ -127,9 +140,9 @@ impl Asking {
         self.frame = AlignedBuf::copy_of(&self.frame_of(self.allowance, self.is_final(), None));
     }
 
-    /// Whether a command that exceeds the allowance is refused: a member has no more, and evicts nothing for it.
+    /// Whether a command that exceeds the allowance is refused: a member has no more, and is not about to get any.
     pub(crate) const fn is_final(&self) -> bool {
-        self.refusal.is_some() && !self.awaits_eviction
+        self.refusal.is_some() && !self.awaits_eviction && !self.awaits_relief
     }
 
     /// Empty while entries have no allowances.

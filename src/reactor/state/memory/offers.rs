@@ -84,6 +84,16 @@ impl Offers {
         offered.min().unwrap_or(standing)
     }
 
+    /// The same if each of `lenders` gives `1 / part` of its memory beyond what it has offered.
+    pub(crate) fn least_on_loan(&self, standing: u64, lenders: &[NodeId], part: u64) -> u64 {
+        let offered = self.counted().map(|it| {
+            let loan =
+                |offer: RoomOffer| if lenders.contains(&it.node) { offer.memory / part } else { 0 };
+            it.offer.map_or(standing, |offer| offer.bytes.saturating_add(loan(offer)))
+        });
+        offered.min().unwrap_or(standing)
+    }
+
     /// What the member that offers least says; of several, the one that gives least hope.
     pub(super) fn least_verdict(&self) -> Option<Verdict> {
         let offers = self.0.iter().filter_map(|member| member.offer);
@@ -92,7 +102,7 @@ impl Offers {
     }
 
     /// Who has made an offer, each with its memory.
-    pub(super) fn sponsors(&self) -> impl Iterator<Item = (NodeId, u64)> {
+    pub(crate) fn sponsors(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
     }
 

@@ -180,6 +180,11 @@ impl Gaining {
         }
     }
 
+    /// The old owner of each slot that is being fetched.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = GroupId> {
+        self.pulls.values().map(|pull| pull.from)
+    }
+
     /// Bytes that each slot was promised.
     pub(crate) fn promised(&self) -> impl Iterator<Item = u64> {
         self.pulls.values().map(Pull::promised)

@@ -1,0 +1,59 @@
+//! Nodes that are full get rid of slots, and their clients wait for that rather than being refused.
+
+use sunstar::base::Micros;
+
+use super::*;
+use crate::governance::add_node;
+
+const MEMORY: u64 = 8 * MIB;
+
+/// For how long a write of 100 KiB is put off before it is refused.
+fn time_until_refused(cluster: &mut Cluster, writer: &mut Writer) -> Micros {
+    let mut began = cluster.now;
+    loop {
+        let connection = writer.send(cluster, 100 * KIB);
+        cluster.run_until(ROUNDS, |cluster| cluster.replies.contains_key(&connection));
+        match writer.hear(&cluster.replies.remove(&connection).expect("it came")) {
+            Some(true) => began = cluster.now,
+            Some(false) => return cluster.now.since(began),
+            None => assert!(cluster.now.since(began) < Micros::from_secs(4), "it waits for ever"),
+        }
+    }
+}
+
+#[test]
+fn slots_leave_a_group_whose_nodes_are_full() {
+    let mut cluster = started(4, 4, MEMORY);
+    let mut writer = Writer::new(&mut cluster, G1);
+    let count = writer.fill(&mut cluster, 400);
+    let map = cluster.map_of(ONE);
+    let [from, to] = [G1, G2].map(|group| map.group(group).expect("listed").members.clone());
+    assert_eq!(
+        from.iter().filter(|node| to.contains(node)).count(),
+        2,
+        "they hold each slot twice"
+    );
+    cluster.governed(ONE, &PlacementOperation::Move { slots: vec![(0, 4_095)], to: G2 });
+    cluster.run_until(5 * ROUNDS, |cluster| {
+        let mut nodes = cluster.ids().into_iter();
+        assert!(nodes.all(|node| state(cluster, node) <= MEMORY + MEMORY / 16 + SESSIONS_BYTES));
+        cluster.groups().iter().all(|(_, it)| it.group != G2 || it.keys == count as u64)
+    });
+}
+
+#[test]
+fn a_write_waits_for_gathered_slots_to_spread_but_only_once_and_only_if_a_node_is_spare() {
+    let mut cluster = started(3, 1, MEMORY);
+    cluster.governed(ONE, &PlacementOperation::Gather { auto: true });
+    let mut writer = Writer::new(&mut cluster, G1);
+    let soon = Micros::from_secs(2);
+    assert!(time_until_refused(&mut cluster, &mut writer) < soon);
+
+    cluster.governed(ONE, &add_node(4));
+    cluster.run_until(ROUNDS, |cluster| cluster.map_of(ONE).nodes.len() == 4);
+    pass(&mut cluster, 100);
+    cluster.join(NodeId(4), ONE);
+    pass(&mut cluster, 500);
+    assert!(time_until_refused(&mut cluster, &mut writer) > Micros::from_secs(3));
+    assert!(time_until_refused(&mut cluster, &mut writer) < soon, "nothing has come of it");
+}
