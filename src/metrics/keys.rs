@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use sunstar_base::GroupId;
-use sunstar_placement::{CoreLoad, Forecast, NodeLoad, ShardMap};
+use sunstar_placement::{CoreLoad, Forecast, NodeLoad, Outlook, ShardMap};
 
 use crate::report::CoreReport;
 use crate::rules::named;
@@ -20,19 +20,21 @@ pub struct KeysReport {
 }
 
 impl KeysReport {
-    /// By this map, and the shard master's last answer to a report of load.
-    pub fn new(map: &ShardMap, forecast: Option<Forecast>) -> Self {
+    /// By this map, and the shard master's last answers to the reports of load and state.
+    pub fn new(map: &ShardMap, forecast: Option<Forecast>, outlook: Option<&Outlook>) -> Self {
         let (groups, layout) = (map.owning_groups(), map.layout);
         let forecast = forecast.filter(|_| layout.is_automatic());
-        let outlook = match forecast {
-            Some(forecast) => format!(" Now {forecast}."),
+        let memory = outlook.and_then(|it| it.spreading.as_ref()).filter(|_| layout.is_automatic());
+        let memory = memory.map(|text| format!(" {text}")).unwrap_or_default();
+        let load = match forecast {
+            Some(forecast) => format!(" As for load, {forecast}."),
             None if layout.is_automatic() => {
-                " They stay while slots move, or a node is down or has --auto-placement=false."
+                " Load does not spread them while slots move, or a node is down or has --auto-placement=false."
                     .to_owned()
             }
             None => String::new(),
         };
-        let text = format!("Keys are in {}: {layout}.{outlook}", named(&groups));
+        let text = format!("Keys are in {}: {layout}.{memory}{load}", named(&groups));
         Self { groups, layout: layout.name(), forecast, text }
     }
 }

@@ -124,7 +124,7 @@ impl Survey {
             abridged,
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
-            keys: KeysReport::new(&self.map, self.own.forecast),
+            keys: KeysReport::new(&self.map, self.own.forecast, self.outlook.as_deref()),
             supervision: self.outlook.as_ref().map(|it| {
                 SupervisionReport::new(it, &it.policy.exposures(&self.map, &down), self.wall)
             }),

@@ -114,10 +114,16 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
     };
     let refused = report.refused.iter().map(|it| it.node);
     let is_alone = |node: &NodeId| report.refused.iter().filter(|it| it.node == *node).count() == 1;
+    let (maxmemory, evicts) =
+        report.cores.first().map(|it| it.status.data_limit).unwrap_or_default();
+    let replicas = report.replicas().filter(|it| it.group.lane() == 0);
     NodeState {
         program: report.version.to_owned(),
         uptime_s: report.uptime_s,
         memory: report.sum(|core| core.status.memory_max),
+        maxmemory: maxmemory.unwrap_or(0),
+        evicts,
+        replicas: replicas.map(|it| (it.group, it.state_bytes)).collect(),
         busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
         down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
         refused: refused.filter(is_alone).collect(),

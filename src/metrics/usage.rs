@@ -13,7 +13,7 @@ use sunstar_reactor::{CoreUsage, KeyUsage};
 /// Keys that a list names.
 const KEYS_MAX: usize = 10;
 
-/// Runs of slots in which the shard master sees a group.
+/// Runs of slots in which the shard master sees a group, besides its large slots.
 const PARTS_MAX: usize = 32;
 
 /// A new reading has this part in the average.
@@ -182,7 +182,11 @@ impl GroupSlots {
             let (bytes, commands) = totals(slots);
             Part { run: (slots[0].0, slots[slots.len() - 1].0), bytes, commands }
         };
-        self.slots.chunks(self.slots.len().div_ceil(PARTS_MAX).max(1)).map(part).collect()
+        // The shard master takes a part's slots to be of one size, so a large one is a part of its own.
+        let large = self.totals().0 / PARTS_MAX as u64;
+        let stretches = self.slots.chunk_by(|slot, next| slot.1.max(next.1) <= large);
+        let length = self.slots.len().div_ceil(PARTS_MAX).max(1);
+        stretches.flat_map(|slots| slots.chunks(length)).map(part).collect()
     }
 }
 

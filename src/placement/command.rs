@@ -5,7 +5,9 @@ use std::fmt;
 use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
-use super::{CatalogueChange, GROUPS_MAX, Layout, Losses, NodeInfo, PolicyChange, Step};
+use super::{
+    Action, Amendment, CatalogueChange, GROUPS_MAX, Layout, Losses, NodeInfo, PolicyChange, Step,
+};
 
 /// What an administrator asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,13 +71,44 @@ pub enum Command {
     Take(Step),
     /// The list of backups, or their schedule, changes.
     Catalogue(CatalogueChange),
+    /// A command that changes the map, and then the amendment. Of an `Arrange` only the amendment moves slots.
+    Amended(Box<Command>, Amendment),
 }
 
 impl Command {
+    /// With the amendment, if there is one.
+    #[must_use]
+    pub fn amended(self, amendment: Option<Amendment>) -> Self {
+        match amendment {
+            Some(amendment) => Self::Amended(Box::new(self), amendment),
+            None => self,
+        }
+    }
+
+    /// Without an amendment.
+    #[must_use]
+    pub fn plain(&self) -> &Self {
+        if let Self::Amended(plain, _) = self { plain } else { self }
+    }
+
+    /// Gives the groups that the cluster adds by itself the incarnations of the nodes.
+    pub fn name_founders(&mut self, known: &[(NodeId, Incarnation)]) {
+        match self {
+            Self::Take(Step { action: Action::AddGroup { incarnations, .. }, .. }) => {
+                known.clone_into(incarnations);
+            }
+            Self::Amended(plain, amendment) => {
+                plain.name_founders(known);
+                known.clone_into(&mut amendment.incarnations);
+            }
+            _ => {}
+        }
+    }
+
     /// Whether programs before cluster version 5 cannot read it, or would read another.
-    pub const fn needs_version_5(&self) -> bool {
+    pub fn needs_version_5(&self) -> bool {
         use Command::{AddNodeIn, Arrange, Catalogue, SetPolicy, Take};
-        matches!(self, Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
+        matches!(self.plain(), Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
     }
 
     /// Whether it chooses the leader of a lane other than a group's first. Before cluster version 6 that is refused.

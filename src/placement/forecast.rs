@@ -217,7 +217,7 @@ fn share(part: u64, whole: u64) -> u32 {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::layout::tests::gathered;
+    use crate::gathering::tests::gathered;
 
     /// A node with a machine of its own, on which commands on random single keys fill the core of g1.
     pub(crate) fn full(node: u32, smp: u32) -> NodeLoad {

@@ -14,16 +14,69 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::balance::{keep_meta, place_lanes};
-use super::{FIRST_EPOCH, GroupInfo, META, Policy, REPLICAS};
+use super::handovers::Handovers;
+use super::shard_map::checked_nodes;
+use super::{
+    FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, PlacementError, Policy, REPLICAS,
+    Refusal, ShardMap,
+};
+
+impl ShardMap {
+    /// The map of a first start: groups `1..=groups`, slots split evenly in contiguous runs, each
+    /// group on `min(3, nodes)` nodes, leaders spread over nodes and cores.
+    ///
+    /// The same on every node, whatever the order of `nodes`.
+    ///
+    /// # Errors
+    /// If there is no node or group, a node is listed twice or numbered 0, or there are more nodes
+    /// or groups than allowed.
+    pub fn initial(nodes: Vec<NodeInfo>, groups: u32) -> Result<Self, PlacementError> {
+        let nodes = checked_nodes(nodes)?;
+        if groups == 0 {
+            return Err(PlacementError::NoGroups);
+        }
+        if groups > u32::from(SLOT_COUNT) {
+            return Err(PlacementError::TooManyGroups(groups));
+        }
+        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+        let slots = first_slots(groups);
+        let groups = first_groups(&ids, groups);
+        let (meta, draining, leaving) =
+            (first_meta(&ids, &groups), BTreeSet::new(), BTreeSet::new());
+        let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), Handovers::default());
+        let layout = Layout::Manual;
+        Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers })
+    }
+
+    /// The first map with `lanes` lanes in each group, each led by another of its members.
+    ///
+    /// # Errors
+    /// If a group has fewer members than lanes, or there are more groups and lanes than allowed.
+    ///
+    /// # Panics
+    /// If the map is not [`ShardMap::initial`].
+    pub fn with_lanes(mut self, lanes: u16) -> Result<Self, Refusal> {
+        assert!(self.epoch == FIRST_EPOCH && self.lanes.is_empty(), "epoch {}", self.epoch);
+        let replicas = self.groups[0].members.len();
+        if usize::from(lanes) > replicas {
+            return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
+        }
+        if lanes > 1 && self.groups.len() * usize::from(lanes) > GROUPS_MAX {
+            return Err(Refusal::TooManyGroups);
+        }
+        self.lanes = first_lanes(&self.groups, lanes);
+        Ok(self)
+    }
+}
 
 /// The owner of each slot: contiguous runs whose lengths differ by at most one.
-pub(super) fn slots(groups: u32) -> Vec<GroupId> {
+fn first_slots(groups: u32) -> Vec<GroupId> {
     let count = u32::from(SLOT_COUNT);
     (0..count).map(|slot| GroupId(slot * groups / count + 1)).collect()
 }
 
 /// The groups `1..=groups` on `nodes`, which are ascending and not empty.
-pub(super) fn groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
+fn first_groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
     let mut infos = Vec::with_capacity(groups as usize);
     let runs = runs(nodes.len(), groups);
     for (leader, run) in runs.enumerate() {
@@ -36,7 +89,7 @@ pub(super) fn groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
 }
 
 /// What gives each of `groups` `count` lanes, ascending by id.
-pub(super) fn lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
+fn first_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
     let numbered = |lane| {
         groups.iter().map(move |group| GroupInfo { id: group.id.with_lane(lane), ..group.clone() })
     };
@@ -46,7 +99,7 @@ pub(super) fn lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
 }
 
 /// The meta group: on the first of `nodes`, led by the one of them that leads least of `groups`.
-pub(super) fn meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
+fn first_meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
     let members: Vec<NodeId> = nodes.iter().copied().take(REPLICAS).collect();
     let mut meta = GroupInfo::new(META, members, NodeId(0), FIRST_EPOCH);
     keep_meta(&mut meta, groups, nodes, &Policy::default());

@@ -214,7 +214,7 @@ impl Master {
         if let Command::Catalogue(change) = command {
             return self.change_catalogue(change, at, ClusterVersion::NEWEST);
         }
-        let mut draft = Draft::new(self.map.clone(), self.next_group, self.policy.clone());
+        let mut draft = self.draft();
         let reason = draft.apply(command)?;
         if matches!(reason, Reason::Policy(_) | Reason::Step(_)) && draft.map == self.map {
             let has_changed = std::mem::replace(&mut self.policy, draft.policy) != self.policy;
@@ -238,6 +238,11 @@ impl Master {
         }
         let has_changed = self.catalogue.apply(change, at.0 / 1_000, version);
         has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange)
+    }
+
+    /// A copy of the latest epoch, to try commands on.
+    pub(super) fn draft(&self) -> Draft {
+        Draft::new(self.map.clone(), self.next_group, self.policy.clone())
     }
 
     /// Makes a draft the next epoch.

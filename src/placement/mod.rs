@@ -11,14 +11,19 @@
 //! A first start has no shard master yet: every node computes the same [`ShardMap::initial`] from the
 //! same list of nodes. Every later map is made by the [`Master`], the state of the meta group, by one
 //! command from the one before. Most commands are an operator's. The [`Planner`] changes the [`Layout`] by itself,
-//! and the [`Supervisor`] repairs and balances as the [`Policy`] lets it.
+//! and the [`Supervisor`] repairs and balances as the [`Policy`] lets it. Only the supervisor knows sizes and who is up,
+//! so every change passes it before it is logged, and may get an [`Amendment`] there.
 
+mod amendment;
 mod balance;
+mod bounds;
 mod catalogue;
 mod command;
 mod draft;
 mod error;
 mod forecast;
+mod former_owners;
+mod gathering;
 mod handovers;
 mod initial;
 mod layout;
@@ -27,11 +32,14 @@ mod past;
 mod planner;
 mod planning;
 mod policy;
+mod ranges;
 mod reconciliation;
 mod shard_map;
 mod step;
 mod transition;
 
+pub use amendment::{Amendment, Placed};
+pub use bounds::{FIRST_EPOCH, GROUPS_MAX, META, REPLICAS};
 pub use catalogue::{
     Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange,
     RunName, Schedule, Setback, Stage, has_ignored_suffix, span,
@@ -45,24 +53,12 @@ pub use master::{Master, MasterParts};
 pub use past::{Change, Former, PIECES_KEPT};
 pub use planner::Planner;
 pub use planning::{
-    BackupWork, Chores, Deviation, GroupUsage, NodeState, Outlook, Part, Supervisor, mebibytes,
+    BackupWork, Chores, Deviation, GroupUsage, NodeState, Objection, Outlook, Part, Request, Seat,
+    Supervisor, Verdict, mebibytes,
 };
 pub use policy::{Choices, Exposure, Policy, PolicyChange, REPLICA_COUNTS, check_zone};
+pub use ranges::SlotRange;
 pub use reconciliation::{Held, Holding, Inventory, Losses, Reconciliation, slots_text};
-pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap, SlotRange};
+pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
 pub use step::{Action, Step};
 pub use transition::Transition;
-
-use sunstar_base::GroupId;
-
-/// The group that keeps the map.
-pub const META: GroupId = GroupId(0);
-
-/// The epoch of a first start.
-pub const FIRST_EPOCH: u64 = 1;
-
-/// Groups that a cluster may have, at most.
-pub const GROUPS_MAX: usize = 4_096;
-
-/// Replicas of a group, where there are that many nodes and the [`Policy`] says nothing else.
-pub const REPLICAS: usize = 3;

@@ -1,4 +1,4 @@
-//! Decides from the nodes' reports when the cluster spreads its slots by itself.
+//! Decides from the nodes' reports when the cluster spreads its slots for their load.
 //!
 //! It acts only while every node reports that was not replaced. A silent node may be down, may have clients whose work crosses slots, or may
 //! have been told to keep the slots where they are.
@@ -55,16 +55,10 @@ impl Planner {
         self.forecast = is_known.then(|| Forecast::of(map, &self.loads)).flatten();
         let forecast @ Forecast { busy_percent, throughput_percent, .. } = self.forecast?;
         self.pays_since = forecast.objection().is_none().then_some(since);
-        let step = match self.pays_since {
-            Some(since) if since + SUSTAINED <= now => {
-                Layout::Outgrown { busy_percent, throughput_percent }
-            }
-            _ => Layout::Widened,
-        };
-        // These steps move the slots of all groups.
-        step.owners_after(map)
-            .map(|_| step)
-            .filter(|_| !policy.is_paused && policy.pinned.is_empty())
+        let step = Layout::Outgrown { busy_percent, throughput_percent };
+        // The step moves the slots of all groups.
+        let may = !policy.is_paused && policy.pinned.is_empty() && step.owners_after(map).is_some();
+        (may && self.pays_since? + SUSTAINED <= now).then_some(step)
     }
 
     /// The result of the last review, if the load was known then.
@@ -79,7 +73,7 @@ mod tests {
 
     use super::*;
     use crate::forecast::tests::full;
-    use crate::layout::tests::{gathered, node};
+    use crate::gathering::tests::{gathered, node};
     use crate::{Command, Master};
 
     /// The steps of a minute with their seconds. `load` gives a node's report at a second.
@@ -117,10 +111,9 @@ mod tests {
     }
 
     #[test]
-    fn an_added_node_is_filled_once_it_reports() {
+    fn an_added_node_causes_none() {
         let mut master = gathered(3, 4);
         master.apply(&Command::AddNode(node(4)), WallTime(0)).unwrap();
-        let late = |second, id| (id < 4 || second >= 10).then(|| full(id, 1));
-        assert_eq!(steps(master, late), [(10, "widened")]);
+        assert_eq!(steps(master, |_, id| Some(full(id, 1))), []);
     }
 }

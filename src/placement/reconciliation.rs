@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, SLOT_COUNT, Slot, SlotSet};
 
-use super::shard_map::runs_of;
+use super::ranges::runs_of;
 use super::{META, ShardMap, SlotRange};
 
 /// What a group has of a slot.

@@ -8,7 +8,8 @@ use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::handovers::{Handover, Handovers};
-use super::{FIRST_EPOCH, GROUPS_MAX, Layout, META, PlacementError, Refusal, initial};
+use super::ranges::runs_of;
+use super::{Layout, META, PlacementError, SlotRange};
 
 /// A node and where it listens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +78,7 @@ pub struct ShardMap {
     /// How the slots came to be where they are.
     pub layout: Layout,
     /// The owner of each slot, `SLOT_COUNT` of them; each is in `groups`.
-    slots: Vec<GroupId>,
+    pub(super) slots: Vec<GroupId>,
     /// What changed hands in the latest epochs, this one included.
     pub(super) handovers: Handovers,
 }
@@ -105,59 +106,10 @@ pub struct MapParts {
     pub handovers: Vec<Handover>,
 }
 
-/// A run of slots: the first, the last (included), whose they are.
-pub type SlotRange = (u16, u16, GroupId);
-
 /// Far more epochs than there will be, and far from what an integer holds.
 const EPOCH_MAX: u64 = 1 << 62;
 
 impl ShardMap {
-    /// The map of a first start: groups `1..=groups`, slots split evenly in contiguous runs, each
-    /// group on `min(3, nodes)` nodes, leaders spread over nodes and cores.
-    ///
-    /// The same on every node, whatever the order of `nodes`.
-    ///
-    /// # Errors
-    /// If there is no node or group, a node is listed twice or numbered 0, or there are more nodes
-    /// or groups than allowed.
-    pub fn initial(nodes: Vec<NodeInfo>, groups: u32) -> Result<Self, PlacementError> {
-        let nodes = checked_nodes(nodes)?;
-        if groups == 0 {
-            return Err(PlacementError::NoGroups);
-        }
-        if groups > u32::from(SLOT_COUNT) {
-            return Err(PlacementError::TooManyGroups(groups));
-        }
-        let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
-        let slots = initial::slots(groups);
-        let groups = initial::groups(&ids, groups);
-        let (meta, draining, leaving) =
-            (initial::meta(&ids, &groups), BTreeSet::new(), BTreeSet::new());
-        let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), Handovers::default());
-        let layout = Layout::Manual;
-        Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers })
-    }
-
-    /// The first map with `lanes` lanes in each group, each led by another of its members.
-    ///
-    /// # Errors
-    /// If a group has fewer members than lanes, or there are more groups and lanes than allowed.
-    ///
-    /// # Panics
-    /// If the map is not [`ShardMap::initial`].
-    pub fn with_lanes(mut self, lanes: u16) -> Result<Self, Refusal> {
-        assert!(self.epoch == FIRST_EPOCH && self.lanes.is_empty(), "epoch {}", self.epoch);
-        let replicas = self.groups[0].members.len();
-        if usize::from(lanes) > replicas {
-            return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
-        }
-        if lanes > 1 && self.groups.len() * usize::from(lanes) > GROUPS_MAX {
-            return Err(Refusal::TooManyGroups);
-        }
-        self.lanes = initial::lanes(&self.groups, lanes);
-        Ok(self)
-    }
-
     /// A map as another node told it.
     ///
     /// # Errors
@@ -251,6 +203,22 @@ impl ShardMap {
         Some(&list[position])
     }
 
+    /// The meta group or one that may own slots, to be changed. Lanes follow their groups.
+    pub(super) fn group_mut(&mut self, id: GroupId) -> Option<&mut GroupInfo> {
+        let position = self.groups.binary_search_by_key(&id, |group| group.id).ok();
+        if id == META { Some(&mut self.meta) } else { Some(&mut self.groups[position?]) }
+    }
+
+    /// Whether a node that is to hold nothing is still a member of a group. Only an amendment leaves it one.
+    pub(super) fn has_drained_members(&self) -> bool {
+        self.all_groups().flat_map(|group| &group.members).any(|node| self.draining.contains(node))
+    }
+
+    /// Whether the slots are still where the first map has put them.
+    pub fn is_untouched(&self) -> bool {
+        self.layout == Layout::Manual && self.handovers().next().is_none()
+    }
+
     /// All groups, ascending by id: the meta group first, lanes last.
     pub fn all_groups(&self) -> impl Iterator<Item = &GroupInfo> {
         std::iter::once(&self.meta).chain(&self.groups).chain(&self.lanes)
@@ -326,18 +294,6 @@ impl ShardMap {
         let core = (group.base().0 + group.lane()) % u32::from(smp);
         CoreId(u16::try_from(core).expect("less than smp, which is a u16"))
     }
-}
-
-/// Owners of all slots, by number, as runs of one owner each.
-pub(super) fn runs_of(owners: &[GroupId]) -> Vec<SlotRange> {
-    let mut ranges: Vec<SlotRange> = Vec::new();
-    for (slot, &owner) in (0..SLOT_COUNT).zip(owners) {
-        match ranges.last_mut() {
-            Some(range) if range.2 == owner => range.1 = slot,
-            _ => ranges.push((slot, slot, owner)),
-        }
-    }
-    ranges
 }
 
 /// The nodes, ascending.

@@ -422,6 +422,12 @@ impl World {
         node.standing = Standing::Newcomer;
         self.nodes.insert(id, node);
         let NodeInfo { client_address, peer_address, .. } = node_info(id);
-        Some(PlacementOperation::AddNode { node: id, client_address, peer_address, zone: None })
+        Some(PlacementOperation::AddNode {
+            node: id,
+            client_address,
+            peer_address,
+            zone: None,
+            memory: None,
+        })
     }
 }

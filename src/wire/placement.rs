@@ -4,6 +4,7 @@
 //! them at any alignment. The caller chooses the frame, entry or annex that carries them. This module checks
 //! structure and limits, and `placement` checks the meaning, so a decoded map is valid whoever sent it.
 
+mod amendment;
 mod answer;
 mod catalogue;
 mod command;

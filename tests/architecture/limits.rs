@@ -49,7 +49,7 @@ const CURRENT: &[Limit] = &[
     ("Nodes in a cluster", "base/limits.rs", "NODES_MAX"),
     ("Nodes that all connect", "base/limits.rs", "FIRST_NODES_MAX"),
     ("Cores per node", "base/limits.rs", "CORES_MAX"),
-    ("Groups, counting", "placement/mod.rs", "GROUPS_MAX"),
+    ("Groups, counting", "placement/bounds.rs", "GROUPS_MAX"),
     ("Epochs in the history", "base/limits.rs", "EPOCHS_MAX"),
     ("All users with their", "base/limits.rs", "USER_TABLE_MAX"),
     ("Rules of one user", "acl/users.rs", "RULES_MAX"),

@@ -107,7 +107,7 @@ fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_
 
 #[test]
 fn the_time_of_a_dead_node_begins_with_its_death_also_for_a_new_shard_master() {
-    let (mut cluster, _) = start_with(Shape { nodes: 3, smp: 1 }, &["--replace-after=100s"]);
+    let (mut cluster, _) = start_with(Shape { nodes: 4, smp: 1 }, &["--replace-after=100s"]);
     let uptime_s = |cluster: &Cluster| {
         let node = cluster.all().iter().find(|node| node.is_started()).unwrap();
         serde_json::from_str::<Value>(&node.get("/status").1).unwrap()["uptime_s"].as_u64().unwrap()

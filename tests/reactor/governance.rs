@@ -22,6 +22,7 @@ fn started(nodes: u64, groups: u32, seed: u64) -> Cluster {
 pub(super) fn add_node(id: u64) -> PlacementOperation {
     PlacementOperation::AddNode {
         zone: None,
+        memory: None,
         node: NodeId(id),
         client_address: format!("127.0.0.1:{}", 7_000 + id),
         peer_address: format!("127.0.0.1:{}", 8_000 + id),

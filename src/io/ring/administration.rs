@@ -154,8 +154,8 @@ impl Core {
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
         let map = self.shared_map();
-        let keys = KeysReport::new(&map, self.questions().observation.forecast);
         let outlook = self.questions().observation.outlook.clone();
+        let keys = KeysReport::new(&map, self.questions().observation.forecast, outlook.as_deref());
         let config = &self.node.config;
         NodeReport {
             node: config.node,

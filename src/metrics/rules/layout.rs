@@ -1,5 +1,6 @@
 //! Rules about gathering the slots.
 
+use sunstar_base::{ClusterVersion, SLOT_COUNT};
 use sunstar_placement::{FIRST_EPOCH, Layout, META};
 use sunstar_reactor::GroupStatus;
 
@@ -51,7 +52,16 @@ fn keys_apart(Facts { node, report, minute, .. }: &Facts<'_>) -> Option<String> 
     if crossing < 1_000 || crossing < minute.growth(|it| it.commands.count()) / 4 {
         return None;
     }
-    let (owners, fewest) =
-        (report.keys.groups.len(), Layout::Pinned.owners_after(&report.map)?.len());
+    let owners = report.keys.groups.len();
+    let fewest =
+        if fits_in_one(report) { 1 } else { Layout::Pinned.owners_after(&report.map)?.len() };
     (fewest < owners).then(|| format!("{crossing} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
+}
+
+/// Whether all keys would take less than half of this node's memory, going by the slots that it has.
+fn fits_in_one(report: &NodeReport) -> bool {
+    let slots: u64 = report.replicas().map(|it| u64::from(it.slots)).sum();
+    let all = (report.sum(|it| it.status.state_bytes) * u64::from(SLOT_COUNT)).checked_div(slots);
+    report.cluster_version().is_some_and(|it| ClusterVersion(it).amends_placements())
+        && all.is_some_and(|bytes| bytes < report.sum(|it| it.status.memory_max) / 2)
 }

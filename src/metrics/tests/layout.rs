@@ -12,7 +12,7 @@ fn gathering_is_advised_where_work_crosses_groups_that_could_be_fewer() {
     let is_advised = |nodes, groups, per_sample| {
         let digests = observe(30, |Sample { report, .. }, number| {
             report.map = map(nodes, groups);
-            report.keys = KeysReport::new(&report.map, None);
+            report.keys = KeysReport::new(&report.map, None, None);
             report.cores[0].meters.cross.committed = number * per_sample;
         });
         digests[29].problem_counts.contains_key("keys_apart")

@@ -1,5 +1,6 @@
 //! What each command makes of the map. It works on a copy, so that a refusal half-way leaves no trace.
 
+mod amending;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use super::{
 };
 
 /// The next epoch, being made.
+#[derive(Clone)]
 pub(super) struct Draft {
     pub(super) map: ShardMap,
     pub(super) next_group: GroupId,
@@ -48,7 +50,9 @@ impl Draft {
             Command::Arrange(layout) => self.arrange(*layout),
             Command::SetPolicy(change) => self.set_policy(change),
             Command::Take(step) => self.take_step(step),
-            Command::Catalogue(_) => unreachable!("it concerns no map"),
+            Command::Amended(plain, amendment) => self.apply_amended(plain, amendment),
+            // It concerns no map.
+            Command::Catalogue(_) => Err(Refusal::NoChange),
         }
     }
 
@@ -251,7 +255,8 @@ impl Draft {
         if self.map.node(node).is_none() {
             return Err(Refusal::NoChange);
         }
-        if !self.map.draining.remove(&node) {
+        let is_member = self.map.all_groups().any(|group| group.members.contains(&node));
+        if !self.map.draining.remove(&node) || is_member {
             return Err(Refusal::NotDrained(node));
         }
         self.map.nodes.retain(|known| known.id != node);

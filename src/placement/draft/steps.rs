@@ -141,14 +141,14 @@ impl Draft {
         Ok(())
     }
 
-    fn check_members(&self, members: &[NodeId]) -> Result<(), Refusal> {
+    pub(super) fn check_members(&self, members: &[NodeId]) -> Result<(), Refusal> {
         let is_listed = |node: &NodeId| self.map.node(*node).is_some();
         let is_sound = members.is_sorted_by(|a, b| a < b) && members.iter().all(is_listed);
         if is_sound && !members.is_empty() { Ok(()) } else { Err(Refusal::NoChange) }
     }
 
     /// Only groups that have to get another leader: a step is to be small.
-    fn mend_leaders(&mut self) {
+    pub(crate) fn mend_leaders(&mut self) {
         let slots = self.map.slot_counts();
         fill_leaders(&mut self.map.groups, &slots, &self.policy);
         fill_leaders(std::slice::from_mut(&mut self.map.meta), &slots, &self.policy);

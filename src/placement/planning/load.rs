@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{Micros, NodeId};
 
 use super::situation::{Health, Proposal, Situation};
+use super::split;
 use crate::{Action, GroupInfo};
 
 /// A step must take this share of its commands off the busiest node, and so many a second.
@@ -76,13 +77,18 @@ impl Loads<'_> {
         let Health::Up(_, state) = situation.health[&self.busiest] else { return None };
         let from = groups.iter().max_by_key(|group| commands(situation, group))?.id;
         // An idle group stays so: whether more groups pay is the forecast's question.
-        let may_take =
-            |it: &&GroupInfo| situation.slots.contains_key(&it.id) && situation.may_shift(it.id);
+        let may_shift = |group| {
+            split::may_shift(situation.map, situation.policy, group)
+                && !situation.map.has_lanes(group)
+        };
+        let may_take = |it: &&GroupInfo| situation.slots.contains_key(&it.id) && may_shift(it.id);
         let owners = situation.map.groups.iter().filter(may_take);
         let (least, to) = owners
             .filter_map(|it| Some((self.led.get(&it.preferred_leader)?, it)))
             .min_by_key(|it| it.0)?;
-        let mut parts = situation.movable(from, Some(to.id));
+        let (mut parts, given) =
+            (situation.usage.get(&from)?.parts.clone(), situation.just_given_by(Some(to.id)));
+        parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
         parts.sort_by_key(|part| Reverse(part.commands));
         let (wanted, allowed) =
             ((self.led[&self.busiest] - least) / 2, situation.weight(from).bytes / BYTES_PART);
@@ -98,8 +104,8 @@ impl Loads<'_> {
         });
         let held = situation.held();
         let has_room =
-            to.members.iter().all(|node| situation.fits(*node, held[node].bytes + bytes));
-        let may = state.busy_percent >= BUSY_PERCENT && situation.may_shift(from) && has_room;
+            to.members.iter().all(|node| situation.facts.fits(*node, held[node].bytes + bytes));
+        let may = state.busy_percent >= BUSY_PERCENT && may_shift(from) && has_room;
         self.gain(moved, to.preferred_leader).filter(|_| may)?;
         let runs = parts.iter().map(|part| part.run).collect();
         let what = format!("give the slots of {from} with {moved} of them to {}", to.id);

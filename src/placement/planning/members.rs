@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, NodeId};
 
 use super::report::{Deviation, NodeState};
-use super::situation::{Health, named};
+use super::situation::Health;
+use super::words::named;
 use crate::ShardMap;
 
 /// How a node's place in a group differs from the map.
@@ -96,7 +97,7 @@ impl Difference {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::layout::tests::node;
+    use crate::gathering::tests::node;
 
     fn nodes(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()

@@ -3,27 +3,39 @@
 //!
 //! ```text
 //! nodes' states ──▶ Supervisor ──▶ Situation ──plan──▶ repair ─▶ return ─▶ zones ─▶ bytes ─▶ load
-//!       ▲               │                                └──── the first that has a step ────┘──▶ the log
-//!       └── Outlook ◀───┘
+//!       ▲               │                                └──── the first that has a step ────┘
+//!       └── Outlook ◀───┘                                                  ▼
+//!                                             an operator's command ──▶ refit ──▶ check ──▶ the log
 //! ```
 //!
 //! Planning is a pure function of the shard master and the situation. It takes no step while the cause may be a
-//! partition or an upgrade, none that leaves a group less spread over zones, and none that undoes a recent one.
+//! partition or an upgrade, none that fails the `check`, and none that undoes a recent one.
 
+mod admission;
 mod bytes;
+mod check;
 mod chores;
+mod evacuation;
+mod flags;
 mod load;
 mod members;
 mod plan;
 mod reads;
+mod refit;
 mod repair;
 mod report;
+mod room;
 mod situation;
+mod sizes;
+mod split;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod words;
 mod zones;
 
+pub use admission::Seat;
+pub use check::Objection;
 pub use report::{BackupWork, Chores, Deviation, GroupUsage, NodeState, Outlook, Part};
-pub use situation::mebibytes;
-pub use supervisor::Supervisor;
+pub use supervisor::{Request, Supervisor, Verdict};
+pub use words::mebibytes;

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::NodeId;
+use sunstar_base::{Micros, NodeId};
 
-use super::situation::{Health, Proposal, Situation, named};
-use super::{bytes, load, repair, zones};
-use crate::{GroupInfo, META};
+use super::admission::admit;
+use super::room::Share;
+use super::situation::{Health, Proposal, Situation};
+use super::words::named;
+use super::{bytes, load, members, repair, zones};
+use crate::{Command, GroupInfo, META, Step};
 
 /// For so many seconds all nodes must have been up before anything is balanced.
 const STEADY_S: u64 = 4;
@@ -14,11 +17,32 @@ const STEADY_S: u64 = 4;
 /// What is to be done.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
-    pub(super) next: Option<Proposal>,
+    pub(super) next: Option<Next>,
     /// See [`Chores::readmit`](super::Chores::readmit).
     pub(super) readmit: Vec<NodeId>,
     /// See [`Outlook::waits`](super::Outlook::waits).
     pub(super) waits: Vec<String>,
+}
+
+/// A step that has passed the check.
+#[derive(Clone, Debug)]
+pub(super) struct Next {
+    pub(super) command: Command,
+    /// See [`Proposal::patience`].
+    pub(super) patience: Micros,
+}
+
+/// Looks for a step, and says what it waits for.
+type Concern = fn(&Situation<'_>, &mut Vec<String>) -> Option<Proposal>;
+
+impl Next {
+    pub(super) fn why(&self) -> Option<String> {
+        if let Command::Take(Step { why, .. }) = self.command.plain() {
+            Some(why.clone())
+        } else {
+            None
+        }
+    }
 }
 
 impl Plan {
@@ -31,8 +55,19 @@ impl Plan {
         }
         let mut waits = Vec::new();
         let readmit = repair::readmissions(situation, &mut waits);
-        let next = repair::repair(situation, &mut waits).or_else(|| improve(situation, &mut waits));
-        waits.extend(super::members::differences(situation.map, &situation.health));
+        let is_down = |&node: &NodeId| situation.down_s(node).is_some();
+        let is_whole = !situation.groups().flat_map(|group| &group.members).any(is_down);
+        // The others can wait until every replica is up.
+        let concerns: &[Concern] = if is_whole {
+            &[repair::repair, repair::drain, repair::welcome, repair::complete, zones::spread]
+        } else {
+            &[repair::repair, repair::drain]
+        };
+        let next = concerns
+            .iter()
+            .find_map(|concern| admitted(situation, &concern(situation, &mut waits)?, &mut waits))
+            .or_else(|| balance(situation, is_whole, &mut waits));
+        waits.extend(members::differences(situation.map, &situation.health));
         Self { next, readmit, waits }
     }
 }
@@ -59,30 +94,45 @@ fn doubt(situation: &Situation<'_>) -> Option<String> {
     }
 }
 
-/// The steps that can wait until every replica is up.
-fn improve(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let is_down = |&node: &NodeId| situation.down_s(node).is_some();
-    if situation.groups().flat_map(|group| &group.members).any(is_down) {
+fn admitted(situation: &Situation<'_>, step: &Proposal, waits: &mut Vec<String>) -> Option<Next> {
+    match admit(situation.facts, situation.seat, step.command(situation.map)) {
+        Ok(command) => Some(Next { command, patience: step.patience }),
+        Err(objection) => {
+            waits.push(format!("{}; but {objection}", step.why));
+            None
+        }
+    }
+}
+
+/// Evens out bytes, and then load. Without `--balance`, gathered slots still spread when memory asks for it.
+fn balance(situation: &Situation<'_>, is_whole: bool, waits: &mut Vec<String>) -> Option<Next> {
+    let balances = situation.policy.balances;
+    // A node that is about to refuse writes waits only for figures that are true.
+    let is_pressing = situation.fullest()?.0 > Share::PRESSING;
+    if !(balances || situation.map.layout.is_automatic()) || !(is_whole || is_pressing) {
         return None;
     }
-    let step = repair::welcome(situation, waits).or_else(|| zones::spread(situation, waits));
-    if step.is_some() || !situation.policy.balances {
-        return step;
-    }
-    let is_steady = |node: &NodeId| matches!(situation.health[node], Health::Up(STEADY_S.., _));
+    let steady_s = if is_pressing { 0 } else { STEADY_S };
+    let is_steady =
+        |node: &NodeId| matches!(situation.health[node], Health::Up(up_s, _) if up_s >= steady_s);
     let unsteady: Vec<_> = situation.takers().into_iter().filter(|node| !is_steady(node)).collect();
     let rests = |group: &&GroupInfo| {
         let is_current =
             situation.usage.get(&group.id).is_some_and(|it| it.epoch == situation.map.epoch);
-        situation.settled.contains(&group.id) && (is_current || group.id == META)
+        situation.seat.settled.contains(&group.id) && (is_current || group.id == META)
+            || is_pressing && !situation.slots.contains_key(&group.id)
     };
     let moving: Vec<_> = situation.groups().filter(|group| !rests(group)).map(|it| it.id).collect();
     if !unsteady.is_empty() {
         waits.push(format!("balancing waits for steady reports of {}", named(unsteady)));
     } else if !moving.is_empty() {
         waits.push(format!("balancing waits for the last change in {}", named(moving)));
-    } else {
-        return bytes::even_out(situation).or_else(|| load::even_out(situation));
+    } else if let Some(step) = bytes::even_out(situation) {
+        let all = bytes::at_once(situation, &step);
+        let all = all.map(|command| Next { command, patience: step.patience });
+        return all.or_else(|| admitted(situation, &step, waits));
+    } else if balances && is_whole {
+        return admitted(situation, &load::even_out(situation)?, waits);
     }
     None
 }

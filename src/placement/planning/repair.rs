@@ -2,9 +2,14 @@
 //!
 //! Machines die one by one. Several that fall silent together are more likely cut off, and will return with their data.
 
-use sunstar_base::{Micros, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::situation::{Batch, Health, Proposal, Situation, named};
+use sunstar_base::{GroupId, Micros, NodeId};
+
+use super::bytes::PATIENCE;
+use super::evacuation;
+use super::situation::{Batch, Health, Proposal, Situation};
+use super::words::named;
 use crate::{Action, GroupInfo, span};
 
 /// Nodes that were lost within so many seconds have the same cause.
@@ -16,22 +21,24 @@ const TOGETHER_FACTOR: u64 = 12;
 /// For so many seconds a node that has returned must stay up, and a new leader must miss one that has not, at most.
 const PROBATION_MAX_S: u64 = 60;
 
+/// Whose place a replica takes that is added.
+const NOBODY: NodeId = NodeId(0);
+
+/// The obstacle that passes with an election.
+const LEADERLESS: &str = "it has no leader";
+
 /// The nodes that are to be let in with their new data directories.
 ///
 /// An empty directory may be a volume that is not mounted, so the old one gets as long as a dead node.
 pub(super) fn readmissions(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
     let after_s = u64::from(situation.policy.replace_after_s);
-    let can_commit = |group: &GroupInfo| {
-        let up = group.members.iter().filter(|&&it| situation.down_s(it).is_none()).count();
-        2 * up > group.members.len()
-    };
     let mut nodes = Vec::new();
     for &node in situation.refused.iter().filter(|_| after_s > 0) {
         let Some(down_s) = situation.down_s(node) else { continue };
         let mut own = situation.groups().filter(|group| group.members.contains(&node));
         let note = if situation.policy.away.contains(&node) {
             "it is marked as away".to_owned()
-        } else if let Some(group) = own.find(|group| !can_commit(group)) {
+        } else if let Some(group) = own.find(|group| !situation.has_majority(group)) {
             format!("{} has no majority without it", group.id)
         } else if down_s < after_s && !situation.policy.lost.contains(&node) {
             format!("its old one may return for another {}", span(after_s - down_s))
@@ -44,34 +51,77 @@ pub(super) fn readmissions(situation: &Situation<'_>, waits: &mut Vec<String>) -
     nodes
 }
 
+/// The replicas of some nodes on others, as far as they can be.
+struct Rebuilding<'a> {
+    batch: Batch<'a>,
+    /// Whether any has a place, if only after the copies that are under way.
+    has_any: bool,
+    /// The next step for a replica that fits on no single node.
+    split: Option<(String, Action)>,
+    /// Why some cannot be rebuilt, each cause with its groups.
+    obstacles: BTreeMap<&'static str, BTreeSet<GroupId>>,
+}
+
+impl<'a> Rebuilding<'a> {
+    fn of(situation: &'a Situation<'a>, gone: &[NodeId]) -> Self {
+        let (takers, batch) = (situation.takers(), Batch::new(situation));
+        let mut all = Self { batch, has_any: false, split: None, obstacles: BTreeMap::new() };
+        for group in situation.groups() {
+            let mut members = group.members.clone();
+            for &from in gone.iter().filter(|node| group.members.contains(node)) {
+                let cause = if situation.policy.pinned.contains(&group.id) {
+                    "it is pinned"
+                } else if !situation.has_majority(group) {
+                    "it has no majority; start its members, or see `sunstar recover-quorum`"
+                } else if let Some(to) = all.batch.taker((group.id, &members), from, &takers) {
+                    all.has_any = true;
+                    // Its leader's report says that it can change its members, and how large it is.
+                    if situation.usage.contains_key(&group.id) {
+                        all.batch.replace((group.id, &mut members), from, to);
+                        continue;
+                    }
+                    LEADERLESS
+                } else if let Some(step) = evacuation::step(
+                    situation.facts,
+                    (situation.map, situation.policy),
+                    group,
+                    from,
+                ) {
+                    all.has_any = true;
+                    all.split = all.split.or(Some(step).filter(|_| situation.slots_rest()));
+                    continue;
+                } else {
+                    "no other node has room for a replica; let one join"
+                };
+                all.obstacles.entry(cause).or_default().insert(group.id);
+            }
+        }
+        all
+    }
+
+    /// `when`, such as `is replaced in 3 min`, as far as it is true.
+    fn promise(mut self, when: &str) -> String {
+        self.obstacles.remove(LEADERLESS);
+        let causes =
+            self.obstacles.iter().map(|(cause, groups)| format!("{}: {cause}", named(groups)));
+        match causes.collect::<Vec<_>>().join("; nor in ") {
+            causes if causes.is_empty() => when.to_owned(),
+            causes if self.has_any => format!("{when}, but not in {causes}"),
+            causes => format!("cannot be replaced in {causes}"),
+        }
+    }
+}
+
 /// Gives the replicas of nodes that have been down for too long to others.
 pub(super) fn repair(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
     let gone = overdue(situation, waits);
-    let (takers, mut batch) = (situation.takers(), Batch::new(situation));
-    let (mut pinned, mut stopped, mut homeless) = (Vec::new(), Vec::new(), Vec::new());
-    for group in situation.groups() {
-        let mut members = group.members.clone();
-        for &from in gone.iter().filter(|node| group.members.contains(node)) {
-            if situation.policy.pinned.contains(&group.id) {
-                pinned.push(group.id);
-            } else if !situation.usage.contains_key(&group.id) {
-                stopped.push(group.id);
-            } else if let Some(to) = batch.taker((group.id, &members), from, &takers) {
-                batch.replace((group.id, &mut members), from, to);
-            } else {
-                homeless.push(group.id);
-            }
-        }
-    }
-    for (mut groups, cause) in [
-        (pinned, "it is pinned"),
-        (stopped, "it has no leader"),
-        (homeless, "no other node has room for a replica; let one join"),
-    ] {
-        groups.dedup();
-        if !groups.is_empty() {
-            waits.push(format!("no repair of {}: {cause}", named(groups)));
-        }
+    let Rebuilding { batch, split, obstacles, .. } = Rebuilding::of(situation, &gone);
+    waits.extend(
+        obstacles.iter().map(|(cause, groups)| format!("no repair of {}: {cause}", named(groups))),
+    );
+    if let Some((what, action)) = split.filter(|_| batch.groups.is_empty()) {
+        let why = format!("{} stayed down, and no node has room for all: {what}", named(&gone));
+        return Some(Proposal { why, action, patience: Micros(0) });
     }
     let why = format!("{} stayed down: rebuild {}", named(&gone), batch.text());
     // The others must suffice for every group, or the next command would take members from one.
@@ -118,10 +168,12 @@ fn overdue(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
         } else if is_refused {
             continue;
         } else if together.len() > 1 {
-            let (nodes, after) = (named(&together), span(after_s * factor));
-            format!("{nodes} were lost together, as by a partition, and are replaced after {after}")
+            let when = format!("are replaced after {}", span(after_s * factor));
+            let fate = Rebuilding::of(situation, &together).promise(&when);
+            format!("{} were lost together, as by a partition, and {fate}", named(&together))
         } else {
-            format!("{node} is down, and is replaced in {}", span(left_s))
+            let when = format!("is replaced in {}", span(left_s));
+            format!("{node} is down, and {}", Rebuilding::of(situation, &[node]).promise(&when))
         };
         if !waits.contains(&note) {
             waits.push(note);
@@ -138,6 +190,57 @@ fn zone_among<'a>(situation: &Situation<'a>, nodes: &[NodeId]) -> Option<&'a Str
         own.clone().filter(|it| nodes.contains(it.0)).count() > 1
             && own.clone().all(|it| situation.down_s(*it.0).is_some())
     })
+}
+
+/// Goes on with a drain that could not move all replicas at once.
+pub(super) fn drain(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let left = evacuation::left(situation.facts, situation.map);
+    if !left.is_empty() && !situation.slots_rest() {
+        waits.push(format!("the drain of {} waits for slots that move", left[0].1));
+        return None;
+    }
+    left.into_iter().find_map(|(group, from)| {
+        let step =
+            evacuation::step(situation.facts, (situation.map, situation.policy), group, from);
+        if step.is_none() {
+            waits.push(format!(
+                "{from} is drained, but no node can take {}: let one join, or undrain it",
+                group.id
+            ));
+        }
+        let (what, action) = step?;
+        Some(Proposal { why: format!("{from} is drained: {what}"), action, patience: Micros(0) })
+    })
+}
+
+/// Gives groups the replicas for which no node had room, or none but one that was away.
+pub(super) fn complete(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, takers) = (situation.policy, situation.takers());
+    let (mut batch, mut homeless) = (Batch::new(situation), Vec::new());
+    let is_short = |group: &&GroupInfo| {
+        group.members.len() < policy.replicas.into()
+            && takers.iter().any(|node| !group.members.contains(node))
+            && !policy.is_fixed(group.id)
+            && situation.usage.contains_key(&group.id)
+    };
+    for group in situation.groups().filter(is_short) {
+        let mut members = group.members.clone();
+        match batch.taker((group.id, &members), NOBODY, &takers) {
+            Some(to) => _ = batch.replace((group.id, &mut members), NOBODY, to),
+            None => homeless.push(group.id),
+        }
+    }
+    if !homeless.is_empty() {
+        let (groups, wanted) = (named(homeless), policy.replicas);
+        waits.push(format!(
+            "{groups} cannot get {wanted} replicas: no other node has room; let one join"
+        ));
+    }
+    let why = format!("replicas are missing: put {}", batch.text());
+    // Without repair the cluster may not have noted which members an operator has removed.
+    let has_any = !batch.groups.is_empty() && policy.replace_after_s > 0;
+    let action = Action::Place { groups: batch.groups, lost: Vec::new() };
+    has_any.then_some(Proposal { why, action, patience: PATIENCE })
 }
 
 /// Fills a node that was replaced, once it has returned for good.

@@ -21,6 +21,12 @@ pub struct NodeState {
     pub uptime_s: u64,
     /// Its `--memory`.
     pub memory: u64,
+    /// The cluster's `maxmemory`; 0: none.
+    pub maxmemory: u64,
+    /// Keys are evicted at that limit, so it refuses no write.
+    pub evicts: bool,
+    /// The memory that each of its replicas takes. Nodes of release 0.1.3 do not say.
+    pub replicas: Vec<(GroupId, u64)>,
     /// That of its busiest core.
     pub busy_percent: u64,
     /// The nodes that it cannot reach, and for how many seconds.
@@ -105,6 +111,9 @@ pub struct Outlook {
     /// The last steps that were taken, newest first: each one's Unix milliseconds, and why.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<(u64, String)>,
+    /// When gathered slots will spread for memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spreading: Option<String>,
     /// See [`BackupStatus`].
     pub backups: BackupStatus,
     /// What the node that is answered is to do.

@@ -1,24 +1,23 @@
 //! All that planning knows, and the questions that its parts share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 
 use sunstar_base::{GroupId, Micros, NodeId, WallTime};
 
-use super::report::{GroupUsage, NodeState, Part};
-use crate::{Action, Change, GroupInfo, META, Master, Policy, Reason, ShardMap};
+use super::admission::Seat;
+use super::check::groups;
+use super::report::{GroupUsage, NodeState};
+use super::room::{Facts, Share};
+use super::split::replaced;
+use super::words::{listed, named};
+use crate::draft::Draft;
+use crate::{Action, Change, Command, GroupInfo, META, Master, Policy, Reason, ShardMap, Step};
 
 /// No step is undone within twice the time after which a node is replaced, or within so many seconds.
 const HOLD_MAX_S: u64 = 600;
 
-/// Nodes are filled to this share of their memory at most.
-const FULL_PERCENT: u64 = 90;
-
 /// A node receives only one group of so many bytes at a time.
 const LARGE: u64 = 4 << 20;
-
-/// Items that a sentence names.
-const NAMED_MAX: usize = 6;
 
 /// How a node is.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +32,9 @@ pub(super) enum Health<'a> {
 
 /// The cluster at one moment.
 pub(super) struct Situation<'a> {
+    pub(super) seat: Seat<'a>,
     pub(super) master: &'a Master,
+    /// The latest, or one that planned steps lead to.
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
     /// By the clock of the shard master's log.
@@ -46,8 +47,9 @@ pub(super) struct Situation<'a> {
     pub(super) refused: BTreeSet<NodeId>,
     /// Of the groups whose leaders report.
     pub(super) usage: BTreeMap<GroupId, &'a GroupUsage>,
-    /// The groups that have the members which the map names.
-    pub(super) settled: &'a BTreeSet<GroupId>,
+    pub(super) facts: &'a Facts,
+    /// What a replica of each group takes.
+    pub(super) sizes: BTreeMap<GroupId, u64>,
     /// How many each group owns that has any.
     pub(super) slots: BTreeMap<GroupId, u16>,
 }
@@ -61,6 +63,13 @@ pub(super) struct Proposal {
     pub(super) patience: Micros,
 }
 
+impl Proposal {
+    /// As it is logged, having been planned on `map`.
+    pub(super) fn command(&self, map: &ShardMap) -> Command {
+        Command::Take(Step { epoch: map.epoch, why: self.why.clone(), action: self.action.clone() })
+    }
+}
+
 /// What a node holds, or a group weighs. Where bytes are equal, as in a new cluster, slots decide, and then replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Weight {
@@ -72,16 +81,47 @@ pub(super) struct Weight {
 /// Replicas that move in one step, and what the nodes hold afterwards.
 pub(super) struct Batch<'a> {
     situation: &'a Situation<'a>,
-    pub(super) held: BTreeMap<NodeId, Weight>,
+    held: BTreeMap<NodeId, Weight>,
     /// Nodes that are receiving a large group.
     busy: BTreeSet<NodeId>,
     pub(super) groups: Vec<(GroupId, Vec<NodeId>)>,
 }
 
 impl<'a> Situation<'a> {
+    /// The same nodes and sizes under the map of `draft`.
+    pub(super) fn under<'b>(&self, draft: &'b Draft) -> Situation<'b>
+    where
+        'a: 'b,
+    {
+        let Draft { map, policy, .. } = draft;
+        Situation {
+            map,
+            policy,
+            health: self.health.clone(),
+            refused: self.refused.clone(),
+            usage: self.usage.clone(),
+            sizes: self.facts.weights.by_group(map),
+            slots: map.slot_counts(),
+            ..*self
+        }
+    }
+
     /// Group 0 and those that may own slots.
     pub(super) fn groups(&self) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
-        self.map.all_groups().filter(|group| group.id.lane() == 0)
+        groups(self.map)
+    }
+
+    /// Whether all slots are where the map has them, so that each counts for one group.
+    pub(super) fn slots_rest(&self) -> bool {
+        self.slots
+            .keys()
+            .all(|group| self.usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
+    }
+
+    /// Whether a majority of a group's members is not down.
+    pub(super) fn has_majority(&self, group: &GroupInfo) -> bool {
+        let up = group.members.iter().filter(|&&it| self.down_s(it).is_none()).count();
+        2 * up > group.members.len()
     }
 
     pub(super) fn down_s(&self, node: NodeId) -> Option<u64> {
@@ -94,14 +134,12 @@ impl<'a> Situation<'a> {
 
     /// The nodes that may be given a replica now.
     pub(super) fn takers(&self) -> Vec<NodeId> {
-        let is_there =
-            |node: &NodeId| self.down_s(*node).is_none() && !self.policy.away.contains(node);
-        self.policy.hosts(self.map).into_iter().filter(is_there).collect()
+        self.facts.takers(self.map, self.policy)
     }
 
     pub(super) fn weight(&self, group: GroupId) -> Weight {
         Weight {
-            bytes: self.usage.get(&group).map_or(0, |usage| usage.bytes()),
+            bytes: self.sizes.get(&group).copied().unwrap_or(0),
             slots: self.slots.get(&group).copied().unwrap_or(0).into(),
             replicas: (group != META).into(),
         }
@@ -119,9 +157,13 @@ impl<'a> Situation<'a> {
         held
     }
 
-    /// Whether a node may hold so many bytes. One that does not report is presumed to.
-    pub(super) fn fits(&self, node: NodeId, bytes: u64) -> bool {
-        !matches!(self.health[&node], Health::Up(_, state) if bytes > state.memory / 100 * FULL_PERCENT)
+    /// The node that uses the largest share of its memory, of those that may be given a replica.
+    pub(super) fn fullest(&self) -> Option<(Share, NodeId)> {
+        let held = self.held();
+        self.takers()
+            .into_iter()
+            .map(|node| (self.facts.share(node, held[&node].bytes), node))
+            .max()
     }
 
     /// For how many seconds no step is undone.
@@ -145,27 +187,10 @@ impl<'a> Situation<'a> {
         former.filter(move |info| info.id == group)
     }
 
-    /// The parts of a group that may go to another: none that has just come from there.
-    pub(super) fn movable(&self, from: GroupId, to: Option<GroupId>) -> Vec<Part> {
+    /// The runs of slots that have just left a group, and so may not go there.
+    pub(super) fn just_given_by(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
         let ranges = self.recent().flat_map(|change| &change.ranges);
-        let given: Vec<_> = ranges.filter(|range| Some(range.2) == to).collect();
-        let is_free =
-            |Part { run, .. }: &&Part| given.iter().all(|it| it.1 < run.0 || run.1 < it.0);
-        self.usage
-            .get(&from)
-            .into_iter()
-            .flat_map(|it| &it.parts)
-            .filter(is_free)
-            .copied()
-            .collect()
-    }
-
-    /// Whether the cluster may change a group's slots.
-    pub(super) fn may_shift(&self, group: GroupId) -> bool {
-        !self.policy.is_fixed(group)
-            && !self.map.leaving.contains(&group)
-            && !self.map.has_lanes(group)
-            && self.map.layout != crate::Layout::Pinned
+        ranges.filter(|range| Some(range.2) == group).map(|range| (range.0, range.1)).collect()
     }
 }
 
@@ -181,17 +206,12 @@ impl Weight {
         self.slots -= other.slots;
         self.replicas -= other.replicas;
     }
-
-    /// As far as it matters to a group of this weight: an idle one goes where few replicas are.
-    pub(super) const fn felt_by(self, group: Self) -> Self {
-        if group.slots == 0 { Self { bytes: 0, slots: 0, ..self } } else { self }
-    }
 }
 
 impl<'a> Batch<'a> {
     pub(super) fn new(situation: &'a Situation<'a>) -> Self {
         let is_copied = |group: &&GroupInfo| {
-            !situation.settled.contains(&group.id)
+            !situation.seat.settled.contains(&group.id)
                 && situation.weight(group.id).bytes >= LARGE
                 && group.members.iter().all(|&node| situation.down_s(node).is_none())
         };
@@ -199,7 +219,14 @@ impl<'a> Batch<'a> {
         Self { situation, held: situation.held(), busy: busy.collect(), groups: Vec::new() }
     }
 
-    /// Of the `takers` with room, one in the zone that has fewest other members; of those, the one that holds least.
+    /// How full a node would be with a group of this weight. An idle one goes where few replicas are.
+    pub(super) fn fullness(&self, node: NodeId, group: Weight) -> (Share, u64, u64) {
+        let Weight { bytes, slots, replicas } = self.held[&node];
+        let share = self.situation.facts.share(node, bytes + group.bytes);
+        if group.slots == 0 { (Share(0), 0, replicas) } else { (share, slots, replicas) }
+    }
+
+    /// Of the `takers` with room, one in the zone that has fewest other members; of those, the one that is least full.
     pub(super) fn taker(
         &self,
         (group, members): (GroupId, &[NodeId]),
@@ -207,14 +234,16 @@ impl<'a> Batch<'a> {
         takers: &[NodeId],
     ) -> Option<NodeId> {
         let (situation, weight) = (self.situation, self.situation.weight(group));
-        let has_room = |node: &NodeId| situation.fits(*node, self.held[node].bytes + weight.bytes);
+        let has_room = |node: &NodeId| {
+            weight.bytes == 0 || situation.facts.fits(*node, self.held[node].bytes + weight.bytes)
+        };
         let free = takers.iter().copied().filter(|node| !members.contains(node)).filter(has_room);
         free.min_by_key(|&to| {
-            (situation.policy.crowd(members, to, from), self.held[&to].felt_by(weight))
+            (situation.policy.crowd(members, to, from), self.fullness(to, weight))
         })
     }
 
-    /// Has `to` take the place of `from` among `members`, unless it is busy. Returns whether it does.
+    /// Has `to` take the place of `from`, which need be none of `members`, unless it is busy. Returns whether it does.
     pub(super) fn replace(
         &mut self,
         (group, members): (GroupId, &mut Vec<NodeId>),
@@ -225,7 +254,9 @@ impl<'a> Batch<'a> {
         if weight.bytes >= LARGE && !self.busy.insert(to) {
             return false;
         }
-        self.held.entry(from).or_default().remove(weight);
+        if members.contains(&from) {
+            self.held.entry(from).or_default().remove(weight);
+        }
         self.held.entry(to).or_default().add(weight);
         *members = replaced(members, from, to);
         self.groups.retain(|(known, _)| *known != group);
@@ -241,32 +272,4 @@ impl<'a> Batch<'a> {
         };
         listed(self.groups.iter().map(place), ", ")
     }
-}
-
-/// Ascending.
-pub(super) fn replaced(members: &[NodeId], from: NodeId, to: NodeId) -> Vec<NodeId> {
-    let mut members: Vec<_> =
-        members.iter().copied().filter(|&it| it != from).chain([to]).collect();
-    members.sort_unstable();
-    members
-}
-
-/// `n1,n2`.
-pub(super) fn named(items: impl IntoIterator<Item = impl Display>) -> String {
-    listed(items.into_iter().map(|item| item.to_string()), ",")
-}
-
-fn listed(items: impl Iterator<Item = String>, separator: &str) -> String {
-    let items: Vec<_> = items.collect();
-    let first = items[..items.len().min(NAMED_MAX)].join(separator);
-    match items.len().saturating_sub(NAMED_MAX) {
-        0 => first,
-        others => format!("{first} and {others} more"),
-    }
-}
-
-/// Bytes for people: `0.3 MiB`.
-pub fn mebibytes(bytes: u64) -> String {
-    let tenths = bytes.saturating_mul(10).div_ceil(1 << 20);
-    format!("{}.{} MiB", tenths / 10, tenths % 10)
 }

@@ -1,15 +1,20 @@
-//! Remembers what the nodes have reported, and decides when a step is taken.
+//! Remembers what the nodes have reported, decides when a step is taken, and admits what operators ask for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
-use super::chores;
-use super::plan::Plan;
+use super::admission::{Fitted, Seat, admit, fit};
+use super::check::{Author, Objection, gives_slots, members};
+use super::plan::{Next, Plan};
 use super::repair::TOGETHER_S;
-use super::report::{Chores, NodeState, Outlook};
+use super::report::{Chores, GroupUsage, NodeState, Outlook};
+use super::room::{Capacity, Facts};
 use super::situation::{Health, Situation};
-use crate::{Choices, Command, Master, PolicyChange, Step};
+use super::sizes::Sizes;
+use super::words::named;
+use super::{chores, flags};
+use crate::{Command, Layout, ShardMap};
 
 /// How long a report counts. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
@@ -25,9 +30,14 @@ const CONTINUATION: Micros = Micros::from_secs(15);
 pub struct Supervisor {
     /// Each node's last state, however old.
     heard: BTreeMap<NodeId, Heard>,
+    sizes: Sizes,
+    /// What nodes have said of their memory when they joined, until they report.
+    declared: BTreeMap<NodeId, u64>,
     /// When the first report came.
     began: Option<Time>,
     review_at: Time,
+    /// A report has come since the last review.
+    has_news: bool,
     /// The nodes that were down at the last review, and for how many seconds.
     down: BTreeMap<NodeId, u64>,
     /// When the time of such a node began anew.
@@ -40,6 +50,30 @@ pub struct Supervisor {
     outlook: Outlook,
     readmit: Vec<NodeId>,
     chores: BTreeMap<NodeId, Chores>,
+}
+
+/// An operator's command that may move slots or replicas.
+#[derive(Debug)]
+pub struct Request {
+    /// The command.
+    pub command: Command,
+    /// When it came. A node gets slots only by sizes that were reported later.
+    pub at: Time,
+    /// It is to be logged whatever the check says.
+    pub is_forced: bool,
+    /// The `--memory` of the node that it adds, if that has said so.
+    pub memory: Option<u64>,
+}
+
+/// What becomes of a [`Request`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// This is to be logged.
+    Admitted(Command),
+    /// It would make the cluster worse.
+    Refused(Objection),
+    /// It is to be asked for again once [`Supervisor::has_heard_since`] it came.
+    Waits,
 }
 
 #[derive(Debug)]
@@ -58,45 +92,46 @@ impl Heard {
 
 impl Supervisor {
     /// Takes a node's report.
-    pub fn report(&mut self, now: Time, node: NodeId, mut state: NodeState) {
+    pub fn report(&mut self, now: Time, map: &ShardMap, node: NodeId, mut state: NodeState) {
+        self.sizes.note(map, &state);
         let others = self.heard.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
         super::reads::add_reads(&mut state, others.map(|it| &it.1.state));
         let goes_on = |it: &&Heard| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
         let since = self.heard.get(&node).filter(goes_on).map_or(now, |it| it.since);
         self.heard.insert(node, Heard { state, at: now, since });
         self.began.get_or_insert(now);
+        self.has_news = true;
     }
 
-    /// Whether a review would do anything.
-    pub fn is_due(&self, now: Time) -> bool {
-        now >= self.review_at
+    /// Whether any node has reported to this leader.
+    pub const fn has_reports(&self) -> bool {
+        self.began.is_some()
     }
 
-    /// The command to log now, if any. `own`: the node that leads the shard master. `settled`: the groups that have
-    /// the members which the map names.
-    pub fn review(
-        &mut self,
-        (now, wall): (Time, WallTime),
-        (master, own): (&Master, NodeId),
-        settled: &BTreeSet<GroupId>,
-    ) -> Option<Command> {
-        self.review_at = now + REVIEW_INTERVAL;
-        self.heard.retain(|node, _| master.latest().node(*node).is_some());
-        let situation = self.situation((now, wall), (master, own), settled);
-        let down = situation.health.keys().filter_map(|&it| Some((it, situation.down_s(it)?)));
-        self.note_returns(now, down.collect());
-        let situation = self.situation((now, wall), (master, own), settled);
+    /// When to review the reports that have come since the last review, if any has.
+    pub fn due_at(&self) -> Option<Time> {
+        self.has_news.then_some(self.review_at)
+    }
+
+    /// The command to log now, if any.
+    pub fn review(&mut self, (now, wall): (Time, WallTime), seat: Seat<'_>) -> Option<Command> {
+        (self.review_at, self.has_news) = (now + REVIEW_INTERVAL, false);
+        let map = seat.master.latest();
+        self.heard.retain(|node, _| map.node(*node).is_some());
+        self.declared.retain(|node, _| map.node(*node).is_some() && !self.heard.contains_key(node));
+        self.note_returns(now, down_in(&self.health(now, seat)).collect());
+        let facts = self.own_facts(now, seat);
+        let situation = self.situation((now, wall), seat, &facts);
         let (plan, outlook) = Self::outlook_of(&situation);
         // A new leader has not heard yet who is taking a backup.
-        let has_heard_all = self.began.is_some_and(|began| began + REPORT_LIFETIME <= now);
-        let chores = if has_heard_all { chores::next(&situation) } else { BTreeMap::new() };
-        let change = policy_change(&situation);
-        let is_paused = master.policy().is_paused;
+        let chores = if self.has_watched(now) { chores::next(&situation) } else { BTreeMap::new() };
+        let change = flags::policy_change(&situation);
+        let is_paused = seat.master.policy().is_paused;
         (self.outlook, self.chores) = (outlook, chores);
         self.readmit = plan.readmit.into_iter().filter(|_| !is_paused).collect();
-        if let Some(change) = change {
+        if change.is_some() {
             self.review_at = now;
-            return Some(Command::SetPolicy(change));
+            return change;
         }
         let wanted = self.wanted.take();
         let next = plan.next.filter(|_| !is_paused)?;
@@ -104,16 +139,83 @@ impl Supervisor {
             |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.patience).map(|it| it.1);
         let since = since_of(wanted).unwrap_or(now);
         let goes_on = since_of(self.taken).is_some_and(|at| now < at + CONTINUATION);
-        if now < since + next.patience && !goes_on {
+        // A node that has not reported yet may be too small for what the step gives it.
+        let knows_all = self.has_watched(now)
+            || map
+                .nodes
+                .iter()
+                .all(|it| self.heard.contains_key(&it.id) || facts.down.contains(&it.id));
+        if now < since + next.patience && !goes_on || !knows_all {
             self.wanted = Some((next.patience, since));
             return None;
         }
         self.taken = Some((next.patience, now));
-        Some(Command::Take(Step {
-            epoch: master.latest().epoch,
-            why: next.why,
-            action: next.action,
-        }))
+        Some(next.command)
+    }
+
+    /// The command to log for a layout that the cluster takes by itself.
+    ///
+    /// # Errors
+    /// If it would make the cluster worse.
+    pub fn arrange(&self, now: Time, seat: Seat<'_>, layout: Layout) -> Result<Command, Objection> {
+        let (facts, command) = (self.own_facts(now, seat), Command::Arrange(layout));
+        // A new cluster is empty, and its nodes may not have reported yet.
+        if layout == Layout::New || self.began.is_none() {
+            return Ok(fit(&facts, seat, command, Author::Cluster).command);
+        }
+        admit(&facts, seat, command)
+    }
+
+    /// Decides about an operator's command. `down`: the nodes that the leader does not reach.
+    pub fn admit(
+        &mut self,
+        now: Time,
+        seat: Seat<'_>,
+        down: &BTreeSet<NodeId>,
+        request: &Request,
+    ) -> Verdict {
+        let map = seat.master.latest();
+        if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
+            && map.node(node.id).is_none()
+        {
+            // A removed node may have had this ID.
+            self.heard.remove(&node.id);
+            self.declared.remove(&node.id);
+            self.declared.extend(request.memory.map(|memory| (node.id, memory)));
+        }
+        let facts = self.facts(now, map, down.clone());
+        let Fitted { command, after, verdict } =
+            fit(&facts, seat, request.command.clone(), Author::Operator);
+        let goes_by_sizes =
+            gives_slots(map, &after.map) || verdict.is_err() || after.map.has_drained_members();
+        if goes_by_sizes && !self.has_heard_since(now, request.at, map, down) {
+            return Verdict::Waits;
+        }
+        match verdict {
+            Err(objection) if !request.is_forced => Verdict::Refused(objection),
+            _ => Verdict::Admitted(command),
+        }
+    }
+
+    /// Whether every node that is up and reports has done so after `then`, or has had the time.
+    pub fn has_heard_since(
+        &self,
+        now: Time,
+        then: Time,
+        map: &ShardMap,
+        down: &BTreeSet<NodeId>,
+    ) -> bool {
+        let is_awaited = |node: &NodeId| match self.heard.get(node) {
+            Some(heard) => heard.is_fresh(now) && heard.at <= then,
+            None => !self.has_watched(now),
+        };
+        let mut up = map.nodes.iter().map(|node| node.id).filter(|node| !down.contains(node));
+        now >= then + REPORT_LIFETIME || !up.any(|node| is_awaited(&node))
+    }
+
+    /// Whether every node that reports has had the time to.
+    fn has_watched(&self, now: Time) -> bool {
+        self.began.is_some_and(|began| began + REPORT_LIFETIME <= now)
     }
 
     /// A partition does not end for all nodes at once. So when one returns, those lost with it are waited for anew.
@@ -140,14 +242,9 @@ impl Supervisor {
         Outlook { chores, ..self.outlook.clone() }
     }
 
-    /// The same as of now, for an operator.
-    pub fn look(
-        &self,
-        time: (Time, WallTime),
-        master: (&Master, NodeId),
-        settled: &BTreeSet<GroupId>,
-    ) -> Outlook {
-        Self::outlook_of(&self.situation(time, master, settled)).1
+    /// The outlook as of now, for an operator.
+    pub fn look(&self, time: (Time, WallTime), seat: Seat<'_>) -> Outlook {
+        Self::outlook_of(&self.situation(time, seat, &self.own_facts(time.0, seat))).1
     }
 
     fn outlook_of(situation: &Situation<'_>) -> (Plan, Outlook) {
@@ -156,8 +253,9 @@ impl Supervisor {
             plan.readmit.first().map(|node| format!("{node} has a new data directory: let it in"));
         let outlook = Outlook {
             policy: situation.policy.clone(),
-            next: plan.next.as_ref().map(|it| it.why.clone()).or(readmits),
-            waits: plan.waits.iter().cloned().chain(unheeded_flag(situation)).collect(),
+            next: plan.next.as_ref().and_then(Next::why).or(readmits),
+            waits: plan.waits.iter().cloned().chain(flags::unheeded_flag(situation)).collect(),
+            spreading: spreading(situation),
             steps: situation.master.last_steps(),
             backups: situation
                 .master
@@ -168,21 +266,52 @@ impl Supervisor {
         (plan, outlook)
     }
 
-    fn situation<'a>(
-        &'a self,
-        (now, wall): (Time, WallTime),
-        (master, own): (&'a Master, NodeId),
-        settled: &'a BTreeSet<GroupId>,
-    ) -> Situation<'a> {
-        let (map, policy) = (master.latest(), master.policy());
+    /// The reports that still count. Of two nodes that claim a group, the later comes last.
+    fn fresh(&self, now: Time) -> Vec<&NodeState> {
         let mut fresh: Vec<_> = self.heard.values().filter(|it| it.is_fresh(now)).collect();
-        // Of two nodes that claim a group, the later counts.
         fresh.sort_by_key(|it| it.at);
-        let led = fresh.iter().flat_map(|it| &it.state.groups);
-        let usage: BTreeMap<_, _> = led.map(|usage| (usage.group, usage)).collect();
+        fresh.into_iter().map(|it| &it.state).collect()
+    }
+
+    fn usage(&self, now: Time) -> BTreeMap<GroupId, &GroupUsage> {
+        self.fresh(now).into_iter().flat_map(|it| &it.groups).map(|it| (it.group, it)).collect()
+    }
+
+    /// For the cluster's own steps. A node that only the leader misses is not replaced, but it gets nothing either.
+    fn own_facts(&self, now: Time, Seat { master, own, .. }: Seat<'_>) -> Facts {
+        let missed = self.heard.get(&own).into_iter().flat_map(|it| &it.state.down);
+        self.facts(now, master.latest(), missed.map(|it| it.0).collect())
+    }
+
+    fn facts(&self, now: Time, map: &ShardMap, down: BTreeSet<NodeId>) -> Facts {
+        let fresh = self.fresh(now);
+        // The limits of the cluster are the same for a node that has not heard of them yet.
+        let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
+        let declared = self.declared.iter().map(|(&node, &memory)| {
+            (node, Capacity::of(&NodeState { memory, maxmemory, evicts, ..NodeState::default() }))
+        });
+        let reported = self.heard.iter().map(|(&node, it)| (node, Capacity::of(&it.state)));
+        let unmapped = self.heard.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
+            let others = it.state.replicas.iter().filter(|it| !members(map, it.0).contains(node));
+            (*node, others.map(|it| it.1).sum())
+        });
+        Facts {
+            weights: self.sizes.weights(map, &fresh),
+            capacities: declared.chain(reported).collect(),
+            unmapped: unmapped.collect(),
+            down,
+        }
+    }
+
+    fn health(
+        &self,
+        now: Time,
+        Seat { master, own, .. }: Seat<'_>,
+    ) -> BTreeMap<NodeId, Health<'_>> {
+        let usage = self.usage(now);
         let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
         let mut silences = BTreeMap::<NodeId, Vec<u64>>::new();
-        for &(node, seconds) in fresh.iter().flat_map(|it| &it.state.down) {
+        for &(node, seconds) in self.fresh(now).into_iter().flat_map(|it| &it.down) {
             silences.entry(node).or_default().push(seconds);
         }
         let seconds_since = |then: Time| now.since(then).0 / 1_000_000;
@@ -204,58 +333,52 @@ impl Supervisor {
                 None => Health::Silent,
             }
         };
-        let refused = self.heard.get(&own).into_iter().flat_map(|it| &it.state.refused).copied();
+        master.latest().nodes.iter().map(|node| (node.id, health(node.id))).collect()
+    }
+
+    fn situation<'a>(
+        &'a self,
+        (now, wall): (Time, WallTime),
+        seat: Seat<'a>,
+        facts: &'a Facts,
+    ) -> Situation<'a> {
+        let (master, map) = (seat.master, seat.master.latest());
+        let refused =
+            self.heard.get(&seat.own).into_iter().flat_map(|it| &it.state.refused).copied();
         Situation {
+            seat,
             master,
             map,
-            policy,
+            policy: master.policy(),
             now: wall,
-            watched_s: self.began.map_or(0, seconds_since),
-            health: map.nodes.iter().map(|node| (node.id, health(node.id))).collect(),
+            watched_s: self.began.map_or(0, |began| now.since(began).0 / 1_000_000),
+            health: self.health(now, seat),
             refused: refused.filter(|&node| map.node(node).is_some()).collect(),
-            usage,
-            settled,
+            usage: self.usage(now),
+            facts,
+            sizes: facts.weights.by_group(map),
             slots: map.slot_counts(),
         }
     }
 }
 
-/// The flags that all nodes have, and that are new. A node that is down does not count.
-fn new_flags(situation: &Situation<'_>) -> Choices {
-    let mut all = situation.health.values().filter_map(|health| match health {
-        Health::Up(_, state) => Some(state.flags.clone()),
-        Health::Silent => Some(Choices::default()),
-        Health::Down(_) => None,
-    });
-    let first = all.next().unwrap_or_default();
-    let common = all.fold(first, |common, flags| common.since(&common.since(&flags)));
-    common.since(&situation.policy.flags)
+/// The nodes that are down, and for how many seconds.
+fn down_in(health: &BTreeMap<NodeId, Health<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
+    health.iter().filter_map(|(&node, it)| {
+        if let Health::Down(seconds) = *it { Some((node, seconds)) } else { None }
+    })
 }
 
-/// Why `--replicas` has no effect yet. It waits for all nodes, because those that keep a replica are chosen blindly.
-fn unheeded_flag(situation: &Situation<'_>) -> Option<String> {
-    let replicas = new_flags(situation).replicas?;
-    let hosts = situation.policy.hosts(situation.map);
-    let up = hosts.iter().filter(|&&node| situation.down_s(node).is_none()).count();
-    let lanes = situation.map.lanes.iter().map(|it| it.id.lane() + 1).max().unwrap_or(1);
-    if lanes > replicas.into() {
-        return Some(format!(
-            "--replicas {replicas} has no effect while a group has {lanes} lanes"
-        ));
-    }
-    let needed = hosts.len().max(replicas.into());
-    (up < needed).then(|| format!("--replicas {replicas} takes effect once {needed} nodes are up"))
-}
-
-/// What the nodes' flags make of the policy.
-fn policy_change(situation: &Situation<'_>) -> Option<PolicyChange> {
-    let mut choices = new_flags(situation);
-    choices.replicas.take_if(|_| unheeded_flag(situation).is_some());
-    let zones = situation.health.iter().filter_map(|(&node, health)| {
-        let Health::Up(_, state) = health else { return None };
-        let known = situation.policy.zones.get(&node).map_or("", String::as_str);
-        (state.zone != known).then(|| (node, state.zone.clone()))
-    });
-    let change = PolicyChange { choices, zones: zones.collect(), ..PolicyChange::default() };
-    (change != PolicyChange::default()).then_some(PolicyChange { are_flags: true, ..change })
+/// When memory will spread the slots, if they are gathered.
+fn spreading(situation: &Situation<'_>) -> Option<String> {
+    let (share, node) = situation.fullest().filter(|_| situation.map.layout.is_automatic())?;
+    let owners = situation.groups().filter(|it| situation.slots.contains_key(&it.id));
+    let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
+    let spares: Vec<_> =
+        situation.takers().into_iter().filter(|it| !holders.contains(it)).collect();
+    let whither = if spares.is_empty() { "nodes that join".to_owned() } else { named(spares) };
+    Some(format!(
+        "They spread to {whither} once a node uses over half of its memory; {node} uses {}%.",
+        share.percent()
+    ))
 }

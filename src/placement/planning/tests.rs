@@ -1,15 +1,17 @@
 //! The supervisor alone, before a cluster that does at once what the map says. Every step is checked: none may lower
 //! what a group survives, or give a replica to a node that is down.
 
+mod growth;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::{GroupId, NodeId, Slot, Time, WallTime};
+use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
 
 use super::*;
-use crate::layout::tests::node;
+use crate::gathering::tests::node;
 use crate::{
     BackupEntry, CatalogueChange, Choices, Command, GroupInfo, Layout, META, Master, PolicyChange,
-    Refusal, RunName, Schedule, ShardMap,
+    Refusal, RunName, Schedule, ShardMap, Step,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
@@ -24,20 +26,47 @@ struct World {
     refused: Vec<NodeId>,
     /// A slot's bytes and commands a second.
     slot: fn(u16) -> (u64, u64),
+    /// The slots have so many percent of those bytes.
+    fill_percent: u64,
+    /// Groups whose leaders say nothing of them.
+    silent: BTreeSet<GroupId>,
+    version: ClusterVersion,
     steps: Vec<String>,
     chores: Vec<(NodeId, Chores)>,
 }
 
 impl World {
-    /// The zones take turns in pairs of nodes, which is the worst for the first map.
+    /// A cluster that uses all its nodes however little it holds, with its slots in few groups.
     fn new(nodes: u64, zones: u64) -> Self {
+        let mut world = Self::first(nodes, zones);
+        _ = world.apply(&Command::Arrange(Layout::New));
+        let mut map = world.master.latest().clone();
+        map.layout = Layout::Manual;
+        world.master = Master::new(map);
+        world.choose(Choices::of_new_cluster(true)).unwrap();
+        world
+    }
+
+    /// The zones take turns in pairs of nodes, which is the worst for the first map.
+    fn first(nodes: u64, zones: u64) -> Self {
         let map = ShardMap::initial((1..=nodes).map(node).collect(), nodes.try_into().unwrap());
         let (supervisor, second, states, down, refused, steps, chores) = Default::default();
         let (master, slot) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
-        let mut world =
-            Self { master, supervisor, second, states, down, refused, slot, steps, chores };
-        world.choose(Choices::of_new_cluster(true)).unwrap();
-        _ = world.apply(&Command::Arrange(Layout::New));
+        let (fill_percent, silent, version) = (100, BTreeSet::new(), ClusterVersion::NEWEST);
+        let mut world = Self {
+            master,
+            supervisor,
+            second,
+            states,
+            down,
+            refused,
+            slot,
+            fill_percent,
+            silent,
+            version,
+            steps,
+            chores,
+        };
         for id in 1..=nodes {
             world.start(
                 id,
@@ -88,16 +117,19 @@ impl World {
         let part = |slots: &[u16]| {
             let (bytes, commands) =
                 slots.iter().map(|&it| (self.slot)(it)).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-            Part { run: (slots[0], slots[slots.len() - 1]), bytes, commands }
+            Part {
+                run: (slots[0], slots[slots.len() - 1]),
+                bytes: bytes * self.fill_percent / 100,
+                commands,
+            }
         };
         let usage = |group: &GroupInfo| {
             let (reached, slots) = (self.up(group), slots.get(&group.id).map_or(&[][..], |it| it));
             let leader = reached.iter().copied().max_by_key(|&it| it == group.preferred_leader)?;
             let parts = slots.chunks(slots.len().div_ceil(32).max(1)).map(part).collect();
-            (2 * reached.len() > group.members.len()).then_some((
-                leader,
-                GroupUsage { group: group.id, epoch: map.epoch, reached, parts },
-            ))
+            (2 * reached.len() > group.members.len() && !self.silent.contains(&group.id)).then_some(
+                (leader, GroupUsage { group: group.id, epoch: map.epoch, reached, parts }),
+            )
         };
         map.all_groups().filter_map(usage).collect()
     }
@@ -112,19 +144,21 @@ impl World {
                 self.down.iter().map(|(&node, at)| (node, self.second - at)).collect();
             let up: Vec<_> =
                 self.states.keys().copied().filter(|it| !self.down.contains_key(it)).collect();
+            let (map, sizes) = (self.master.latest(), self.sizes());
             for &node in &up {
                 let groups =
                     usages.iter().filter(|it| it.0 == node).map(|it| it.1.clone()).collect();
+                let held = map.all_groups().filter(|it| it.members.contains(&node));
+                let replicas =
+                    held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0))).collect();
                 let (down, refused) = (down.clone(), self.refused.clone());
-                self.supervisor.report(
-                    now,
-                    node,
-                    NodeState { down, refused, groups, ..self.states[&node].clone() },
-                );
+                let state =
+                    NodeState { replicas, down, refused, groups, ..self.states[&node].clone() };
+                self.supervisor.report(now, map, node, state);
             }
-            let settled = self.master.latest().all_groups().map(|it| it.id).collect();
-            let command =
-                self.supervisor.review((now, WallTime(now.0)), (&self.master, own), &settled);
+            let settled = &map.all_groups().map(|it| it.id).collect();
+            let seat = Seat { master: &self.master, version: self.version, own, settled };
+            let command = self.supervisor.review((now, WallTime(now.0)), seat);
             command.inspect(|command| self.take(command));
             let chores =
                 up.into_iter().take(9).map(|node| (node, self.supervisor.answer(node, own).chores));
@@ -134,10 +168,29 @@ impl World {
     }
 
     fn take(&mut self, command: &Command) {
-        let before = self.master.latest().clone();
+        let (before, held) = (self.master.latest().clone(), self.held());
         self.apply(command).unwrap();
-        let Command::Take(step) = command else { return };
-        self.steps.push(step.why.clone());
+        self.assert_none_is_overfilled(&held, command);
+        if let Command::Take(Step { why, .. }) = command.plain() {
+            self.steps.push(why.clone());
+            let owners = Slot::all()
+                .map(|slot| (before.group_of(slot), self.master.latest().group_of(slot)));
+            self.assert_as_strong(&before, owners.chain([(META, META)]).collect(), why);
+        }
+    }
+
+    /// The supervisor knows a group's slots only by parts, so a node may get a little more than it has planned.
+    fn assert_none_is_overfilled(&self, before: &BTreeMap<NodeId, u64>, command: &Command) {
+        for (node, bytes) in self.held() {
+            let memory = self.states[&node].memory;
+            let is_well =
+                bytes <= before.get(&node).copied().unwrap_or(0) || bytes <= memory / 100 * 92;
+            assert!(is_well, "{node} gets {bytes} of {memory} by {command:?}");
+        }
+    }
+
+    /// `pairs`: groups of `before`, each with one that has taken its place.
+    fn assert_as_strong(&self, before: &ShardMap, pairs: BTreeSet<(GroupId, GroupId)>, why: &str) {
         let (after, zones) = (self.master.latest(), &self.master.policy().zones);
         // The members that are up, and those left without the zone that has most of them.
         let strength = |group: &GroupInfo| {
@@ -151,16 +204,10 @@ impl World {
             };
             [group.members.len(), up.len(), up.len() - up.iter().map(beside).max().unwrap_or(0)]
         };
-        let owners = Slot::all().map(|slot| (before.group_of(slot), after.group_of(slot)));
-        let pairs: BTreeSet<_> = owners.chain([(META, META)]).collect();
         for (old, new) in pairs {
             let [old, new] =
-                [(&before, old), (after, new)].map(|(map, id)| strength(map.group(id).unwrap()));
-            assert!(
-                old.iter().zip(new).all(|(old, new)| *old <= new),
-                "{old:?} to {new:?}: {}",
-                step.why
-            );
+                [(before, old), (after, new)].map(|(map, id)| strength(map.group(id).unwrap()));
+            assert!(old.iter().zip(new).all(|(old, new)| *old <= new), "{old:?} to {new:?}: {why}");
         }
     }
 
@@ -178,11 +225,29 @@ impl World {
         self.supervisor.answer(NodeId(0), NodeId(1)).waits.join("; ")
     }
 
+    /// The true bytes of each group that owns slots.
+    fn sizes(&self) -> BTreeMap<GroupId, u64> {
+        let mut sizes = BTreeMap::new();
+        for (first, last, group) in self.master.latest().ranges() {
+            let bytes: u64 = (first..=last).map(|slot| (self.slot)(slot).0).sum();
+            *sizes.entry(group).or_default() += bytes * self.fill_percent / 100;
+        }
+        sizes
+    }
+
+    /// The true bytes of each node that holds slots.
+    fn held(&self) -> BTreeMap<NodeId, u64> {
+        let mut held = BTreeMap::new();
+        for (group, bytes) in self.sizes() {
+            for &node in &self.master.latest().group(group).unwrap().members {
+                *held.entry(node).or_default() += bytes;
+            }
+        }
+        held
+    }
+
     fn bytes(&self, node: NodeId) -> u64 {
-        let map = self.master.latest();
-        let held =
-            map.ranges().into_iter().filter(|it| map.group(it.2).unwrap().members.contains(&node));
-        held.flat_map(|(first, last, _)| first..=last).map(|slot| (self.slot)(slot).0).sum()
+        self.held().get(&node).copied().unwrap_or(0)
     }
 
     fn assert_even_and_spread(&self) {

@@ -1,8 +1,9 @@
 //! Parts the replicas of a group that share a zone.
 
-use sunstar_base::{Micros, NodeId};
+use sunstar_base::{GroupId, Micros, NodeId};
 
-use super::situation::{Batch, Proposal, Situation, named};
+use super::situation::{Batch, Proposal, Situation};
+use super::words::named;
 use crate::Action;
 
 /// Moves replicas to zones that have fewer of their group.
@@ -16,12 +17,13 @@ pub(super) fn spread(situation: &Situation<'_>, waits: &mut Vec<String>) -> Opti
         return None;
     }
     let mut batch = Batch::new(situation);
-    for group in situation.groups().filter(|group| !policy.is_fixed(group.id)) {
+    let is_known = |group: GroupId| !situation.facts.weights.unknown.contains(&group);
+    for group in situation.groups().filter(|it| !policy.is_fixed(it.id) && is_known(it.id)) {
         let (mut members, weight) = (group.members.clone(), situation.weight(group.id));
         loop {
             let crowd = |node: NodeId| policy.crowd(&members, node, node);
             let cost = |&node: &NodeId| {
-                (crowd(node), batch.held[&node].felt_by(weight), node != group.preferred_leader)
+                (crowd(node), batch.fullness(node, weight), node != group.preferred_leader)
             };
             let from = members.iter().copied().max_by_key(cost).filter(|&it| crowd(it) > 0);
             let step = from.and_then(|from| {

@@ -5,7 +5,7 @@
 //! such note, and stays as it is.
 
 use sunstar_base::{ClusterVersion, NodeId, Time};
-use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, ShardMap};
+use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, Seat, ShardMap};
 use sunstar_wire::movement::Order;
 
 use super::Placement;
@@ -30,9 +30,11 @@ impl Placement {
     }
 
     fn would_gather(&self, core: &Core) -> bool {
-        self.gathers
-            && core.peers.versions.knows.has_layouts()
-            && Layout::New.owners_after(&core.map).is_some()
+        let knows = core.peers.versions.knows;
+        // Even one group gets the layout, so that its slots stay together when nodes join.
+        let changes = knows.amends_placements() && core.map.is_untouched()
+            || Layout::New.owners_after(&core.map).is_some();
+        self.gathers && knows.has_layouts() && changes
     }
 
     /// Whether the first map is about to be replaced by one that gathers the slots.
@@ -62,31 +64,50 @@ impl Placement {
         planner.report(now, node, load);
         let step = planner.review(now, master, is_settled);
         let forecast = planner.forecast()?;
-        if step.is_some_and(|layout| maybe_propose(host, now, i, &Command::Arrange(layout))) {
+        if step.is_some_and(|layout| self.maybe_arrange(host, now, i, layout)) {
             tracing::info!(%forecast, "the slots are spread over more groups");
         }
         Some(forecast)
     }
-}
 
-/// Gathers the slots if the founder has asked for that, as soon as the cluster's version allows it.
-pub(crate) fn gather_new_cluster(host: &mut Host, now: Time) {
-    if let Some(i) = host.position(META)
-        && host.replicas[i].shard_master.is_to_gather
-        && maybe_propose(host, now, i, &Command::Arrange(Layout::New))
-    {
-        tracing::info!("the slots of the new cluster are gathered until spreading pays");
+    /// Gathers the slots if the founder has asked for that, as soon as the cluster's version allows it.
+    pub(crate) fn gather_new_cluster(&self, host: &mut Host, now: Time) {
+        if let Some(i) = host.position(META)
+            && host.replicas[i].shard_master.is_to_gather
+            && self.maybe_arrange(host, now, i, Layout::New)
+        {
+            tracing::info!("the slots of the new cluster are gathered until spreading pays");
+        }
+    }
+
+    fn maybe_arrange(&self, host: &mut Host, now: Time, i: usize, layout: Layout) -> bool {
+        let replica = &host.replicas[i];
+        let master = replica.shard_master.master.as_deref();
+        let Some(master) = master.filter(|_| may_propose(host, i)) else { return false };
+        let (version, settled) = (replica.machine.version(), &self.leader.settled(master.latest()));
+        let seat = Seat { master, version, own: host.core.config.node, settled };
+        match self.leader.supervisor.arrange(now, seat, layout) {
+            Ok(command) => maybe_propose(host, now, i, &command),
+            Err(objection) => {
+                tracing::warn!(%objection, "spreading the slots would pay, but they stay");
+                false
+            }
+        }
     }
 }
 
-/// Proposes nothing behind an entry that is not applied, which may be the same step.
-pub(super) fn maybe_propose(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
+/// Nothing is proposed behind an entry that is not applied: that may be the same step, or change what it was checked on.
+fn may_propose(host: &Host, i: usize) -> bool {
     let replica = &host.replicas[i];
-    let may = replica.governs()
+    replica.governs()
         && replica.machine.version().has_layouts()
         && replica.applied_index() == replica.raft.last_index()
-        && !replica.is_fenced(&host.core);
-    if !may {
+        && !replica.is_fenced(&host.core)
+}
+
+/// Proposes a step of the cluster's own. Returns whether it did.
+pub(super) fn maybe_propose(host: &mut Host, now: Time, i: usize, command: &Command) -> bool {
+    if !may_propose(host, i) {
         return false;
     }
     let command = &encode_command(command);

@@ -1,10 +1,10 @@
 //! What the leader of group 0 keeps in memory: open requests, the groups' progress, and which nodes have the map.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
-use sunstar_placement::{FIRST_EPOCH, Planner, ShardMap, Supervisor};
+use sunstar_placement::{FIRST_EPOCH, META, Planner, ShardMap, Supervisor};
 
 use super::returns::Census;
 use crate::admin::Asker;
@@ -54,6 +54,18 @@ pub(super) struct Leader {
 pub(super) struct Request {
     pub(super) asker: Asker,
     pub(super) operation: PlacementOperation,
+}
+
+/// A request that has yet to be admitted.
+#[derive(Debug)]
+pub(super) struct Waiting {
+    pub(super) request: Request,
+    pub(super) author: Option<String>,
+    pub(super) is_forced: bool,
+    /// When it came.
+    pub(super) at: Time,
+    /// The supervisor wants newer reports for it.
+    pub(super) awaits_reports: bool,
 }
 
 impl Leader {
@@ -122,6 +134,14 @@ impl Leader {
                 .get(&info.id)
                 .is_some_and(|at| at.rests_in(map.epoch) && at.members_epoch >= info.members_epoch)
         })
+    }
+
+    /// The groups that have the members which `map` names. Group 0 reports no progress: it is small, and soon has them.
+    pub(super) fn settled(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+        let groups = map.groups.iter().filter(|info| {
+            self.progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch)
+        });
+        groups.map(|info| info.id).chain([META]).collect()
     }
 
     /// Whether it is for this node to tell every other one the newest map, again and again.

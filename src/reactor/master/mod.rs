@@ -1,6 +1,6 @@
 //! What an administrator asks of the shard master: nodes, groups, and who owns which slots.
 //!
-//! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide `requests`, to
+//! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide `requests` (`admitting` those that move data), to
 //! store and spread each new `map`, to raise the cluster's version (`versions`), to gather and spread slots
 //! (`arranging`), to repair and balance (`supervising`), and to reconcile groups after a recovery (`census`).
 //!
@@ -13,7 +13,8 @@
 //! epoch there was when it was asked for. Group 0 begins without a shard master: its first leader
 //! has the log say which map it was started with.
 
-pub(crate) mod arranging;
+mod admitting;
+mod arranging;
 mod census;
 mod checks;
 mod leader;
@@ -25,13 +26,14 @@ mod torn;
 pub(crate) mod versions;
 mod views;
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use sunstar_base::Time;
 use sunstar_base::collections::VecSet;
 use sunstar_placement::ShardMap;
 
-use self::leader::Leader;
+use self::leader::{Leader, Waiting};
 use crate::core::Core;
 use crate::effects::{Effects, MapWrite};
 
@@ -44,6 +46,12 @@ pub(crate) struct Placement {
     raising: VecSet<usize>,
     /// What the shard master was asked, and what is told of it.
     leader: Leader,
+    /// Requests that may move data, in the order in which they came, until they are proposed or refused.
+    waiting: VecDeque<Waiting>,
+    /// When the first of them is looked at.
+    admit_at: Option<Time>,
+    /// This node reports its state. Then others do too, so a new leader waits for their reports.
+    reports: bool,
     /// If this node founds the shard master, the slots are to be gathered.
     gathers: bool,
     /// Likewise, the cluster is to get a policy; and whether that balances.
@@ -52,7 +60,9 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let due = self.leader.tell_at.into_iter().chain(self.leader.census_at).min();
+        let Leader { tell_at, census_at, supervisor, .. } = &self.leader;
+        let due =
+            [*tell_at, *census_at, supervisor.due_at(), self.admit_at].into_iter().flatten().min();
         if self.raising.is_empty() { due } else { Some(Time(0)) }
     }
 

@@ -1,20 +1,18 @@
 //! What the leader of group 0 does: it proposes requests, answers them, and announces each new map.
 
 use sunstar_base::{AlignedBuf, ClusterVersion, Term, Time};
-use sunstar_placement::{Command, META, Refusal};
+use sunstar_placement::{Command, META};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
 
 use super::Placement;
-use super::checks::Checks;
 use super::leader::Request;
 use super::map::say_progress_again;
 use super::views::transition;
 use crate::admin::{Administration, Asked, Asker, Question};
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
-use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
+use crate::messages::admin::{GroupReason, refusal};
 use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
 use crate::movement::Movement;
 use crate::movement::ways::{By, Origin};
@@ -39,9 +37,10 @@ impl Placement {
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_question());
         let question =
             |ticket| Question { ticket, group: META, asked: Asked::Placement, only_reads };
+        self.reports |= matches!((asker, &request), (Asker::Here(_), MasterRequest::State { .. }));
         let begun = match (leader, asker, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
-                self.propose_request(host, now, i, Request { asker, operation }, author.as_deref())
+                self.take_request(host, now, i, Request { asker, operation }, author)
             }
             (None, Asker::Here(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
                 administration.ask_leader(host, question(ticket), &operation)
@@ -188,28 +187,6 @@ impl Placement {
         self.note_census(host, now, i, &decisions);
         users.note(host, administration, now, i, &decisions);
         self.tell_map(host, movement, now, i);
-    }
-
-    /// Proposes what is asked, unless it is refused as things stand.
-    fn propose_request(
-        &mut self,
-        host: &mut Host,
-        now: Time,
-        i: usize,
-        request: Request,
-        author: Option<&str>,
-    ) -> Result<(), GroupRefusal> {
-        let Core { config, peers, directory, .. } = &host.core;
-        let (replica, progress) = (&host.replicas[i], &self.leader.progress);
-        let command =
-            Checks { replica, config, peers, directory, progress }.command(&request.operation)?;
-        if command.is_some() && replica.is_fenced(&host.core) {
-            return Err(refused_by_master(&Refusal::Recovering));
-        }
-        let bytes = command.map(|it| encode_command_by(&it, author)).unwrap_or_default();
-        let (term, index) = host.propose_order(now, i, &Order::Govern { command: &bytes })?;
-        self.leader.proposed.push(term, index, request);
-        Ok(())
     }
 
     /// Answers those whose entries were applied, or replaced.

@@ -1,9 +1,7 @@
 //! Gives the nodes' states to the supervisor, and logs the steps that it wants.
 
-use std::collections::BTreeSet;
-
-use sunstar_base::{GroupId, NodeId, Time, WallTime};
-use sunstar_placement::{Action, Command, META, Master, NodeState, Outlook, PolicyChange, Step};
+use sunstar_base::{NodeId, Time, WallTime};
+use sunstar_placement::{Command, META, NodeState, Outlook, PolicyChange, Seat, Step, Supervisor};
 
 use super::Placement;
 use super::arranging::maybe_propose;
@@ -20,30 +18,39 @@ impl Placement {
         i: usize,
         (node, state): (NodeId, NodeState),
     ) -> Option<Outlook> {
-        let time = (now, host.replicas[i].log_time(&host.core, now));
-        let (own, replica) = (host.core.config.node, &host.replicas[i]);
+        let replica = &host.replicas[i];
         let is_ready =
             replica.machine.version().has_policy() && replica.shard_master.founding.is_none();
         let master = replica.shard_master.master.as_deref().filter(|_| is_ready)?;
-        self.leader.supervisor.report(now, node, state);
-        if self.leader.supervisor.is_due(now) {
-            let settled = self.leader.settled(master);
-            let mut command = self.leader.supervisor.review(time, (master, own), &settled);
-            if let Some(Command::Take(Step {
-                action: Action::AddGroup { incarnations: named, .. },
-                ..
-            })) = &mut command
-            {
-                *named = incarnations(master.latest(), &host.core.config, &host.core.peers);
-            }
-            if let Some(command) = command
-                && maybe_propose(host, now, i, &command)
-                && let Command::Take(Step { why, .. }) = command
-            {
-                tracing::info!(why, "the cluster takes a step");
-            }
+        self.leader.supervisor.report(now, master.latest(), node, state);
+        self.supervise(host, now);
+        Some(self.leader.supervisor.answer(node, host.core.config.node))
+    }
+
+    /// Has the supervisor review the reports if that is due, and proposes the step that it wants.
+    pub(crate) fn supervise(&mut self, host: &mut Host, now: Time) {
+        if self.leader.supervisor.due_at().is_none_or(|at| now < at) {
+            return;
         }
-        Some(self.leader.supervisor.answer(node, own))
+        let leads = |&i: &usize| {
+            host.replicas[i].governs() && host.replicas[i].shard_master.master.is_some()
+        };
+        let Some(i) = host.position(META).filter(leads) else {
+            self.leader.supervisor = Supervisor::default();
+            return;
+        };
+        let (time, replica) =
+            ((now, host.replicas[i].log_time(&host.core, now)), &host.replicas[i]);
+        let master = replica.shard_master.master.as_deref().expect("checked above");
+        let (version, settled) = (replica.machine.version(), &self.leader.settled(master.latest()));
+        let seat = Seat { master, version, own: host.core.config.node, settled };
+        let Some(mut command) = self.leader.supervisor.review(time, seat) else { return };
+        command.name_founders(&incarnations(master.latest(), &host.core.config, &host.core.peers));
+        if maybe_propose(host, now, i, &command)
+            && let Command::Take(Step { why, .. }) = command.plain()
+        {
+            tracing::info!(why, "the cluster takes a step");
+        }
     }
 }
 
@@ -53,15 +60,11 @@ impl Leader {
         let replica = &host.replicas[i];
         let has_policy = replica.machine.version().has_policy();
         let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
-        Some(self.supervisor.look(time, (master, host.core.config.node), &self.settled(master)))
-    }
-
-    /// Group 0 reports no progress. It is small, and soon has its members.
-    fn settled(&self, master: &Master) -> BTreeSet<GroupId> {
-        let groups = master.latest().groups.iter().filter(|info| {
-            self.progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch)
-        });
-        groups.map(|info| info.id).chain([META]).collect()
+        let (version, settled) = (replica.machine.version(), &self.settled(master.latest()));
+        Some(
+            self.supervisor
+                .look(time, Seat { master, version, own: host.core.config.node, settled }),
+        )
     }
 }
 

@@ -85,7 +85,7 @@ pub enum PlacementOperation {
         /// Whose they become.
         to: GroupId,
     },
-    /// Give all slots to as few groups as fill the nodes evenly.
+    /// Give all slots to one group, or if none has room to as few as fill the nodes evenly.
     Gather {
         /// Whether the cluster may spread them again by itself.
         #[serde(default)]
@@ -104,6 +104,9 @@ pub enum PlacementOperation {
         /// The zone of a new one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         zone: Option<String>,
+        /// The `--memory` of a new one, which then gets only what fits. Programs before cluster version 6 refuse it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        memory: Option<u64>,
     },
     /// Have a node hold nothing.
     Drain {
@@ -156,6 +159,18 @@ pub enum PlacementOperation {
     Backups {
         /// What is to change first.
         change: Option<CatalogueChange>,
+    },
+    /// May these nodes be given a replica of this group?
+    Fits {
+        /// The group.
+        group: GroupId,
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
+    /// Make a change that moves slots or replicas, even if that makes the cluster worse.
+    Force {
+        /// The change.
+        change: Box<PlacementOperation>,
     },
 }
 
@@ -284,7 +299,38 @@ impl PlacementOperation {
 
     /// Whether nothing changes by it, however often it is asked.
     pub const fn is_question(&self) -> bool {
-        matches!(self, Self::Query { .. } | Self::History { .. } | Self::Backups { change: None })
+        matches!(
+            self,
+            Self::Query { .. }
+                | Self::History { .. }
+                | Self::Backups { change: None }
+                | Self::Fits { .. }
+        )
+    }
+
+    /// Whether it may move slots or replicas, so that the shard master checks whether it would do harm.
+    pub const fn is_checked(&self) -> bool {
+        use PlacementOperation as O;
+        matches!(
+            self,
+            O::Join { .. }
+                | O::Leave { .. }
+                | O::Forget { .. }
+                | O::Move { .. }
+                | O::Gather { .. }
+                | O::Spread {}
+                | O::AddNode { .. }
+                | O::Drain { .. }
+                | O::Undrain { .. }
+                | O::Policy { replicas: Some(_), .. }
+                | O::Fits { .. }
+        )
+    }
+
+    /// The same, but without that check if `is_forced`.
+    #[must_use]
+    pub fn forced(self, is_forced: bool) -> Self {
+        if is_forced && self.is_checked() { Self::Force { change: Box::new(self) } } else { self }
     }
 }
 
@@ -300,7 +346,13 @@ pub(crate) fn command_of(
     Ok(Some(match operation {
         PlacementOperation::Query { .. }
         | PlacementOperation::History { .. }
+        | PlacementOperation::Fits { .. }
         | PlacementOperation::Backups { change: None } => return Ok(None),
+        // What can be forced is unwrapped where it arrives.
+        PlacementOperation::Force { .. } => {
+            let message = "only a change that moves slots or replicas can be forced".to_owned();
+            return Err(refusal(GroupReason::Invalid, message));
+        }
         &PlacementOperation::Join { groups, lanes } => {
             Command::Join { groups, lanes, incarnations: incarnations.to_vec() }
         }
@@ -308,7 +360,7 @@ pub(crate) fn command_of(
         PlacementOperation::Move { slots, to } => {
             Command::Move { slots: slots_of(slots)?, to: *to }
         }
-        PlacementOperation::AddNode { node, client_address, peer_address, zone } => {
+        PlacementOperation::AddNode { node, client_address, peer_address, zone, .. } => {
             let (client_address, peer_address) = (client_address.clone(), peer_address.clone());
             let node = NodeInfo { id: *node, client_address, peer_address };
             match zone {

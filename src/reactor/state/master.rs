@@ -80,7 +80,9 @@ impl MasterState {
         let result = if command.is_empty() {
             Ok(None)
         } else {
-            match decode_command(command) {
+            // Older programs do not see an amendment.
+            let amends = machine.version().amends_placements();
+            match decode_command(command).map(|it| if amends { it } else { it.plain().clone() }) {
                 Ok(command) if exceeds_version(master, &command, machine.version()) => {
                     Err(Refusal::TooManyNodes)
                 }
@@ -97,8 +99,8 @@ impl MasterState {
                     master.change_catalogue(&change, at, machine.version()).map(Some)
                 }
                 Ok(command) => {
-                    self.is_to_gather &= !matches!(command, Command::Arrange(_));
-                    self.founding.take_if(|_| matches!(command, Command::SetPolicy(_)));
+                    self.is_to_gather &= !matches!(command.plain(), Command::Arrange(_));
+                    self.founding.take_if(|_| matches!(command.plain(), Command::SetPolicy(_)));
                     master.apply_by(&command, at, author.as_deref()).map(Some)
                 }
                 Err(error) => {

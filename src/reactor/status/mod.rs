@@ -28,6 +28,9 @@ pub struct CoreStatus {
     pub reserved_bytes: u64,
     /// Whether the node is out of memory: writes that need more are refused.
     pub memory_full: bool,
+    /// The cluster's `maxmemory`, and whether its policy evicts keys.
+    #[serde(skip)]
+    pub data_limit: (Option<u64>, bool),
     /// Whether writes are refused because the log cannot grow.
     pub disk_full: bool,
     /// Turns taken.
@@ -128,6 +131,9 @@ pub struct GroupStatus {
     pub expiring_in_ms: u64,
     /// Sessions open.
     pub sessions: u64,
+    /// Its data and working memory.
+    #[serde(skip)]
+    pub state_bytes: u64,
     /// Its group was recovered by force, and serves nothing until all groups are reconciled.
     pub recovering: bool,
     /// Its state is not that of the majority: it serves nothing, and waits for the leader's state.

@@ -16,6 +16,7 @@ impl Replica {
                 RoleKind::Candidate => "candidate",
                 RoleKind::Leader => "leader",
             },
+            state_bytes: self.counted.state,
             term: self.raft.term(),
             leader: self.raft.leader(),
             doubt: self.raft.doubt().map(losses::word),

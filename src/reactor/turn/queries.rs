@@ -70,6 +70,7 @@ impl Reactor {
         let counters = self.host.core.outbox.counters();
         let (log_writes, log_bytes, waits) = self.host.core.persistence.totals();
         let data = self.host.replicas.iter().map(|replica| replica.machine.data().bytes);
+        let pressure = &self.host.core.memory.pressure;
         CoreStatus {
             core: self.host.core.config.core,
             groups: self.statuses(with_hash),
@@ -78,6 +79,7 @@ impl Reactor {
             memory_max: self.host.core.shown_share(),
             reserved_bytes: self.host.core.held.reserved,
             memory_full: self.host.core.is_out_of_memory(),
+            data_limit: (pressure.maxmemory, pressure.rule.is_some()),
             disk_full: self.host.core.persistence.is_full(),
             turns: self.turns,
             commands: counters.commands,

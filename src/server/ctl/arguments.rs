@@ -2,6 +2,7 @@
 
 use clap::{Arg, ArgAction, ArgGroup, Command};
 
+use super::force::force;
 use super::watching::watch;
 use super::{backups, plan, usage};
 use crate::server::backup;
@@ -76,8 +77,7 @@ pub(crate) fn command() -> Command {
         .subcommand(governing("undrain", "Let a node hold replicas again").arg(node()))
         .subcommand(
             governing("decommission", "Drain a node, wait until it holds nothing, and remove it")
-                .arg(node())
-                .arg(timeout()),
+                .args([node(), timeout(), force()]),
         )
         .subcommand(
             group_change("move-leader", "Make one of its voters the leader of a group or lane")
@@ -151,7 +151,7 @@ fn change(name: &'static str, about: &'static str) -> Command {
         .long("wait")
         .action(ArgAction::SetTrue)
         .help("Wait until all slots and replicas have moved, and show progress");
-    governing(name, about).arg(wait).arg(timeout())
+    governing(name, about).args([wait, timeout(), force()])
 }
 
 fn timeout() -> Arg {
@@ -167,7 +167,7 @@ fn gather() -> Command {
         .long("auto")
         .action(ArgAction::SetTrue)
         .help("Let the cluster spread them again when that pays");
-    change("gather", "Move all slots into as few groups as fill the nodes evenly").arg(auto)
+    change("gather", "Move all slots into one group, or into few if none has room").arg(auto)
 }
 
 fn moves() -> Command {
@@ -247,9 +247,11 @@ fn group() -> Command {
             "Show the leader, voters and learners, with their replication progress",
         ))
         .subcommand(
-            group_change("add", "Add a node; it becomes a voter once it has caught up")
-                .arg(group_node())
-                .arg(learner),
+            group_change("add", "Add a node; it becomes a voter once it has caught up").args([
+                group_node(),
+                learner,
+                force(),
+            ]),
         )
         .subcommand(group_change("remove", "Remove a node from the group").arg(group_node()))
         .subcommand(
@@ -261,7 +263,7 @@ fn group() -> Command {
                 "set",
                 "Make these nodes the voters, in one change, once they have caught up",
             )
-            .arg(nodes),
+            .args([nodes, force()]),
         )
         .subcommand(group_change("transfer", "Transfer leadership to a voter").arg(group_node()))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 
+use super::force::is_forced;
 use super::outcome::{Trouble, conclude};
 use super::views::{Movement, all_groups, groups, lanes, named};
 use crate::base::{GroupId, NodeId, slot_runs};
@@ -27,6 +28,7 @@ pub(crate) struct ChangeCommand {
     wanted: Wanted,
     /// How long to wait until it is done; not at all if `None`.
     wait: Option<Duration>,
+    is_forced: bool,
     as_json: bool,
 }
 
@@ -87,6 +89,7 @@ impl ChangeCommand {
             master: Master::read(matches),
             wanted,
             wait: waits.then(|| Duration::from_secs(seconds)),
+            is_forced: is_forced(matches),
             as_json: is_json(matches),
         })
     }
@@ -122,7 +125,7 @@ impl ChangeCommand {
 
     /// What is so already is well.
     fn begin(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
-        match self.master.ask(operation) {
+        match self.master.ask(&operation.clone().forced(self.is_forced)) {
             Err(why) if why.is(GroupReason::NoChange) => {
                 if !self.as_json {
                     eprintln!("nothing to do: the cluster is already in that state");
@@ -134,7 +137,7 @@ impl ChangeCommand {
     }
 
     fn decommission(&self, node: NodeId) -> Result<PlacementView, Trouble> {
-        match self.master.ask(&PlacementOperation::Drain { node }) {
+        match self.master.ask(&PlacementOperation::Drain { node }.forced(self.is_forced)) {
             // It is drained, or about to be: the rest is left to do.
             Err(why) if why.is(GroupReason::NoChange) => {}
             answer => drop(answer?),

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 
+use super::force::is_forced;
 use super::outcome::{Trouble, conclude};
 use crate::base::{GroupId, NodeId};
-use crate::io::{GroupMembers, GroupOperation, GroupReason};
+use crate::io::{GroupMembers, GroupOperation, GroupReason, PlacementOperation};
 use crate::server::cli::is_json;
 use crate::server::failure::Failure;
 use crate::server::remote::asking::{Pauses, Unanswered};
@@ -30,6 +31,7 @@ pub(crate) struct GroupCommand {
     operation: GroupOperation,
     /// How long to wait until it is done; not at all if `None`.
     wait: Option<Duration>,
+    is_forced: bool,
     as_json: bool,
 }
 
@@ -63,6 +65,7 @@ impl GroupCommand {
             group,
             operation,
             wait: seconds.filter(|_| waits).map(Duration::from_secs),
+            is_forced: is_forced(matches),
             as_json: is_json(matches),
         })
     }
@@ -74,6 +77,7 @@ impl GroupCommand {
 
     fn carry_out(&self) -> Result<GroupMembers, Trouble> {
         let mut pauses = Pauses::within(self.wait.unwrap_or_default());
+        self.check_fits()?;
         let mut members = self.begin(&mut pauses)?;
         while self.wait.is_some() && !is_done(&self.operation, &members) {
             if !pauses.take_one() {
@@ -90,6 +94,20 @@ impl GroupCommand {
             }
         }
         Ok(members)
+    }
+
+    /// Asks the shard master whether new members have room. A group must be changeable without it, so only a no counts.
+    fn check_fits(&self) -> Result<(), Unanswered> {
+        let nodes = match &self.operation {
+            _ if self.is_forced => return Ok(()),
+            GroupOperation::Add { node, .. } => vec![*node],
+            GroupOperation::Set { voters } => voters.clone(),
+            _ => return Ok(()),
+        };
+        match self.nodes.ask(&PlacementOperation::Fits { group: self.group, nodes }) {
+            Err(why) if why.is(GroupReason::Refused) => Err(why),
+            _ => Ok(()),
+        }
     }
 
     /// What to ask next: how things stand. A transfer that its leader gave up, since the successor

@@ -3,6 +3,7 @@
 mod arguments;
 mod backups;
 mod change;
+mod force;
 mod group;
 mod health;
 mod member;

@@ -6,6 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
 use sunstar_metrics::SupervisionReport;
 
+use super::force::{force, is_forced};
 use super::watching::{Shown, interval, show, watch};
 use crate::base::{GroupId, NodeId, WallTime};
 use crate::io::{PlacementOperation, PlacementView};
@@ -68,6 +69,7 @@ pub(super) fn commands() -> [Command; 6] {
                 .value_parser(clap::builder::BoolishValueParser::new()),
         )
         .arg(value("leader-zone", "ZONE", "Have leaders in this zone, or in any"))
+        .arg(force())
         .after_help(POLICY_HELP),
         governing("away", "Mark a node as under maintenance, so that it is not replaced")
             .arg(&node),
@@ -86,7 +88,9 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
         check_known(zone, &master)?;
     }
     Ok(show((name == "plan").then(|| interval(matches)).flatten(), || {
-        let view = change.take().map_or_else(|| master.view(), |it| master.ensure(&it));
+        let view = change
+            .take()
+            .map_or_else(|| master.view(), |it| master.ensure(&it.forced(is_forced(matches))));
         match view.and_then(|view| text(&master, &view, as_json)) {
             Ok(text) => Shown { text, ..Shown::default() },
             Err(why) => Shown::unanswered(&why, as_json),

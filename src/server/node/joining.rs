@@ -54,7 +54,8 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
             let cluster = kept.as_ref().map(|kept| kept.cluster);
             io::preflight(&before_joining(config, joining, cluster)?).map_err(Failure::failed)?;
             let may_move = kept.is_some();
-            Asking { joining, may_move, is_added: false }.carry_out()?
+            Asking { joining, memory: config.settings.node.memory, may_move, is_added: false }
+                .carry_out()?
         }
     };
     let node = config.node_in(home(told))?;
@@ -116,6 +117,8 @@ pub(super) fn before_joining(
 /// A node that asks to be taken in.
 struct Asking<'a> {
     joining: &'a Joining,
+    /// The node's `--memory`.
+    memory: u64,
     /// It was there before, and may be elsewhere now.
     may_move: bool,
     /// The shard master has said so.
@@ -177,8 +180,11 @@ impl Asking<'_> {
     fn add(&self) -> Result<PlacementView, Unanswered> {
         let NodeInfo { id, client_address, peer_address } = self.joining.node.clone();
         let zone = self.joining.zone.clone();
+        let status = status::ask(&self.joining.through, false).map_err(Unanswered::Silent)?;
+        let memory =
+            status.version().is_none_or(ClusterVersion::amends_placements).then_some(self.memory);
         let operation =
-            PlacementOperation::AddNode { node: id, client_address, peer_address, zone };
+            PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");
         let path = format!("/placement?supports={}", ClusterVersion::NEWEST.0);
         ask(&self.joining.through, &path, &body, ANSWER_TIME)

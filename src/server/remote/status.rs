@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::http;
+use crate::base::ClusterVersion;
 
 /// One node's answer to `/status`.
 #[derive(Clone, Debug)]
@@ -16,6 +17,18 @@ pub(crate) struct NodeStatus {
     pub(crate) is_ready: bool,
     /// The first reason why it does not.
     pub(crate) reason: String,
+}
+
+impl NodeStatus {
+    /// The newest cluster version by which one of its replicas goes, if it has any.
+    pub(crate) fn version(&self) -> Option<ClusterVersion> {
+        let cores = self.json["cores"].as_array()?.iter();
+        let replicas = cores.filter_map(|core| core["groups"].as_array()).flatten();
+        replicas
+            .filter_map(|it| u8::try_from(it["version"].as_u64()?).ok())
+            .max()
+            .map(ClusterVersion)
+    }
 }
 
 /// Asks the node at `address`; `with_hash`: have every replica hash its state.

@@ -4257,6 +4257,284 @@ impl ::core::fmt::Debug for ChangeCatalogue<'_> {
       ds.finish()
   }
 }
+pub enum PlacedOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Placed<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Placed<'a> {
+  type Inner = Placed<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Placed<'a> {
+  pub const VT_GROUP: ::flatbuffers::VOffsetT = 4;
+  pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_LEADER: ::flatbuffers::VOffsetT = 8;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Placed { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args PlacedArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Placed<'bldr>> {
+    let mut builder = PlacedBuilder::new(_fbb);
+    builder.add_leader(args.leader);
+    if let Some(x) = args.members { builder.add_members(x); }
+    builder.add_group(args.group);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn group(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(Placed::VT_GROUP, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn members(&self) -> ::flatbuffers::Vector<'a, u64> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(Placed::VT_MEMBERS, None).unwrap()}
+  }
+  #[inline]
+  pub fn leader(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Placed::VT_LEADER, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Placed<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u32>("group", Self::VT_GROUP, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("members", Self::VT_MEMBERS, true)?
+     .visit_field::<u64>("leader", Self::VT_LEADER, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct PlacedArgs<'a> {
+    pub group: u32,
+    pub members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub leader: u64,
+}
+impl<'a> Default for PlacedArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    PlacedArgs {
+      group: 0,
+      members: None, // required field
+      leader: 0,
+    }
+  }
+}
+
+pub struct PlacedBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> PlacedBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_group(&mut self, group: u32) {
+    self.fbb_.push_slot::<u32>(Placed::VT_GROUP, group, 0);
+  }
+  #[inline]
+  pub fn add_members(&mut self, members: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Placed::VT_MEMBERS, members);
+  }
+  #[inline]
+  pub fn add_leader(&mut self, leader: u64) {
+    self.fbb_.push_slot::<u64>(Placed::VT_LEADER, leader, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> PlacedBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    PlacedBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Placed<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    self.fbb_.required(o, Placed::VT_MEMBERS,"members");
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Placed<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Placed");
+      ds.field("group", &self.group());
+      ds.field("members", &self.members());
+      ds.field("leader", &self.leader());
+      ds.finish()
+  }
+}
+pub enum AmendmentOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+pub struct Amendment<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for Amendment<'a> {
+  type Inner = Amendment<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> Amendment<'a> {
+  pub const VT_GROUPS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_SLOTS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_LAYOUT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_INCARNATIONS: ::flatbuffers::VOffsetT = 10;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Amendment { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args AmendmentArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Amendment<'bldr>> {
+    let mut builder = AmendmentBuilder::new(_fbb);
+    if let Some(x) = args.incarnations { builder.add_incarnations(x); }
+    if let Some(x) = args.layout { builder.add_layout(x); }
+    if let Some(x) = args.slots { builder.add_slots(x); }
+    if let Some(x) = args.groups { builder.add_groups(x); }
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn groups(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Placed<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Placed>>>>(Amendment::VT_GROUPS, None)}
+  }
+  #[inline]
+  pub fn slots(&self) -> Option<::flatbuffers::Vector<'a, SlotRun>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, SlotRun>>>(Amendment::VT_SLOTS, None)}
+  }
+  #[inline]
+  pub fn layout(&self) -> Option<Layout<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Layout>>(Amendment::VT_LAYOUT, None)}
+  }
+  #[inline]
+  pub fn incarnations(&self) -> Option<::flatbuffers::Vector<'a, Identity>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, Identity>>>(Amendment::VT_INCARNATIONS, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for Amendment<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Placed>>>>("groups", Self::VT_GROUPS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, SlotRun>>>("slots", Self::VT_SLOTS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Layout>>("layout", Self::VT_LAYOUT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, Identity>>>("incarnations", Self::VT_INCARNATIONS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct AmendmentArgs<'a> {
+    pub groups: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Placed<'a>>>>>,
+    pub slots: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, SlotRun>>>,
+    pub layout: Option<::flatbuffers::WIPOffset<Layout<'a>>>,
+    pub incarnations: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, Identity>>>,
+}
+impl<'a> Default for AmendmentArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    AmendmentArgs {
+      groups: None,
+      slots: None,
+      layout: None,
+      incarnations: None,
+    }
+  }
+}
+
+pub struct AmendmentBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> AmendmentBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_groups(&mut self, groups: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Placed<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Amendment::VT_GROUPS, groups);
+  }
+  #[inline]
+  pub fn add_slots(&mut self, slots: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , SlotRun>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Amendment::VT_SLOTS, slots);
+  }
+  #[inline]
+  pub fn add_layout(&mut self, layout: ::flatbuffers::WIPOffset<Layout<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Layout>>(Amendment::VT_LAYOUT, layout);
+  }
+  #[inline]
+  pub fn add_incarnations(&mut self, incarnations: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , Identity>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Amendment::VT_INCARNATIONS, incarnations);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> AmendmentBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    AmendmentBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Amendment<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for Amendment<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Amendment");
+      ds.field("groups", &self.groups());
+      ds.field("slots", &self.slots());
+      ds.field("layout", &self.layout());
+      ds.field("incarnations", &self.incarnations());
+      ds.finish()
+  }
+}
 pub enum CommandOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
@@ -4276,6 +4554,7 @@ impl<'a> Command<'a> {
   pub const VT_ORDER_TYPE: ::flatbuffers::VOffsetT = 4;
   pub const VT_ORDER: ::flatbuffers::VOffsetT = 6;
   pub const VT_AUTHOR: ::flatbuffers::VOffsetT = 8;
+  pub const VT_AMENDMENT: ::flatbuffers::VOffsetT = 10;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -4287,6 +4566,7 @@ impl<'a> Command<'a> {
     args: &'args CommandArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Command<'bldr>> {
     let mut builder = CommandBuilder::new(_fbb);
+    if let Some(x) = args.amendment { builder.add_amendment(x); }
     if let Some(x) = args.author { builder.add_author(x); }
     if let Some(x) = args.order { builder.add_order(x); }
     builder.add_order_type(args.order_type);
@@ -4314,6 +4594,13 @@ impl<'a> Command<'a> {
     // Created from valid Table for this object
     // which contains a valid value in this slot
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Command::VT_AUTHOR, None)}
+  }
+  #[inline]
+  pub fn amendment(&self) -> Option<Amendment<'a>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<Amendment>>(Command::VT_AMENDMENT, None)}
   }
   #[inline]
   #[allow(non_snake_case)]
@@ -4539,6 +4826,7 @@ impl ::flatbuffers::Verifiable for Command<'_> {
         }
      })?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("author", Self::VT_AUTHOR, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<Amendment>>("amendment", Self::VT_AMENDMENT, false)?
      .finish();
     Ok(())
   }
@@ -4547,6 +4835,7 @@ pub struct CommandArgs<'a> {
     pub order_type: Order,
     pub order: Option<::flatbuffers::WIPOffset<::flatbuffers::UnionWIPOffset>>,
     pub author: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub amendment: Option<::flatbuffers::WIPOffset<Amendment<'a>>>,
 }
 impl<'a> Default for CommandArgs<'a> {
   #[inline]
@@ -4555,6 +4844,7 @@ impl<'a> Default for CommandArgs<'a> {
       order_type: Order::NONE,
       order: None, // required field
       author: None,
+      amendment: None,
     }
   }
 }
@@ -4575,6 +4865,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> CommandBuilder<'a, 'b, A> {
   #[inline]
   pub fn add_author(&mut self, author: ::flatbuffers::WIPOffset<&'b  str>) {
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Command::VT_AUTHOR, author);
+  }
+  #[inline]
+  pub fn add_amendment(&mut self, amendment: ::flatbuffers::WIPOffset<Amendment<'b >>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<Amendment>>(Command::VT_AMENDMENT, amendment);
   }
   #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> CommandBuilder<'a, 'b, A> {
@@ -4701,6 +4995,7 @@ impl ::core::fmt::Debug for Command<'_> {
         },
       };
       ds.field("author", &self.author());
+      ds.field("amendment", &self.amendment());
       ds.finish()
   }
 }

@@ -3,6 +3,7 @@
 use flatbuffers::{UnionWIPOffset, Vector, WIPOffset};
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 
+use super::amendment::{amendment_built, amendment_of};
 use super::layout::{layout_built, layout_of};
 use super::{
     Body, Command, MapBytesError, Node, SLOTS_MAX, aligned, catalogue, finish, group_ids_built,
@@ -23,7 +24,11 @@ pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
     let mut body = Body::new();
     let author = author.map(|author| body.create_string(author));
     let (order_type, order) = order_built(command, &mut body);
-    let args = schema::CommandArgs { order_type, order: Some(order), author };
+    let amendment = match command {
+        Command::Amended(_, it) => Some(amendment_built(it, &mut body)),
+        _ => None,
+    };
+    let args = schema::CommandArgs { order_type, order: Some(order), author, amendment };
     let root = schema::Command::create(&mut body, &args);
     finish(body, root)
 }
@@ -33,7 +38,9 @@ pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
 /// # Errors
 /// If the bytes break the schema or a limit, or ask for something that is not known here.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, MapBytesError> {
-    Ok(command_of(&verified_root::<schema::Command<'_>>(&aligned(bytes))?)?)
+    let bytes = aligned(bytes);
+    let command = verified_root::<schema::Command<'_>>(&bytes)?;
+    Ok(command_of(&command)?.amended(command.amendment().map(amendment_of).transpose()?))
 }
 
 /// Who asks for a command, if it is valid and says so.
@@ -44,6 +51,7 @@ pub fn author_of_command(bytes: &[u8]) -> Option<String> {
 fn order_built(command: &Command, body: &mut Body) -> (schema::Order, WIPOffset<UnionWIPOffset>) {
     use schema::Order;
     match command {
+        Command::Amended(plain, _) => order_built(plain, body),
         &Command::Join { groups, lanes, ref incarnations } => {
             let incarnations = identities_built(incarnations, body);
             let args = schema::JoinArgs { groups, incarnations, lanes };

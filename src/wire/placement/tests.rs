@@ -213,7 +213,7 @@ fn runs_of_slots_that_cannot_be_are_refused() {
         let slots = Some(body.create_vector(&slots));
         let order = schema::Move::create(&mut body, &schema::MoveArgs { slots, to: 1 });
         let (order_type, order) = (schema::Order::Move, Some(order.as_union_value()));
-        let args = schema::CommandArgs { order_type, order, author: None };
+        let args = schema::CommandArgs { order_type, order, author: None, amendment: None };
         let root = schema::Command::create(&mut body, &args);
         let refused = decode_command(&finish(body, root));
         assert!(
@@ -249,7 +249,7 @@ fn what_is_not_known_here_is_refused_by_name() {
     let (order_type, order) = (schema::Order(77), Some(order.as_union_value()));
     let root = schema::Command::create(
         &mut body,
-        &schema::CommandArgs { order_type, order, author: None },
+        &schema::CommandArgs { order_type, order, author: None, amendment: None },
     );
     let what = "the shard master's command";
     assert_eq!(

@@ -9,6 +9,8 @@ use sunstar_placement::{
 
 use sunstar_base::limits::{AUTHOR_MAX, USER_TABLE_MAX};
 
+use sunstar_placement::{Amendment, Placed};
+
 use super::*;
 
 fn node(id: u64) -> NodeInfo {
@@ -230,4 +232,18 @@ fn layouts_are_read_back_in_commands_maps_and_the_history() {
         master.apply(&command, WallTime(0)).unwrap();
         assert_eq!(decode_master(&encode_master(&master)).unwrap(), master);
     }
+}
+
+#[test]
+fn an_amendment_is_read_back_with_its_command() {
+    let placed =
+        Placed { group: GroupId(4), members: vec![NodeId(1), NodeId(5)], leader: NodeId(5) };
+    let amendment = Amendment {
+        groups: vec![placed],
+        slots: vec![(0, 99, GroupId(4)), (16_383, 16_383, GroupId(1))],
+        layout: Layout::Balanced,
+        incarnations: vec![(NodeId(5), Incarnation(7))],
+    };
+    let command = Command::Drain(NodeId(2)).amended(Some(amendment));
+    assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
 }
