@@ -10,7 +10,8 @@ use crate::report::CoreMeters;
 const ANSWERS: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
 
 /// Native outcomes that only make the client library send the command again.
-const DETOURS: &[&str] = &["not_leader", "wrong_group", "wrong_slot", "superseded", "reply_full"];
+const DETOURS: &[&str] =
+    &["not_leader", "wrong_group", "wrong_slot", "superseded", "reply_full", "window_exceeded"];
 
 /// Redis errors that only redirect.
 const REDIRECTS: &[&str] = &["MOVED", "ASK"];

@@ -75,7 +75,7 @@ fn await_even(cluster: &Cluster, positions: &[usize]) {
 
 #[test]
 fn a_dead_node_is_replaced_in_its_zone_and_filled_when_it_returns_with_an_empty_disk() {
-    let (mut cluster, mut redis) = in_zones("aabbcc", &["--replace-after=3s"]);
+    let (mut cluster, mut redis) = in_zones("aabbcc", &["--replace-after=3s", "--groups=6"]);
     await_spread(&cluster);
     fill(&mut redis, 6_000);
     let targets = cluster.targets();

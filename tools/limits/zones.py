@@ -63,7 +63,7 @@ class Counter:
 
 def start(node: Node, zone: str, **flags: object) -> None:
     node.wrapper = [program("setpriv"), f"--regid={FIRST_GID + ord(zone)}", "--clear-groups"]
-    node.start(zone=zone, resp_forward=True, replace_after=f"{REPLACE_AFTER_S}s", memory="1GiB", groups=None, **flags)
+    node.start(zone=zone, resp_forward=True, replace_after=f"{REPLACE_AFTER_S}s", memory="336MiB", groups=None, **flags)
 
 
 @contextlib.contextmanager

@@ -112,7 +112,6 @@ pub struct Outlook {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<(u64, String)>,
     /// When gathered slots will spread for memory.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub spreading: Option<String>,
     /// See [`BackupStatus`].
     pub backups: BackupStatus,
