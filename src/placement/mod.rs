@@ -18,6 +18,7 @@ mod amendment;
 mod balance;
 mod bounds;
 mod catalogue;
+mod chores;
 mod command;
 mod draft;
 mod error;
@@ -44,6 +45,7 @@ pub use catalogue::{
     Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange,
     RunName, Schedule, Setback, Stage, has_ignored_suffix, span,
 };
+pub use chores::Chores;
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
 pub use forecast::{CoreLoad, Forecast, NodeLoad};
@@ -53,7 +55,7 @@ pub use master::{Master, MasterParts};
 pub use past::{Change, Former, PIECES_KEPT};
 pub use planner::Planner;
 pub use planning::{
-    BackupWork, Chores, Deviation, GroupUsage, NodeState, Objection, Outlook, Part, Request, Seat,
+    BackupWork, Deviation, GroupUsage, NodeState, Objection, Outlook, Part, Request, Seat,
     Supervisor, Verdict, mebibytes,
 };
 pub use policy::{Choices, Exposure, Policy, PolicyChange, REPLICA_COUNTS, check_zone};

@@ -36,6 +36,10 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "src/placement",
+        &["shard_map", "balance", "catalogue", "past", "draft", "master", "planning"],
+    ),
+    (
         "src/reactor",
         &[
             "messages",

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
+use super::list::KEPT_MAX;
 use super::location::{check_root, has_ignored_suffix, is_directory};
-use super::{BackupEntry, Catalogue, CatalogueChange, KEPT_MAX, Schedule, Stage};
+use super::{BackupEntry, Catalogue, CatalogueChange, Schedule, Stage};
 use crate::Chores;
 
 /// The shard master and the store, as one node reaches them. Calls block. An error says why, and the remedy.

@@ -1,3 +1,5 @@
+use sunstar_base::{ClusterVersion, NodeId};
+
 use super::*;
 
 const HOUR_MS: u64 = 3_600_000;

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
-use super::report::{BackupWork, Chores};
+use super::report::BackupWork;
 use super::situation::{Health, Situation};
+use crate::Chores;
 
 /// Seconds after a failure until any node tries again, and until the same one does. A shorter schedule shortens both.
 const RETRY_S: u64 = 10;

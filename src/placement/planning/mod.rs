@@ -36,6 +36,6 @@ mod zones;
 
 pub use admission::Seat;
 pub use check::Objection;
-pub use report::{BackupWork, Chores, Deviation, GroupUsage, NodeState, Outlook, Part};
+pub use report::{BackupWork, Deviation, GroupUsage, NodeState, Outlook, Part};
 pub use supervisor::{Request, Supervisor, Verdict};
 pub use words::mebibytes;

@@ -18,7 +18,7 @@ const STEADY_S: u64 = 4;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
     pub(super) next: Option<Next>,
-    /// See [`Chores::readmit`](super::Chores::readmit).
+    /// See [`Chores::readmit`](crate::Chores::readmit).
     pub(super) readmit: Vec<NodeId>,
     /// See [`Outlook::waits`](super::Outlook::waits).
     pub(super) waits: Vec<String>,

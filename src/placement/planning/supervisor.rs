@@ -8,13 +8,13 @@ use super::admission::{Fitted, Seat, admit, fit};
 use super::check::{Author, Objection, gives_slots, members};
 use super::plan::{Next, Plan};
 use super::repair::TOGETHER_S;
-use super::report::{Chores, GroupUsage, NodeState, Outlook};
+use super::report::{GroupUsage, NodeState, Outlook};
 use super::room::{Capacity, Facts};
 use super::situation::{Health, Situation};
 use super::sizes::Sizes;
 use super::words::named;
 use super::{chores, flags};
-use crate::{Command, Layout, ShardMap};
+use crate::{Chores, Command, Layout, ShardMap};
 
 /// How long a report counts. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);

@@ -10,8 +10,8 @@ use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
 use super::*;
 use crate::gathering::tests::node;
 use crate::{
-    BackupEntry, CatalogueChange, Choices, Command, GroupInfo, Layout, META, Master, PolicyChange,
-    Refusal, RunName, Schedule, ShardMap, Step,
+    BackupEntry, CatalogueChange, Choices, Chores, Command, GroupInfo, Layout, META, Master,
+    PolicyChange, Refusal, RunName, Schedule, ShardMap, Step,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
