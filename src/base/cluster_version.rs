@@ -227,6 +227,11 @@ impl ClusterVersion {
         self.0 >= Self::SIXTH.0
     }
 
+    /// Whether an entry can let time pass without removing the keys that are due, as a pause of clients needs.
+    pub const fn passes_time_alone(self) -> bool {
+        self.0 >= Self::SIXTH.0
+    }
+
     /// Whether a group takes back a member whose former data directory has returned during its replacement.
     pub const fn undoes_replacements(self) -> bool {
         self.0 >= Self::SIXTH.0

@@ -142,7 +142,7 @@ impl Machine {
 
     /// Whether the group's rules know entries that are begun by [`pass_time`](Self::pass_time).
     pub const fn can_pass_time_alone(&self) -> bool {
-        self.applied.version.0 >= ClusterVersion::SIXTH.0
+        self.applied.version.passes_time_alone()
     }
 
     /// Begins an entry that hides the keys which are due, and leaves their removal to a later one.
