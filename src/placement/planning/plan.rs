@@ -59,7 +59,14 @@ impl Plan {
         let is_whole = !situation.groups().flat_map(|group| &group.members).any(is_down);
         // The others can wait until every replica is up.
         let concerns: &[Concern] = if is_whole {
-            &[repair::repair, repair::drain, repair::welcome, repair::complete, zones::spread]
+            &[
+                repair::repair,
+                repair::drain,
+                repair::welcome,
+                repair::complete,
+                zones::spread,
+                zones::gather_leaders,
+            ]
         } else {
             &[repair::repair, repair::drain]
         };

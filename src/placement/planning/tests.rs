@@ -471,6 +471,15 @@ fn replicas_and_the_leaders_zone_change_online() {
 }
 
 #[test]
+fn leaders_follow_a_node_that_is_restarted_in_their_zone() {
+    let mut world = World::settled(3, 0);
+    world.choose(Choices { leader_zone: Some("near".to_owned()), ..Choices::default() }).unwrap();
+    world.start(2, "near");
+    assert_eq!(world.settle().len(), 1);
+    assert!(world.master.latest().all_groups().all(|it| it.preferred_leader == NodeId(2)));
+}
+
+#[test]
 fn lasting_load_moves_a_leader_or_hot_slots_and_then_rests() {
     let mut world = World::settled(6, 3);
     world.states.values_mut().for_each(|state| state.busy_percent = 90);

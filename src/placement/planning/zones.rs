@@ -1,10 +1,10 @@
-//! Parts the replicas of a group that share a zone.
+//! Parts the replicas of a group that share a zone, and keeps leaders in theirs.
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::situation::{Batch, Proposal, Situation};
 use super::words::named;
-use crate::Action;
+use crate::{Action, GroupInfo};
 
 /// Moves replicas to zones that have fewer of their group.
 pub(super) fn spread(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
@@ -39,4 +39,17 @@ pub(super) fn spread(situation: &Situation<'_>, waits: &mut Vec<String>) -> Opti
     let has_any = !batch.groups.is_empty();
     let action = Action::Place { groups: batch.groups, lost: Vec::new() };
     has_any.then_some(Proposal { why, action, patience: Micros(0) })
+}
+
+/// Gives groups other preferred leaders, where a node has entered or left the leaders' zone by its flag.
+pub(super) fn gather_leaders(situation: &Situation<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+    let policy = situation.policy;
+    let is_astray = |it: &&GroupInfo| {
+        !policy.is_fixed(it.id) && !policy.may_lead(&it.members).contains(&it.preferred_leader)
+    };
+    let astray: Vec<_> = situation.groups().filter(is_astray).map(|it| it.id).collect();
+    let why = format!("have {} led in zone {}", named(&astray), policy.leader_zone);
+    // Every `Place` mends the leaders.
+    let action = Action::Place { groups: Vec::new(), lost: Vec::new() };
+    (!astray.is_empty()).then_some(Proposal { why, action, patience: Micros(0) })
 }
