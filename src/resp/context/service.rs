@@ -20,6 +20,8 @@ const GRACE: Micros = Micros::from_secs(1);
 /// hiccup must pass first.
 const DISMISS_AFTER: Micros = Micros::from_secs(3);
 
+const REMOVED: &str = "LOADING this node was removed from the cluster: connect to another node";
+
 impl Context {
     /// Notes when an outage began, or that it is over.
     pub(crate) fn review_service(&mut self, freshness: Freshness) {
@@ -27,7 +29,9 @@ impl Context {
         let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
         // Plain clients come for every slot, so a majority in a few groups is not enough.
         let has_plain = self.listeners.has_plain();
-        let lacks_all = has_plain && self.view.lacks_all_slots(freshness != Freshness::Unconfirmed);
+        let trusts_leaders = freshness != Freshness::Unconfirmed;
+        let lacks_all =
+            has_plain && (self.is_removed() || self.view.lacks_all_slots(trusts_leaders));
         let lacks_slots = lacks_all || has_plain && self.view.is_in_minority();
         let is_cut_off = lacks_all || lacks_slots && self.view.is_outnumbered();
         let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
@@ -81,11 +85,12 @@ impl Context {
             return Ok(());
         }
         let waited = self.now.since(*state.auth.blocked_since.get_or_insert(self.now));
-        if !state.input.has_ended && waited < self.settings.patience {
+        if !state.input.has_ended && waited < self.settings.patience && !self.is_removed() {
             return Err(self.try_later(state));
         }
         state.input.has_ended = true;
-        Err(self.reject_or_abort(state, called, NO_MAJORITY))
+        let error = if self.is_removed() { REMOVED } else { NO_MAJORITY };
+        Err(self.reject_or_abort(state, called, error))
     }
 
     /// Whether the node knows how the cluster is, as of the last review.
@@ -137,7 +142,13 @@ impl Context {
     }
 
     fn has_been_cut_off(&self) -> bool {
-        self.service.cut_off_since.is_some_and(|since| self.now.since(since) >= DISMISS_AFTER)
+        let has_lasted = |since| self.is_removed() || self.now.since(since) >= DISMISS_AFTER;
+        self.service.cut_off_since.is_some_and(has_lasted)
+    }
+
+    /// Whether the node belongs to the cluster no longer, so that no waiting would help.
+    fn is_removed(&self) -> bool {
+        self.view.map.node(self.view.node).is_none()
     }
 }
 

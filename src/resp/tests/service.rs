@@ -121,6 +121,18 @@ fn a_node_that_is_cut_off_closes_its_plain_connections_after_three_seconds() {
 }
 
 #[test]
+fn a_node_that_was_removed_sends_its_clients_away_at_once() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect_plain(1);
+    door.pass_millis(0);
+    door.gateway.see(View { node: NodeId(9), ..view(|_| Some(2)) });
+    door.pass_millis(0);
+    assert_eq!(door.closed, [client]);
+    let late = door.connect_plain(2);
+    assert!(door.say(late, "GET key\r\n").starts_with("-LOADING this node was removed"));
+}
+
+#[test]
 fn elections_and_short_outages_close_no_connection() {
     let mut door = Door::new(Faults::default());
     let client = door.connect_plain(1);
