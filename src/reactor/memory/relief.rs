@@ -26,14 +26,18 @@ impl Replica {
         let (size, in_transit) =
             (self.machine.bytes(), self.slots.arriving().len() + self.slots.leaving().len());
         let moves = in_transit > 0 || self.slots.epoch() < core.map.epoch;
-        let Some(asking) = self.room.asking.as_deref_mut() else { return };
-        let Some((least, _)) = asking.need.filter(|_| asking.refusal.is_some()) else { return };
+        let members = core.map.group(self.group).map_or(0, |it| it.members.len());
+        let has_others = core.map.nodes.len() - core.map.draining.len() > members;
+        let asking = self.room.asking.as_deref_mut().filter(|it| it.refusal.is_some());
+        let Some(asking) = asking else { return };
+        // The need is forgotten when a member takes room back, and the refusal still stands.
+        let least = asking.need.map_or(size, |(least, _)| least);
         // A larger command is refused by a node that is not half full, so no slot would move for it.
         let is_modest =
             asking.offers.sponsors().all(|(_, memory)| least.saturating_sub(size) < memory / 2);
         let awaits = is_modest
             && core.map.layout.is_automatic()
-            && is_patient(asking, now, (core.map.epoch, in_transit), || moves || has_spare(core));
+            && is_patient(asking, now, (core.map.epoch, in_transit), moves || has_others);
         if std::mem::replace(&mut asking.awaits_relief, awaits) != awaits {
             asking.write_frame();
         }
@@ -62,30 +66,15 @@ impl Replica {
 }
 
 /// Renews the wait at each new `stage` of a move, if it `may_come`.
-fn is_patient(
-    asking: &mut Asking,
-    now: Time,
-    stage: (u64, usize),
-    may_come: impl FnOnce() -> bool,
-) -> bool {
+fn is_patient(asking: &mut Asking, now: Time, stage: (u64, usize), may_come: bool) -> bool {
     let last = asking.relief.filter(|it| now < it.lacked_at + DISAPPOINTMENT);
     let until = match last {
         Some(last) if last.stage == stage => last.until,
         // The group's own slots have arrived or left, and those of others may still be leaving the member.
         Some(last) if last.stage.1 > 0 && now < last.until => now + PATIENCE,
-        _ if may_come() => now + PATIENCE,
+        _ if may_come => now + PATIENCE,
         _ => now,
     };
     asking.relief = Some(Relief { stage, until, lacked_at: now });
     now < until
-}
-
-/// Whether a node is up that holds no slots.
-fn has_spare(core: &Core) -> bool {
-    let (map, owners) = (&core.map, core.map.owning_groups());
-    let holds =
-        |node| owners.iter().filter_map(|&it| map.group(it)).any(|it| it.members.contains(node));
-    let mut others =
-        map.nodes.iter().map(|node| &node.id).filter(|node| !map.draining.contains(node));
-    others.any(|node| !holds(node) && core.peers.is_up(*node))
 }

@@ -42,7 +42,7 @@ fn slots_leave_a_group_whose_nodes_are_full() {
 }
 
 #[test]
-fn a_write_waits_for_gathered_slots_to_spread_but_only_once_and_only_if_a_node_is_spare() {
+fn a_write_waits_for_gathered_slots_to_spread_but_only_once_and_only_if_there_are_other_nodes() {
     let mut cluster = started(3, 1, MEMORY);
     cluster.governed(ONE, &PlacementOperation::Gather { auto: true });
     let mut writer = Writer::new(&mut cluster, G1);
