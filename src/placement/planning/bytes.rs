@@ -143,8 +143,14 @@ impl<'a> Gap<'a> {
             && self.situation.facts.fits(self.to, self.held[&self.to].bytes + bytes)
     }
 
+    /// Whether a recent step may be undone. A node that is filling up cannot wait for that step to age.
+    fn may_undo(&self) -> bool {
+        self.share(self.from, 0) > Share::HALF
+    }
+
     fn has_just_left(&self, group: &GroupInfo) -> bool {
-        self.situation.formerly(group.id).any(|former| former.members.contains(&self.to))
+        let mut formerly = self.situation.formerly(group.id);
+        !self.may_undo() && formerly.any(|former| former.members.contains(&self.to))
     }
 
     /// Whether earlier steps on the draft have taken slots from a group. A new member would get those too, at first.
@@ -168,7 +174,8 @@ impl<'a> Gap<'a> {
         let Situation { facts, map, policy, .. } = *self.situation;
         let members = replaced(&group.members, self.from, self.to);
         let split = Split { facts, map, policy, group: group.id, members };
-        let portion = split.portion(self.wanted(), &self.situation.just_given_by(split.sibling()));
+        let barred = self.situation.just_given_by(split.sibling().filter(|_| !self.may_undo()));
+        let portion = split.portion(self.wanted(), &barred);
         let gains = self.is_worth(portion.bytes) && portion.bytes >= self.bytes / 8;
         (gains && !self.has_just_left(group)).then(|| split.step(portion))?
     }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Planning is a pure function of the shard master and the situation. It takes no step while the cause may be a
-//! partition or an upgrade, none that fails the `check`, and none that undoes a recent one.
+//! partition or an upgrade, none that fails the `check`, and none that undoes a recent one while memory is ample.
 
 mod admission;
 mod bytes;

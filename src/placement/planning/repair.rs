@@ -119,6 +119,7 @@ pub(super) fn repair(situation: &Situation<'_>, waits: &mut Vec<String>) -> Opti
     waits.extend(
         obstacles.iter().map(|(cause, groups)| format!("no repair of {}: {cause}", named(groups))),
     );
+    let is_all = obstacles.is_empty() && split.is_none();
     if let Some((what, action)) = split.filter(|_| batch.groups.is_empty()) {
         let why = format!("{} stayed down, and no node has room for all: {what}", named(&gone));
         return Some(Proposal { why, action, patience: Micros(0) });
@@ -128,7 +129,7 @@ pub(super) fn repair(situation: &Situation<'_>, waits: &mut Vec<String>) -> Opti
     let others =
         situation.policy.hosts(situation.map).iter().filter(|it| !gone.contains(it)).count();
     let suffice = situation.groups().all(|group| group.members.len() <= others);
-    let lost = gone.into_iter().filter(|_| suffice).collect();
+    let lost = gone.into_iter().filter(|_| suffice && is_all).collect();
     let has_any = !batch.groups.is_empty();
     let action = Action::Place { groups: batch.groups, lost };
     has_any.then_some(Proposal { why, action, patience: Micros(0) })

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::{Micros, NodeId, Time};
+use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
 use sunstar_placement::{Command, META, Master, Objection, Refusal, Seat, Verdict};
 use sunstar_wire::movement::Order;
 
@@ -160,7 +160,7 @@ impl Placement {
             Verdict::Admitted(command) => {
                 Ok(Turn::Admitted(Some(command).filter(|_| !is_question)))
             }
-            Verdict::Refused(objection) => Err(objected(&objection)),
+            Verdict::Refused(objection) => Err(objected(&objection, version)),
             Verdict::Waits => {
                 waiting.awaits_reports = true;
                 Ok(Turn::Waits)
@@ -226,7 +226,9 @@ fn busy() -> GroupRefusal {
     )
 }
 
-fn objected(objection: &Objection) -> GroupRefusal {
-    let remedy = format!("{}; --force overrules this check", objection.remedy());
+fn objected(objection: &Objection, version: ClusterVersion) -> GroupRefusal {
+    let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
+    let first = if version.amends_placements() { "" } else { upgrade };
+    let remedy = format!("{first}{}; --force overrules this check", objection.remedy());
     GroupRefusal { remedy, ..refusal(GroupReason::Refused, objection.to_string()) }
 }

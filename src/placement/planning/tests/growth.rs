@@ -158,6 +158,23 @@ fn a_small_member_hands_its_replica_to_a_large_spare_and_the_keys_stay_together(
 }
 
 #[test]
+fn a_node_that_has_just_handed_its_replica_over_takes_slots_from_those_that_stay_full() {
+    let mut world = World::gathered(&[1_280, 1_280, 1_280, 1_920], 0);
+    world.run(20);
+    assert!(world.held().len() == 4 && world.fullest_percent() < 62, "{:?}", world.held());
+}
+
+#[test]
+fn a_node_counts_as_replaced_only_if_all_its_replicas_have_a_place() {
+    let mut world = World::gathered(&[4_096, 4_096, 4_096, 512], 0);
+    world.settle();
+    world.kill([3]);
+    world.run(320);
+    assert_eq!((world.members(0), world.members(1)), (vec![1, 2, 4], vec![1, 2, 3]));
+    assert!(world.master.policy().lost.is_empty());
+}
+
+#[test]
 fn nodes_are_filled_by_the_share_of_their_memory_or_of_maxmemory() {
     let mut world = World::gathered(&[1_200, 1_200, 1_200, 1_200, 150], 0);
     world.settle();
