@@ -11,5 +11,5 @@ pub const FIRST_EPOCH: u64 = 1;
 /// Groups that a cluster may have, at most.
 pub const GROUPS_MAX: usize = 4_096;
 
-/// Replicas of a group, where there are that many nodes and the [`Policy`] says nothing else.
+/// Replicas of a group, where there are that many nodes and the [`Policy`](super::Policy) says nothing else.
 pub const REPLICAS: usize = 3;
