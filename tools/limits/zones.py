@@ -63,7 +63,8 @@ class Counter:
 
 def start(node: Node, zone: str, **flags: object) -> None:
     node.wrapper = [program("setpriv"), f"--regid={FIRST_GID + ord(zone)}", "--clear-groups"]
-    node.start(zone=zone, resp_forward=True, replace_after=f"{REPLACE_AFTER_S}s", memory="336MiB", groups=None, **flags)
+    groups = None if "join" in flags else 6  # Gathered keys would leave half of the nodes spares.
+    node.start(zone=zone, resp_forward=True, replace_after=f"{REPLACE_AFTER_S}s", memory="1GiB", groups=groups, **flags)
 
 
 @contextlib.contextmanager
