@@ -21,7 +21,7 @@ pub(crate) struct Unserved {
     keys: u64,
     /// The groups of which no replica has told a count.
     uncounted: Vec<GroupId>,
-    /// The same for people.
+    /// These counts in a sentence.
     text: String,
 }
 

@@ -25,7 +25,7 @@ const WEIGHT: u64 = 4;
 pub struct Usage {
     /// Ascending.
     pub groups: Vec<GroupSlots>,
-    /// Of one node: the reads that it serves as a follower, without bytes. Those of all nodes are part of `groups`.
+    /// The reads that one node serves as a follower, without bytes. A merged usage has them in `groups`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) followed: Vec<GroupSlots>,
     /// With their commands a minute, the most first.

@@ -25,7 +25,7 @@ impl ShardMap {
     /// The map of a first start: groups `1..=groups`, slots split evenly in contiguous runs, each
     /// group on `min(3, nodes)` nodes, leaders spread over nodes and cores.
     ///
-    /// The same on every node, whatever the order of `nodes`.
+    /// Every node computes the same map, whatever the order of `nodes`.
     ///
     /// # Errors
     /// If there is no node or group, a node is listed twice or numbered 0, or there are more nodes

@@ -103,7 +103,7 @@ mod tests {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    /// Of three nodes that hold g1, where n1 reports `state` and n3 is down if `is_down`.
+    /// The differences in a cluster of three nodes that hold g1, where n1 reports `state` and n3 is down if `is_down`.
     fn said(state: &NodeState, is_down: bool) -> Vec<String> {
         let (map, silent) =
             (ShardMap::initial((1..=3).map(node).collect(), 1).unwrap(), NodeState::default());

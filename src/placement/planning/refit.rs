@@ -32,9 +32,9 @@ struct Vacancy<'a> {
 struct Ledger<'a> {
     facts: &'a Facts,
     policy: &'a Policy,
-    /// For good.
+    /// The bytes that each node keeps.
     held: BTreeMap<NodeId, u64>,
-    /// Of replicas that go, or may. They take room until the others have arrived.
+    /// The bytes of replicas that leave each node, or may. They take room until the others have arrived.
     leaving: BTreeMap<NodeId, u64>,
 }
 

@@ -37,7 +37,7 @@ pub struct NodeState {
     pub groups: Vec<GroupUsage>,
     /// Its part in the schedule of backups.
     pub backup: BackupWork,
-    /// Of the groups and lanes that it leads, those whose members are not the map's.
+    /// The groups and lanes that this node leads, and whose members are not the map's.
     pub deviations: Vec<Deviation>,
     /// The reads that it serves as a follower, by group.
     pub reads: Vec<(GroupId, Vec<Part>)>,

@@ -28,7 +28,7 @@ pub(super) struct Share(pub(super) u128);
 #[derive(Debug)]
 pub(super) struct Facts {
     pub(super) weights: Weights,
-    /// Of the nodes that have ever reported, or have named their memory when they joined.
+    /// The limits of the nodes that have ever reported, or have named their memory when they joined.
     pub(super) capacities: BTreeMap<NodeId, Capacity>,
     /// The bytes of replicas that a node has and the map does not name: learners, and those that are yet to go.
     pub(super) unmapped: BTreeMap<NodeId, u64>,

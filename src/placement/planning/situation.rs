@@ -88,7 +88,7 @@ pub(super) struct Batch<'a> {
 }
 
 impl<'a> Situation<'a> {
-    /// The same nodes and sizes under the map of `draft`.
+    /// This situation as it would be under the map of `draft`.
     pub(super) fn under<'b>(&self, draft: &'b Draft) -> Situation<'b>
     where
         'a: 'b,
@@ -226,7 +226,7 @@ impl<'a> Batch<'a> {
         if group.slots == 0 { (Share(0), 0, replicas) } else { (share, slots, replicas) }
     }
 
-    /// Of the `takers` with room, one in the zone that has fewest other members; of those, the one that is least full.
+    /// The least full of the `takers` that have room and share their zone with the fewest other members.
     pub(super) fn taker(
         &self,
         (group, members): (GroupId, &[NodeId]),

@@ -15,7 +15,7 @@ pub(super) struct Split<'a> {
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
     pub(super) group: GroupId,
-    /// Of the group that is to take the slots, ascending.
+    /// The members of the group that is to take the slots, ascending.
     pub(super) members: Vec<NodeId>,
 }
 
