@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Micros, NodeId};
 
+use super::admission::Seat;
 use super::check::{Author, check};
 use super::room::Share;
 use super::situation::{Proposal, Situation, Weight};
@@ -45,8 +46,8 @@ pub(super) fn even_out(situation: &Situation<'_>) -> Option<Proposal> {
 
 /// `first` together with the steps that would follow it, if the cluster's version can log them as one.
 pub(super) fn at_once(situation: &Situation<'_>, first: &Proposal) -> Option<Command> {
-    let Situation { master, map, facts, seat, .. } = *situation;
-    if !seat.version.amends_placements() || map.layout == Layout::Manual {
+    let Situation { map, facts, seat: Seat { master, version, .. }, .. } = *situation;
+    if !version.amends_placements() || map.layout == Layout::Manual {
         return None;
     }
     let mut draft = master.draft();
@@ -156,7 +157,7 @@ impl<'a> Gap<'a> {
     /// Whether earlier steps on the draft have taken slots from a group. A new member would get those too, at first.
     fn is_giving(&self, group: GroupId) -> bool {
         let mut owners =
-            self.situation.master.latest().owners().iter().zip(self.situation.map.owners());
+            self.situation.seat.master.latest().owners().iter().zip(self.situation.map.owners());
         owners.any(|(&was, &is)| was == group && is != group)
     }
 

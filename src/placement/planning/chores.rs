@@ -21,14 +21,14 @@ fn workers<'a>(situation: &Situation<'a>) -> Vec<(NodeId, &'a BackupWork)> {
 
 /// Seconds since a node has failed, unless the schedule has had success since.
 fn failed_s(situation: &Situation<'_>, work: &BackupWork) -> Option<u64> {
-    let success_ms = situation.master.catalogue().last_success_ms();
+    let success_ms = situation.seat.master.catalogue().last_success_ms();
     let (_, ago_s) = work.failure.as_ref()?;
     ((situation.now.0 / 1_000).saturating_sub(1_000 * ago_s) >= success_ms).then_some(*ago_s)
 }
 
 /// Why the schedule's last attempt failed, if it did.
 pub(super) fn failure(situation: &Situation<'_>) -> Option<String> {
-    situation.master.catalogue().schedule.as_ref()?;
+    situation.seat.master.catalogue().schedule.as_ref()?;
     let failed = workers(situation).into_iter().filter_map(|(node, work)| {
         Some((failed_s(situation, work)?, node, &work.failure.as_ref()?.0))
     });
@@ -38,7 +38,7 @@ pub(super) fn failure(situation: &Situation<'_>) -> Option<String> {
 /// The work that nodes are to begin. The node that took the last backup takes the next while it succeeds: it would
 /// notice that the share is gone, and a directory that is not shared then has all backups.
 pub(super) fn next(situation: &Situation<'_>) -> BTreeMap<NodeId, Chores> {
-    let (catalogue, mut workers) = (situation.master.catalogue(), workers(situation));
+    let (catalogue, mut workers) = (situation.seat.master.catalogue(), workers(situation));
     let Some(schedule) = &catalogue.schedule else { return BTreeMap::new() };
     let is_rested = |work, seconds: u64| {
         failed_s(situation, work).is_none_or(|it| it >= seconds.min(schedule.every_s.into()))

@@ -91,7 +91,7 @@ fn doubt(situation: &Situation<'_>) -> Option<String> {
             |health| if let Health::Up(_, state) = health { Some(&state.program) } else { None },
         )
         .collect();
-    if situation.master.recovered().is_some() {
+    if situation.seat.master.recovered().is_some() {
         Some("the groups are being reconciled".to_owned())
     } else if 2 * down >= expected.count() {
         Some("half of the nodes are down".to_owned())

@@ -11,7 +11,7 @@ use super::room::{Facts, Share};
 use super::split::replaced;
 use super::words::{listed, named};
 use crate::draft::Draft;
-use crate::{Action, Change, Command, GroupInfo, META, Master, Policy, Reason, ShardMap, Step};
+use crate::{Action, Change, Command, GroupInfo, META, Policy, Reason, ShardMap, Step};
 
 /// No step is undone within twice the time after which a node is replaced, or within so many seconds.
 const HOLD_MAX_S: u64 = 600;
@@ -33,7 +33,6 @@ pub(super) enum Health<'a> {
 /// The cluster at one moment.
 pub(super) struct Situation<'a> {
     pub(super) seat: Seat<'a>,
-    pub(super) master: &'a Master,
     /// The latest, or one that planned steps lead to.
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
@@ -177,7 +176,7 @@ impl<'a> Situation<'a> {
     /// The cluster's own steps that are not to be undone yet, newest first. The history has them, so a new leader does.
     pub(super) fn recent(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
         let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.hold_s()));
-        let changes = self.master.history().rev().take_while(move |change| change.at > since);
+        let changes = self.seat.master.history().rev().take_while(move |change| change.at > since);
         changes.filter(|change| matches!(change.reason, Reason::Step(_)))
     }
 

@@ -256,8 +256,9 @@ impl Supervisor {
             next: plan.next.as_ref().and_then(Next::why).or(readmits),
             waits: plan.waits.iter().cloned().chain(flags::unheeded_flag(situation)).collect(),
             spreading: spreading(situation),
-            steps: situation.master.last_steps(),
+            steps: situation.seat.master.last_steps(),
             backups: situation
+                .seat
                 .master
                 .catalogue()
                 .status(chores::failure(situation), situation.now.0 / 1_000),
@@ -347,7 +348,6 @@ impl Supervisor {
             self.heard.get(&seat.own).into_iter().flat_map(|it| &it.state.refused).copied();
         Situation {
             seat,
-            master,
             map,
             policy: master.policy(),
             now: wall,
