@@ -79,6 +79,7 @@ def main() -> None:
         # That network reaches no registry.
         again = ["unshare", "--net", sys.executable, *sys.argv, "--python", str(install(options.libraries.resolve()))]
         os.execve(program("unshare"), again, os.environ | {"SUNSTAR_TESTBED": TESTBED})
+    os.environ["PARTITIONED"] = "1"  # For sentinel/celery_check.py.
     run("ip", "link", "set", "lo", "up")
     for password in "", "secret":
         trial(options.sunstar, options.python, password)

@@ -1,5 +1,6 @@
 """Celery with broker and results behind `sentinel://`, and a worker process."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -11,8 +12,9 @@ LOGIN = f":{PASSWORD}@" if PASSWORD else ""
 URLS = ";".join(f"sentinel://{LOGIN}{host}:{port}/1" for host, port in SENTINELS)
 app = Celery("check", broker=URLS, backend=URLS)
 app.conf.broker_transport_options = app.conf.result_backend_transport_options = {"master_name": "mymaster"}
-# Otherwise the worker exits if a partition leaves one of its commands with UNCERTAIN.
-app.conf.broker_channel_error_retry = True
+# The worker would exit if a partition left one of its commands with UNCERTAIN. It must survive kills as it comes.
+if "PARTITIONED" in os.environ:
+    app.conf.broker_channel_error_retry = True
 
 
 @app.task(name="square")
