@@ -61,9 +61,13 @@ pub(crate) fn missing(root: &Path, name: &str, text: &str) -> Vec<String> {
 }
 
 fn pages(root: &Path) -> BTreeSet<String> {
-    let manual = root.join("docs").read_dir().expect("the manual exists");
-    manual
-        .map(|entry| format!("docs/{}", entry.expect("a file").file_name().display()))
+    let files = |folder: &'static str| {
+        let entries = root.join(folder).read_dir().expect(folder);
+        entries.map(move |it| format!("{folder}/{}", it.expect("a file").file_name().display()))
+    };
+    ["docs", "docs/contributing"]
+        .into_iter()
+        .flat_map(files)
         .filter(|name| has_extension(name, "md"))
         .chain(OTHER_PAGES.map(str::to_owned))
         .collect()

@@ -47,7 +47,8 @@ fn documents_name_what_is_there() {
 
 #[test]
 fn what_acts_by_itself_has_the_tests_that_are_listed() {
-    let page = std::fs::read_to_string(repository().join("docs/safeguards.md")).unwrap();
+    let path = repository().join("docs/contributing/safeguards.md");
+    let page = std::fs::read_to_string(path).unwrap();
     let last_cells = page.lines().filter_map(|row| row.strip_suffix(" |")?.rsplit('|').next());
     let tests: Vec<_> = last_cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
     assert!(tests.len() > 20, "found the tables: {tests:?}");

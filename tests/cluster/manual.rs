@@ -245,7 +245,7 @@ pub(crate) fn between<'a>(text: &'a str, start: &str, end: &str) -> impl Iterato
 
 /// The text of each page at the top of the repository and in `docs/`.
 fn pages() -> impl Iterator<Item = String> {
-    [".", "docs"]
+    [".", "docs", "docs/contributing"]
         .into_iter()
         .flat_map(|folder| Path::new(ROOT).join(folder).read_dir().expect(folder))
         .map(|entry| entry.expect("a file").path())

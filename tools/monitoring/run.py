@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""Checks metrics, alerts and the status page against real nodes. docs/testing.md says what each check needs."""
+"""Checks metrics, alerts and the status page against real nodes.
+
+docs/contributing/testing.md says what each check needs.
+"""
 
 import argparse
 import signal

@@ -1,4 +1,4 @@
-//! `cargo xtask`: every check of the project, in the three tiers of `docs/testing.md`.
+//! `cargo xtask`: every check of the project, in the three tiers of `docs/contributing/testing.md`.
 //!
 //! A step builds and installs what it needs, so any step can run alone. A tier is only a list of steps.
 
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_step_in_the_row_of_its_tier() {
-        let manual = include_str!("../../../docs/testing.md");
+        let manual = include_str!("../../../docs/contributing/testing.md");
         for (tier, steps) in TIERS {
             let head = format!("| `cargo xtask {}", if tier == "hunt" { "hunt " } else { tier });
             let row = manual.lines().find(|line| line.starts_with(&head)).expect(tier);
