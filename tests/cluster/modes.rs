@@ -137,7 +137,7 @@ fn a_mixed_cluster_is_reported_and_stays_healthy() {
 
 #[test]
 fn recipes_and_packages_serve_plain_clients() {
-    for page in ["README.md", "docs/scaling.md"] {
+    for page in ["README.md", "docs/install.md", "docs/scaling.md"] {
         let text = read(page);
         let command = between(&text, "$ sunstar start", "```").next().expect(page);
         assert!(command.contains("--resp-plain-addr"), "{page}");
