@@ -7,7 +7,7 @@ use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_peering::Founding;
 use sunstar_placement::{Choices, NodeInfo, ShardMap};
 
-use super::archiver::Archiver;
+use super::admin::archiver::Archiver;
 use super::exporting::Exporter;
 use super::first_lanes::FirstLanes;
 use super::reloading::Reloader;

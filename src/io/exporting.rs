@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek};
 
 use flume::{Receiver, Sender, TryRecvError};
 
-use crate::archiver::Source;
+use crate::admin::archiver::Source;
 use crate::system::{allocator, threads};
 
 /// Bytes of a chunk, and chunks that wait for their core. A client that does not read holds them all.

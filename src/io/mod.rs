@@ -14,7 +14,6 @@
 //! Only this module sees sockets, files, threads and clocks on the server's side.
 
 mod admin;
-mod archiver;
 pub mod bench;
 mod config;
 mod data_dir;
@@ -24,14 +23,16 @@ mod first_lanes;
 mod node;
 mod reloading;
 mod ring;
+mod sampler;
 mod security;
+mod starting;
 mod system;
 
+pub use admin::archiver::{Archiver, Roster, Source};
 pub use admin::{
     GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Route, UserOperation,
     parsers,
 };
-pub use archiver::{Archiver, Roster, Source};
 pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,

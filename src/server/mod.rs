@@ -22,7 +22,6 @@ mod command_line;
 mod config;
 mod ctl;
 mod dev;
-mod failure;
 mod generate;
 mod inspect;
 mod keys;
@@ -35,8 +34,8 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 
+use self::cli::failure::Failure;
 pub use self::config::settings::{SETTINGS, Setting};
-use self::failure::Failure;
 use crate::load::{self, access::AccessFlags};
 
 /// Runs what the command line asks for.

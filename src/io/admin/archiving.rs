@@ -11,7 +11,7 @@ use sunstar_placement::{
 use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation, PlacementView};
 
 use super::query::{Inbox, Query, post};
-use crate::archiver::Archiver;
+use crate::admin::archiver::Archiver;
 use crate::system::threads;
 
 /// How long one answer may take, and how often the shard master is asked.
@@ -20,7 +20,7 @@ const ATTEMPTS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The sampler's end of the thread, which ends with it.
-pub(super) struct Archiving {
+pub(crate) struct Archiving {
     chores: Sender<Chores>,
     results: Receiver<Result<(), Setback>>,
     is_busy: bool,
@@ -36,7 +36,7 @@ struct Worker {
 }
 
 impl Archiving {
-    pub(super) fn start(
+    pub(crate) fn start(
         node: NodeId,
         archiver: Option<Archiver>,
         inbox: Inbox,
@@ -58,7 +58,7 @@ impl Archiving {
     }
 
     /// What the shard master is to hear.
-    pub(super) fn work(&mut self, now: Time) -> BackupWork {
+    pub(crate) fn work(&mut self, now: Time) -> BackupWork {
         if let Ok(result) = self.results.try_recv() {
             (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
         }
@@ -72,7 +72,7 @@ impl Archiving {
         }
     }
 
-    pub(super) fn begin(&mut self, chores: Chores) {
+    pub(crate) fn begin(&mut self, chores: Chores) {
         let has_work =
             chores.back_up.is_some() || chores.tidy.is_some() || !chores.delete.is_empty();
         if !self.is_busy && has_work {

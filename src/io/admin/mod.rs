@@ -6,23 +6,21 @@
 
 mod access;
 mod admission;
-mod archiving;
+pub(super) mod archiver;
+pub(super) mod archiving;
 mod call;
 mod cluster;
 mod http;
 mod joiners;
-mod loading;
 mod monitoring;
 mod pages;
 pub mod parsers;
-mod query;
-mod readmission;
+pub(super) mod query;
+pub(super) mod readmission;
 mod replacement;
 mod rights;
 mod routes;
-mod sampler;
 mod server;
-mod starting;
 mod timeout;
 mod transport;
 
@@ -33,7 +31,5 @@ pub(super) use query::{Asker, Detail, Identified, Observation, Query};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
 pub(super) use rights::{Admission, Denied};
 pub use routes::{ROUTES, Route};
-pub(super) use sampler::Sampler;
 pub(super) use server::{EXECUTOR_MEMLOCK, Server};
-pub(super) use starting::{Ports, Starting};
 pub(super) use sunstar_metrics::{CoreReport, NodeReport, REMOVED};

@@ -11,8 +11,8 @@ use sunstar_metrics::{NodeReport, PAGE, Sample, Scrape, Survey};
 use super::call::Call;
 use super::http::{Answer, SILENT, json, response, text};
 use super::query::{Detail, Inbox, Query, query};
-use super::sampler::with_usage;
 use super::timeout::within;
+use crate::sampler::with_usage;
 
 /// The page loads nothing, and talks only to its own node.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \

@@ -16,7 +16,7 @@ use sunstar_reactor::{AdminOutcome, GroupOperation, MasterRequest, PlacementOper
 
 use super::rights::{Admission, Denied};
 use super::timeout::within;
-use crate::archiver::Source;
+use crate::admin::archiver::Source;
 use crate::data_dir::KeptMap;
 use crate::reloading::Reloader;
 use crate::system::Mailbox;
@@ -25,7 +25,7 @@ use crate::system::Mailbox;
 const ANSWER_TIME: Micros = Micros::from_secs(10);
 
 /// Where core 0 finds its questions.
-pub(super) type Inbox = Mailbox<Query>;
+pub(crate) type Inbox = Mailbox<Query>;
 
 pub(crate) enum Query {
     /// Whether a request may be answered, and if so its user and address.
@@ -96,7 +96,7 @@ pub(crate) enum Detail {
 #[derive(Default)]
 pub(crate) struct Observation {
     pub(crate) digest: Arc<Digest>,
-    pub(super) host: Host,
+    pub(crate) host: Host,
     /// The shard master's answer to its load.
     pub(crate) forecast: Option<Forecast>,
     /// Its last answer to its state.
@@ -143,16 +143,16 @@ impl<T: Any + Send> Asker<T> {
 }
 
 /// Where the answer to an [`Asker`] arrives.
-pub(super) struct Awaited<T>(flume::Receiver<Erased>, PhantomData<fn() -> T>);
+pub(crate) struct Awaited<T>(flume::Receiver<Erased>, PhantomData<fn() -> T>);
 
 impl<T: Any> Awaited<T> {
-    pub(super) fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
+    pub(crate) fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
         self.0.recv_timeout(timeout).map(typed)
     }
 }
 
 /// Asks now. The answer can be awaited later, and is nothing if it does not come in time.
-pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
+pub(crate) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
@@ -161,7 +161,7 @@ pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
 }
 
 /// Asks now, and returns where the answer will arrive.
-pub(super) fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
+pub(crate) fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
     let (sender, receiver) = flume::bounded(1);
     inbox.post(question(Asker(sender, PhantomData)));
     Awaited(receiver, PhantomData)

@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts a thread that looks into each list of refused nodes, each with whether it is to be replaced. It ends with the
 /// sender.
-pub(super) fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
+pub(crate) fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     let (sender, refused) = flume::bounded::<Vec<(NodeId, bool)>>(1);
     let run = move || {
         for (node, is_overdue) in refused.iter().flatten() {

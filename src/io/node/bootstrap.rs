@@ -20,10 +20,10 @@ use sunstar_wire::frame::{Frame, PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
-use crate::admin::Starting;
 use crate::config::NodeConfig;
 use crate::data_dir::{KeptMap, LockedDir, Progress, random};
 use crate::security::{Port, Security};
+use crate::starting::Starting;
 use crate::system::{Clock, threads};
 
 /// How often the peer port is looked at.

@@ -28,13 +28,13 @@ pub use self::signals::on_hangup;
 use sunstar_base::CoreId;
 use sunstar_reactor::CommandId;
 
-use super::admin::{Ports, Starting};
 use super::config::NodeConfig;
 use super::data_dir::{
     DataDirError, KeptMap, LockedDir, PeersFile, check_no_rival, create_directory, kept_map, newer,
     read_users, rehome, with_kept_skips,
 };
 use super::ring::{Listeners, Node, Sleeper, mesh};
+use super::starting::{Ports, Starting};
 use super::system::{Clock, is_disk_full};
 
 /// Runs a node until SIGTERM or SIGINT: formats its data directory at the first start, recovers,

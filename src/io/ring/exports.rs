@@ -9,7 +9,7 @@ use sunstar_client::Credentials;
 use super::core::Core;
 use super::role::CloseReason;
 use super::sockets::Token;
-use crate::archiver::{Roster, Source};
+use crate::admin::archiver::{Roster, Source};
 use crate::exporting::{Chunk, Export};
 
 /// Bytes that may wait in the client's socket.

@@ -10,7 +10,8 @@ use sunstar_placement::ShardMap;
 use sunstar_reactor::AdminOutcome;
 
 use super::shared::Node;
-use crate::admin::{Asker, CoreReport, NodeReport, Observation, Query, Sampler, Server};
+use crate::admin::{Asker, CoreReport, NodeReport, Observation, Query, Server};
+use crate::sampler::Sampler;
 use crate::system::Mailbox;
 
 /// Questions of one kind that are kept, at most. The oldest goes first: a group's leader may never answer.

@@ -8,9 +8,9 @@ use sunstar_base::CoreId;
 use sunstar_wal::Superblock;
 
 use super::mesh::Sleeper;
-use crate::admin::Starting;
 use crate::config::NodeConfig;
 use crate::data_dir::DataDir;
+use crate::starting::Starting;
 use crate::system::{Bell, Clock};
 
 pub(crate) struct Node {

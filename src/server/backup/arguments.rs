@@ -9,8 +9,8 @@ use super::outage::Retries;
 use super::reading::Choice;
 use super::store::Store;
 use crate::base::WallTime;
+use crate::server::cli::failure::Failure;
 use crate::server::cli::{byte_size, span};
-use crate::server::failure::Failure;
 
 const BACKUP_HELP: &str = "\
 Examples:

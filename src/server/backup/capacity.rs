@@ -10,7 +10,7 @@ use crate::base::NodeId;
 use crate::base::eviction::{Eviction, maxmemory};
 use crate::base::settings::ClusterSettings;
 use crate::io::Roster;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::asking::answer_of;
 use crate::server::remote::http;
 use crate::server::remote::master::Master;

@@ -9,7 +9,7 @@ use super::reading::{self, Choice, Soundness, Unpacked};
 use super::store::Store;
 use super::summary::Summary;
 use crate::placement::RunName;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// Which backup was taken.
 pub(super) struct Origin {

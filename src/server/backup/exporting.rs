@@ -24,7 +24,7 @@ use super::spooling::spool_cut;
 use super::summary::{Summary, report};
 use crate::base::SLOT_COUNT;
 use crate::io::Source;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::master::governing;
 
 /// How long a node tries without progress, for a client that waits.

@@ -19,7 +19,7 @@ use crate::client::{Access, Credentials, Options, blocking::Client};
 use crate::io::Source;
 use crate::load::ports;
 use crate::placement::ShardMap;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::connection;
 use crate::server::remote::master::Master;
 use crate::tls::Stream;

@@ -7,8 +7,8 @@ use super::arguments;
 use super::progress::size;
 use super::summary::Summary;
 use crate::placement::RunName;
+use crate::server::cli::failure::Failure;
 use crate::server::cli::table::aligned;
-use crate::server::failure::Failure;
 
 /// Reads no part, so a backup that it lists may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {

@@ -42,7 +42,7 @@ use self::progress::{date, size};
 use self::reading::Unpacked;
 pub(super) use self::scheduled::ARCHIVER;
 use self::summary::{Summary, describe, report};
-use super::failure::Failure;
+use super::cli::failure::Failure;
 
 /// `sunstar ctl backup`.
 pub(super) fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {

@@ -14,7 +14,7 @@ use super::summary::describe;
 use crate::base::{SLOT_COUNT, WallTime};
 use crate::io::Roster;
 use crate::kv::SlotContent;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// Parts that are read at once.
 const READ_AHEAD: u8 = 8;

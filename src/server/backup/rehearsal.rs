@@ -5,7 +5,7 @@
 use crate::base::call::call_of;
 use crate::base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use crate::kv::{Command, Machine, Operation, Place, SlotContent, SlotExport};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 const PIECE_BYTES: usize = 512 << 10;
 

@@ -21,7 +21,7 @@ use crate::base::{ClusterVersion, Micros, Slot, WallTime};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{ClientError, Command, Rejection, Reply};
 use crate::kv::{SlotContent, SlotExport};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::asking::Pauses;
 use crate::server::remote::master::Master;
 use crate::server::remote::version;

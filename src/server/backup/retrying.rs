@@ -6,7 +6,7 @@ use sunstar_backup::BackupError;
 
 use super::links::Links;
 use super::progress::{Ticker, now, sleep_until};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// The least rest after an attempt. One whose pause was long gets more, so that clients keep most of the time.
 const RETRY_AFTER: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use clap::ArgMatches;
 
 use super::progress::note;
 use crate::io::{Roster, UserOperation, checked_setting};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::asking::Unanswered;
 use crate::server::remote::connection;
 use crate::server::remote::master::Master;

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 
 use crate::base::{Index, SLOT_COUNT, Slot};
 use crate::kv::{Decisions, SlotContent, SlotExport, WholeRound, round_begun_by};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 pub(super) const BUCKETS: usize = 256;
 const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;

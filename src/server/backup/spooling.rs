@@ -11,7 +11,7 @@ use super::progress::{Ticker, now, sleep_until, wall};
 use super::retrying::FailedAttempt;
 use super::spool::Spool;
 use crate::base::{Micros, SLOT_COUNT, WallTime};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wire::map::ClusterView;
 
 struct Spooling {

@@ -18,7 +18,7 @@ use url::Url;
 use super::directory;
 use super::outage::{Retries, StoreError, is_busy};
 use crate::placement::{RunName, has_ignored_suffix};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// The remedy for an outage.
 pub(super) const LATER: &str = "run the command again when the store is back";

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use sunstar_backup::Cut;
 
 use super::progress::date;
+use crate::server::cli::failure::Failure;
 use crate::server::cli::is_json;
-use crate::server::failure::Failure;
 
 /// What a command has done, for people and for programs.
 pub(super) struct Summary {

@@ -23,7 +23,7 @@ use super::{arguments, reading};
 use crate::base::{Micros, SLOT_COUNT, WallTime};
 use crate::io::Roster;
 use crate::placement::{RunName, has_ignored_suffix};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::master::Master;
 use crate::wire::map::ClusterView;
 

@@ -1,5 +1,6 @@
 //! What the subcommands share in reading a command line and in printing.
 
+pub(crate) mod failure;
 pub(crate) mod nearest;
 pub(crate) mod seconds;
 pub(crate) mod table;

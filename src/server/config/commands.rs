@@ -10,7 +10,7 @@ use super::layers::Layers;
 use super::machine::Machine;
 use super::membership::{FirstNodes, Membership};
 use super::sources::{add_environment, add_file, file, flags, gather};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 pub(crate) fn command() -> Command {
     Command::new("config")

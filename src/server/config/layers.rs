@@ -11,8 +11,8 @@ use toml::{Table, Value};
 use super::settings::{SETTINGS, Setting, position};
 use super::synonyms::meant_by;
 use super::types::Kind;
+use crate::server::cli::failure::Failure;
 use crate::server::cli::nearest::nearest;
-use crate::server::failure::Failure;
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]

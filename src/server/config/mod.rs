@@ -31,7 +31,7 @@ use self::layers::{ConfigError, Layers, toml_text};
 use self::machine::Machine;
 use self::membership::{FirstNodes, Membership};
 use self::settings::{SETTINGS, Settings};
-use super::failure::Failure;
+use super::cli::failure::Failure;
 use crate::base::ClusterId;
 use crate::client::Access;
 use crate::io::{Founding, KeptMap, NodeConfig, RespConfig, RespDoor, Security, identity_of};

@@ -11,9 +11,9 @@ use super::watching::{Shown, show};
 use crate::io::{PlacementOperation, PlacementView};
 use crate::placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
 use crate::server::backup::wall;
+use crate::server::cli::failure::Failure;
 use crate::server::cli::table::aligned;
 use crate::server::cli::{is_json, seconds};
-use crate::server::failure::Failure;
 use crate::server::remote::asking::Unanswered;
 use crate::server::remote::master::{Master, governing};
 

@@ -13,8 +13,8 @@ use super::outcome::{Trouble, conclude};
 use super::views::{Movement, all_groups, groups, lanes, named};
 use crate::base::{GroupId, NodeId, slot_runs};
 use crate::io::{GroupMembers, GroupReason, PlacementOperation, PlacementView};
+use crate::server::cli::failure::Failure;
 use crate::server::cli::is_json;
-use crate::server::failure::Failure;
 use crate::server::remote::asking::{Pauses, Unanswered};
 use crate::server::remote::master::Master;
 

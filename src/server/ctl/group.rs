@@ -12,8 +12,8 @@ use super::force::is_forced;
 use super::outcome::{Trouble, conclude};
 use crate::base::{GroupId, NodeId};
 use crate::io::{GroupMembers, GroupOperation, GroupReason, PlacementOperation};
+use crate::server::cli::failure::Failure;
 use crate::server::cli::is_json;
-use crate::server::failure::Failure;
 use crate::server::remote::asking::{Pauses, Unanswered};
 use crate::server::remote::master::Master;
 

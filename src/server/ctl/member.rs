@@ -12,8 +12,8 @@ use clap::ArgMatches;
 use super::outcome::{Trouble, conclude};
 use crate::base::{Incarnation, NodeId};
 use crate::io::{GroupReason, Replacement, ReplacementStep};
+use crate::server::cli::failure::Failure;
 use crate::server::cli::is_json;
-use crate::server::failure::Failure;
 use crate::server::remote::asking::{Pauses, Unanswered};
 use crate::server::remote::master::Master;
 

@@ -26,7 +26,7 @@ use self::health::HealthCommand;
 use self::member::ReplaceCommand;
 use self::views::ViewCommand;
 use super::backup;
-use super::failure::Failure;
+use super::cli::failure::Failure;
 
 /// Runs the subcommand `name` of `ctl`.
 pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {

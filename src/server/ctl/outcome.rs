@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::asking::Unanswered;
 
 /// Why a change is not done.

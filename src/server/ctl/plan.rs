@@ -11,8 +11,8 @@ use super::watching::{Shown, interval, show, watch};
 use crate::base::{GroupId, NodeId, WallTime};
 use crate::io::{PlacementOperation, PlacementView};
 use crate::placement::{Exposure, Outlook};
+use crate::server::cli::failure::Failure;
 use crate::server::cli::{is_json, seconds};
-use crate::server::failure::Failure;
 use crate::server::remote::asking::Unanswered;
 use crate::server::remote::master::{Master, governing};
 

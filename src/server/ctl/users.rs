@@ -11,8 +11,8 @@ use super::outcome::Trouble;
 use crate::acl::Digest;
 use crate::io::UserOperation;
 use crate::load::access::read_password;
+use crate::server::cli::failure::Failure;
 use crate::server::cli::is_json;
-use crate::server::failure::Failure;
 use crate::server::remote::asking::ask;
 use crate::server::remote::master::Master;
 

@@ -10,7 +10,7 @@ use crate::base::Micros;
 use crate::client::blocking::Client;
 use crate::client::{self, Command};
 use crate::load::{self, LoadOptions, Workload};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// Puts the load on `targets`, until a signal comes at most, and prints its figures; a success only if
 /// every command was answered.

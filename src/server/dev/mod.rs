@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 
-use super::failure::Failure;
+use super::cli::failure::Failure;
 use crate::server::remote::status;
 use folder::Folder;
 use interrupt::Interrupt;

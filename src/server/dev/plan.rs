@@ -10,11 +10,11 @@ use super::ports;
 use crate::base::NodeId;
 use crate::placement::NodeInfo;
 use crate::server::cli::byte_size;
+use crate::server::cli::failure::Failure;
 use crate::server::config::layers::Layers;
 use crate::server::config::machine::Machine;
 use crate::server::config::sources::add_file;
 use crate::server::config::{Config, cluster};
-use crate::server::failure::Failure;
 
 /// Nodes of a development cluster: the fewest that outlive one of them.
 pub(crate) const NODES: u16 = 3;

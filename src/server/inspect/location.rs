@@ -9,7 +9,7 @@ use sunstar_base::collections::ColdSort;
 
 use crate::base::{CoreId, GroupId, Index};
 use crate::io::{core_root, segment_of, snapshot_of};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wal::{BLOCK, SegmentId, Superblock};
 
 /// What part of a location is asked for.

@@ -6,7 +6,7 @@ use super::location::{CoreDirectory, Location, Wanted, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::base::{GroupId, Index};
 use crate::io::segment_of;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wal::{
     BatchNumber, BatchView, DoubtRecord, HeaderView, Identity, LogConfig, LogError, LogView,
     RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView, Superblock,

@@ -6,7 +6,7 @@ use super::location::{Location, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::io::KeptMap;
 use crate::placement::{GroupInfo, NodeInfo};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wal::MapFile;
 
 /// Looks at the map.

@@ -13,7 +13,7 @@ use super::report::{Part, Report, Table};
 use super::snapshot::{Contents, contents, place_facts};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
 use crate::kv::{Machine, SessionView};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};

@@ -8,7 +8,7 @@ use super::location::{Location, Wanted, name_of, read};
 use super::report::{Part, Report};
 use crate::base::NodeId;
 use crate::kv::{Machine, Restore, RestoreError};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wal::{SnapshotHeader, read_snapshot};
 
 /// Looks at all snapshots, or at one.

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::location::{Location, name_of, read};
 use super::report::{Part, Report, Table};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::wal::{BLOCK, SlotView, Superblock};
 
 const COLUMNS: &[&str] = &[

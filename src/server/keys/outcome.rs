@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::client::ClientError;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 #[derive(Debug)]
 pub(super) enum Outcome {

@@ -8,7 +8,7 @@ use clap::{ArgMatches, FromArgMatches};
 use super::options::Options;
 use super::report::Report;
 use super::{files, live};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::client_port;
 
 pub(crate) fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {

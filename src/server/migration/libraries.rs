@@ -10,7 +10,7 @@ use super::options::Options;
 use super::skipped::{Origin, Reason, Skip, Skipped};
 use super::target::Target;
 use crate::base::call::call_of;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// The libraries of one file or server: their code, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::options::Options;
 use super::skipped::Skipped;
 use crate::base::{Micros, Time};
 use crate::client::blocking::Clock;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 pub(super) struct Report {
     /// Keys taken from snapshots.

@@ -5,7 +5,7 @@ use sunstar_rdb::{Collection, Item, Kind, Record, Value};
 use super::options::Databases;
 use super::skipped::{Reason, Skip};
 use super::target::{Content, Sizes, Write};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// What becomes of something that the source holds.
 pub(super) enum Selected {

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sunstar_rdb::{Error, Kind, Reader};
 
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// Something that is not imported.
 #[derive(Debug, PartialEq, Eq)]

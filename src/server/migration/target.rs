@@ -15,7 +15,7 @@ use crate::base::scope::Scope;
 use crate::base::{ClusterVersion, SLOT_COUNT, Slot, SlotSet};
 use crate::client::blocking::{Client, Ticket};
 use crate::client::{self, Answer, ClientError, Command, Rejection, Reply};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::remote::{connection, version};
 
 /// The new state of a key.

@@ -9,11 +9,11 @@ use serde_json::json;
 use super::joining;
 use crate::base::Micros;
 use crate::io::{Finding, Grade, NodeConfig, check_machine};
+use crate::server::cli::failure::Failure;
 use crate::server::cli::{is_json, output, table};
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, cpu_list, sources};
-use crate::server::failure::Failure;
 
 const HELP: &str = "\
 Run it as the node's user, with the node's settings, while the node is stopped. It changes nothing \

@@ -7,9 +7,9 @@ use clap::{ArgMatches, Command};
 
 use crate::acl::Digest;
 use crate::io::reset_default_user;
+use crate::server::cli::failure::Failure;
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
-use crate::server::failure::Failure;
 
 pub(crate) fn command() -> Command {
     Command::new("recover-password")

@@ -9,9 +9,9 @@ use super::logging;
 use crate::base::{GroupId, NodeId};
 use crate::io::{Forcing, OfflineNode, Survivor};
 use crate::placement::{META, ShardMap, slots_text};
+use crate::server::cli::failure::Failure;
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
-use crate::server::failure::Failure;
 
 pub(crate) fn command() -> Command {
     Command::new("recover-quorum")

@@ -10,10 +10,10 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use super::reloading::Running;
 use super::{joining, logging};
 use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
+use crate::server::cli::failure::Failure;
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
-use crate::server::failure::Failure;
 use crate::server::remote::connection;
 
 pub(crate) fn command() -> Command {

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::http;
 use crate::io::{GroupReason, GroupRefusal};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// Between two questions while waiting.
 const PAUSE: Duration = Duration::from_millis(100);

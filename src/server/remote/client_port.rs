@@ -4,7 +4,7 @@ use super::connection::access;
 use crate::client::Options;
 use crate::client::blocking::{Client, ConnectError};
 use crate::load::{Protocol, ports};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 const REMEDY: &str = "--target takes a node's --client-addr (port 7400 by default)";
 

@@ -5,7 +5,7 @@ use crate::base::limits::KEY_MAX;
 use crate::base::{ClusterVersion, Slot};
 use crate::client::blocking::Client;
 use crate::client::{Answer, ClientError, Command, Rejection, Reply};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// The newest version that takes no more types and sizes than the cluster. If the user may not ask, it takes all.
 pub(crate) fn of_data(client: &mut Client) -> Result<ClusterVersion, Failure> {

@@ -7,7 +7,7 @@ use super::commands::{Commands, Words};
 use super::manifest;
 use super::part::{Part, unreadable};
 use super::replay::Replay;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::report::{Progress, Report};
 
 pub(super) const INCOMPLETE: &str = "it is only a part of an append-only log, and lacks writes: name the whole \

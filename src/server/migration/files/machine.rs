@@ -8,7 +8,7 @@ use crate::base::stage::{Handle, Owner, Stage};
 use crate::base::{GroupId, Index, SLOT_COUNT, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 use crate::client::Reply;
 use crate::kv::{self, Command, Limits, Operation, Place, SlotContent, Status};
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::target::slot_in;
 
 /// Why a call did nothing.

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use super::part::unreadable;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// The manifest of the log that `path` stands for: as its directory, Redis' directory, the manifest or one of the files.
 pub(super) fn manifest_of(path: &Path) -> Result<Option<PathBuf>, Failure> {

@@ -34,7 +34,7 @@ use super::selection::{Selected, Selection};
 use super::skipped::Origin;
 use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, Content, Target, Write};
 use crate::base::SlotSet;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 pub use commands::log_commands;
 use layout::Layout;
 pub use manifest::manifest_parts;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use sunstar_rdb::{Item, Reader};
 
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::report::Progress;
 use crate::server::migration::skipped::unreadable_item;
 

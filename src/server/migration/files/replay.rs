@@ -17,7 +17,7 @@ use crate::base::decimal;
 use crate::base::limits::DATABASES;
 use crate::base::scope::database_of;
 use crate::commands::Id;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::libraries::Libraries;
 use crate::server::migration::options::Databases;
 use crate::server::migration::selection::{Selected, Selection};

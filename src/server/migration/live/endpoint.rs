@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use sunstar_tls::{ClientTls, TlsError};
 use url::Url;
 
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::options::{self, Databases, Options};
 
 /// Displayed as `host:port`. It has no `Debug`, which would show the password.

@@ -22,7 +22,7 @@ use super::topology::{Role, Shard, Topology, field};
 use super::trouble::Trouble;
 use crate::base::{Slot, Time};
 use crate::client::blocking::Clock;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::libraries::Libraries;
 use crate::server::migration::options::Options;
 use crate::server::migration::selection::{Selected, Selection};

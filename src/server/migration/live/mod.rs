@@ -44,7 +44,7 @@ use super::options::Options;
 use super::report::Report;
 use super::selection::Selection;
 use super::target::Target;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use endpoint::Endpoint;
 use follower::{Event, Follower, Job, Phase, Status};
 use switch::{FENCE, without_fence};

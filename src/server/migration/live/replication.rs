@@ -9,7 +9,7 @@ use super::connection::{Connection, strings};
 use super::endpoint::Endpoint;
 use super::trouble::{Trouble, is_refusal};
 use crate::client::Reply;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 use crate::server::migration::skipped::unreadable_item;
 
 /// A place in a primary's stream of writes.

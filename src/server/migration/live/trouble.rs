@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 
 use super::endpoint::Endpoint;
 use crate::client::Reply;
-use crate::server::failure::Failure;
+use crate::server::cli::failure::Failure;
 
 /// Why talking to Redis ended.
 #[derive(Debug)]

@@ -6,6 +6,8 @@
 //! 503 and how far it is. Redis clients get `LOADING`. Once the cores are loaded they take the ports over, and
 //! the thread goes on telling how much of the log is applied.
 
+mod loading;
+
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
@@ -16,7 +18,6 @@ use std::time::Duration;
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_tls::{HANDSHAKE_BYTE, NodeTls, Stream};
 
-use super::loading;
 use crate::data_dir::Progress;
 use crate::security::{Port, Security};
 use crate::system::{Clock, service_manager, threads};

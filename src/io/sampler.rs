@@ -15,9 +15,9 @@ use sunstar_metrics::{Host, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL,
 use sunstar_placement::{Chores, NodeState, Outlook};
 use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
 
-use super::archiving::Archiving;
-use super::query::{Detail, Inbox, Observation, Query, post};
-use super::readmission;
+use crate::admin::archiving::Archiving;
+use crate::admin::query::{Detail, Inbox, Observation, Query, post};
+use crate::admin::readmission;
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
 use crate::system::{Clock, cpus, process, threads};
