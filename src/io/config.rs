@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use sunstar_admin::Archiver;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
 use sunstar_peering::Founding;
 use sunstar_placement::{Choices, NodeInfo, ShardMap};
 
-use super::admin::archiver::Archiver;
 use super::exporting::Exporter;
 use super::first_lanes::FirstLanes;
 use super::reloading::Reloader;

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 
 use flume::{Receiver, Sender, TryRecvError};
+use sunstar_admin::Source;
 
-use crate::admin::archiver::Source;
 use crate::system::{allocator, threads};
 
 /// Bytes of a chunk, and chunks that wait for their core. A client that does not read holds them all.

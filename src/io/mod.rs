@@ -6,14 +6,15 @@
 //! |---|---|
 //! | `node` | checks the machine, starts the cores and stops them |
 //! | `ring` | a core's loop: one `io_uring`, its sockets, and the mesh between cores |
-//! | `admin` | the administration port, on a thread of its own |
+//! | `starting` | answers at the ports until the cores are loaded |
 //! | `data_dir` | the data directory: formatting, recovery, and small files |
 //! | `disk` | a running core's log segments and snapshots |
 //! | `system` | safe wrappers of the kernel's interfaces |
 //!
+//! The administration port, in the folder `admin`, is a crate of its own below this one.
+//!
 //! Only this module sees sockets, files, threads and clocks on the server's side.
 
-mod admin;
 pub mod bench;
 mod config;
 mod data_dir;
@@ -28,11 +29,6 @@ mod security;
 mod starting;
 mod system;
 
-pub use admin::archiver::{Archiver, Roster, Source};
-pub use admin::{
-    GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Route, UserOperation,
-    parsers,
-};
 pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespConfig, RespDoor};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
@@ -45,8 +41,12 @@ pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
     reset_default_user, run, run_skipping,
 };
-pub use reloading::{Reload, Reloader, Unchanged};
+pub use reloading::{Reload, Reloader};
 pub use security::{Port, Security, TlsMode};
+pub use sunstar_admin::{
+    Archiver, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Roster,
+    Route, Source, Unchanged, UserOperation, parsers,
+};
 pub use sunstar_peering::{Founders, Founding, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;

@@ -4,7 +4,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use flume::{Receiver, RecvTimeoutError, Sender};
-use serde::Serialize;
+use sunstar_admin::Unchanged;
 
 use crate::security::Security;
 use crate::system::threads;
@@ -34,35 +34,12 @@ pub trait Reload: Send + 'static {
     fn set_log_filter(&mut self, _filter: &str) {}
 }
 
-/// A setting that a reload did not apply.
-#[derive(Clone, Debug, Serialize)]
-pub struct Unchanged {
-    /// `section.key`.
-    pub setting: &'static str,
-    /// Cause and remedy.
-    pub reason: String,
-}
-
 /// A handle of the thread, which ends with the last one.
 #[derive(Clone)]
 pub struct Reloader {
     requests: Sender<Request>,
     /// For core 0.
     results: Receiver<Security>,
-}
-
-impl Unchanged {
-    /// The password of a running cluster is not a setting.
-    pub fn password() -> Self {
-        let reason = "it gives only the first password, and the cluster has stored its users: \
-                      change the password with `sunstar ctl user set`";
-        Self { setting: "security.password_file", reason: reason.to_owned() }
-    }
-
-    /// Warns of it in the log.
-    pub fn log(&self) {
-        tracing::warn!(setting = self.setting, "not changed by the reload: {}", self.reason);
-    }
 }
 
 impl Reloader {

@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
+use sunstar_admin::{Archiving, Detail, Inbox, Observation, Query, post, readmission};
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_metrics::{Host, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume};
 use sunstar_placement::{Chores, NodeState, Outlook};
 use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
 
-use crate::admin::archiving::Archiving;
-use crate::admin::query::{Detail, Inbox, Observation, Query, post};
-use crate::admin::readmission;
 use crate::config::NodeConfig;
 use crate::data_dir::Progress;
 use crate::system::{Clock, cpus, process, threads};

@@ -7,8 +7,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
-
-use super::cli::failure::Failure;
+use sunstar_cli::failure::Failure;
 
 pub(super) fn command() -> Command {
     let shell = Arg::new("SHELL").required(true).value_parser(value_parser!(Shell));

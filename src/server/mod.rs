@@ -10,31 +10,28 @@
 //! | `backup`, `migration` | data out and in: `ctl backup`, `ctl restore`, `export`, `import` |
 //! | `inspect`, `ctl`, `dev` | the subcommands of these names |
 //!
-//! Each imports only from those before it.
+//! Each imports only from those before it. `cli`, `remote`, `backup`, `migration` and `ctl` are crates, which build beside
+//! `io`.
 //!
 //! Exit codes: 0 done; 1 it failed or is refused, a load met errors, an inspection found damage, or the
 //! cluster is not healthy; 2 the command line or the configuration cannot be used; 3 nobody answers, or it is
 //! not done in time; 4 the key of `get` or `delete` does not exist.
 
-mod backup;
-mod cli;
 mod command_line;
 mod config;
-mod ctl;
 mod dev;
 mod generate;
 mod inspect;
 mod keys;
-mod migration;
 mod node;
 pub mod parsers;
-mod remote;
 
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
+use sunstar_cli::failure::Failure;
+use {sunstar_backup_driver as backup, sunstar_ctl as ctl, sunstar_migration as migration};
 
-use self::cli::failure::Failure;
 pub use self::config::settings::{SETTINGS, Setting};
 use crate::load::{self, access::AccessFlags};
 
@@ -51,7 +48,7 @@ pub fn main() -> ExitCode {
     }
     if command_line::CALLERS.contains(&name) {
         match AccessFlags::from_arg_matches(matches).expect("it has these flags").read() {
-            Ok(access) => remote::connection::use_access(access),
+            Ok(access) => sunstar_remote::connection::use_access(access),
             Err(cause) => return Failure::usage(cause).report(),
         }
     }

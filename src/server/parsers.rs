@@ -2,16 +2,18 @@
 //!
 //! Where a value can be printed, the function returns what the program prints for the text that it has read.
 
-use std::io::{self, Cursor, Read, Write};
 use std::path::Path;
 
-use super::cli::byte_size;
+use sunstar_cli::byte_size;
+pub use sunstar_migration::{
+    cluster_nodes, log_commands, manifest_parts, redis_replies, redis_url,
+};
+pub use sunstar_remote::http::parse_response as http_response;
+
 use super::config::control_group::Allowance;
 use super::config::layers::Layers;
 use super::config::machine::Machine;
 use super::config::{Config, cluster, cpu_list};
-pub use super::migration::{cluster_nodes, log_commands, manifest_parts, redis_replies, redis_url};
-use super::remote::http;
 
 /// A configuration file, on a machine with four CPUs and 8 GiB.
 pub fn configuration(text: &str) -> Option<String> {
@@ -34,27 +36,6 @@ pub fn cpus(text: &str) -> Option<String> {
 /// The nodes of `--initial-nodes`.
 pub fn nodes(text: &str) -> Option<String> {
     cluster::parse_initial_nodes(text).ok().map(|nodes| cluster::nodes_text(&nodes))
-}
-
-/// The status code and body of an HTTP response.
-pub fn http_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
-    /// Answers any request with its bytes.
-    struct Node(Cursor<Vec<u8>>);
-    impl Read for Node {
-        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-            self.0.read(room)
-        }
-    }
-    impl Write for Node {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            Ok(bytes.len())
-        }
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-    let node = Box::new(Node(Cursor::new(bytes.to_vec())));
-    http::converse(node, hyper::Request::default()).ok().map(|it| (it.code, it.body))
 }
 
 /// The memory and the thousandths of a CPU that control groups allow. `read` gives the text of a file.

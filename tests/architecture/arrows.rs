@@ -1,7 +1,8 @@
 //! Which module may name which, and what only some may name. The compiler keeps the arrows between crates, which
-//! are in their `Cargo.toml`; the table here is for the modules of the crate `sunstar` itself.
+//! are in their `Cargo.toml`; the table here is for the modules of the crate `sunstar` itself, and holds for the crates
+//! in their folders too.
 
-use crate::source::{Named, SourceFile, named_paths, repository};
+use crate::source::{Named, SourceFile, folder_of_crate, named_paths, repository};
 
 /// A module and the modules it may import. Whatever is absent is forbidden.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -29,7 +30,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
 ];
 
-pub(crate) fn is_crate(module: &str) -> bool {
+fn is_crate(module: &str) -> bool {
     repository().join("src").join(module).join("Cargo.toml").exists()
 }
 
@@ -50,8 +51,8 @@ const RESTRICTIONS: &[Restriction] = &[
         prefixes: &["glommio"],
         harmless: &[],
         // The crate's root re-exports it, for users who bring their own executor.
-        allowed: &["io", "raft_server/io", "raft_server/mod.rs"],
-        reason: "the runtime stays behind `io`, so that another can take its place",
+        allowed: &["io/admin", "raft_server/io", "raft_server/mod.rs"],
+        reason: "the runtime stays behind the administration port, so that another can take its place",
     },
     Restriction {
         prefixes: &[
@@ -70,7 +71,7 @@ const RESTRICTIONS: &[Restriction] = &[
         prefixes: &["async", "await"],
         harmless: &[],
         allowed: &[
-            "io",
+            "io/admin",
             "client/drivers/asynchronous",
             "client/drivers/operations.rs",
             "client/drivers/transactions.rs",
@@ -160,7 +161,10 @@ pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
         )];
     }
     let named = named_paths(&module, &file.text);
-    let arrows = named.iter().filter_map(|path| against_arrows(top, below?, path));
+    // In a crate below `src/server`, `crate::` stays within that crate.
+    let is_nested = file.crate_depth() > 1;
+    let outward = named.iter().filter(|path| !is_nested || path.segments[0] != "crate");
+    let arrows = outward.filter_map(|path| against_arrows(top, below?, path));
     let in_tests = file.path.ends_with("/tests.rs") || file.path.contains("/tests/");
     let restricted = named
         .iter()
@@ -171,12 +175,11 @@ pub(crate) fn violations(file: &SourceFile) -> Vec<String> {
 
 fn against_arrows(top: &str, below: &[&str], path: &Named) -> Option<(usize, String)> {
     let target = match path.segments.as_slice() {
-        [first, target, ..] if first == "crate" => target,
-        [first, ..] if first == "sunstar_simulation" => "sim",
-        [first, ..] if first == "sunstar_load_engine" => "load",
-        [first, ..] => first.strip_prefix("sunstar_")?,
+        [first, target, ..] if first == "crate" => target.clone(),
+        [first, ..] => folder_of_crate(first)?.swap_remove(0),
         [] => return None,
     };
+    let target = target.as_str();
     if target == "*" {
         let rule = "a glob of the crate's root hides who is named: name the module".to_owned();
         return Some((path.line, rule));

@@ -6,8 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::arrows::is_crate;
-use crate::source::{SourceFile, named_paths};
+use crate::source::{SourceFile, folder_of_crate, named_paths};
 
 /// A directory and its folders, lowest first: each may import only those before it. Single files beside the folders
 /// need no place in the order.
@@ -179,17 +178,23 @@ struct Tree(BTreeMap<Module, Vec<(Module, String)>>);
 impl Tree {
     fn new(directory: &str, files: &[SourceFile]) -> Self {
         let root: Vec<&str> = directory.split('/').skip(1).collect();
-        // `crate::` begins below the name of a crate's own folder.
-        let outside = usize::from(is_crate(root[0]));
         let is_test = |file: &SourceFile| file.module().iter().any(|name| name == "tests");
         let files = files.iter().filter(|file| !is_test(file) && !file.is_generated());
         let modules: BTreeSet<Module> = files.clone().map(SourceFile::module).collect();
         let entry = |file: &SourceFile| {
             let module = file.module();
+            // `crate::` begins below the name of a crate's own folder.
+            let outside = file.crate_depth();
             let named = named_paths(&module[outside..], &file.text);
             let paths = named.iter().filter(|it| !it.in_tests).filter_map(|named| {
                 let path = match named.segments.as_slice() {
-                    [first, rest @ ..] if first == "crate" => [&module[..outside], rest].concat(),
+                    // Alone, the word is that of `pub(crate)`.
+                    [first, rest @ ..] if first == "crate" && !rest.is_empty() => {
+                        [&module[..outside], rest].concat()
+                    }
+                    [first, rest @ ..] if let Some(folder) = folder_of_crate(first) => {
+                        [&folder[..], rest].concat()
+                    }
                     [_, _, ..]
                         if modules.contains(&[&module[..], &named.segments[..1]].concat()) =>
                     {
@@ -245,6 +250,17 @@ impl Tree {
         }
         all
     }
+}
+
+#[test]
+fn a_folder_that_is_a_crate_keeps_its_place_in_the_order() {
+    let files = [("node/mod.rs", "use sunstar_ctl::run;"), ("ctl/mod.rs", "use crate::node::X;")]
+        .map(|(path, text)| SourceFile { path: format!("src/server/{path}"), text: text.into() });
+    assert_eq!(violations("src/server", &["ctl", "node"], &files), Vec::<String>::new());
+    assert_eq!(
+        violations("src/server", &["node", "ctl"], &files),
+        ["src/server/node/mod.rs:1: `node` imports `ctl`, which is above it"]
+    );
 }
 
 #[test]

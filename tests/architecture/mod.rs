@@ -69,6 +69,10 @@ fn a_planted_violation_is_caught_wherever_it_hides() {
         ("src/server/ctl.rs", "mod inner { use super::super::super::{base::Term, raft::Raft}; }"),
         ("src/server/ctl.rs", "mod tests { use crate::raft::Raft; }"),
         ("src/server/mod.rs", "use crate::*;"),
+        ("src/server/ctl/mod.rs", "use sunstar_reactor::Reactor;"),
+        ("src/server/ctl/mod.rs", "use sunstar_simulation::World;"),
+        ("src/io/disk.rs", "async fn f() {}"),
+        ("src/io/disk.rs", "use glommio::io::DmaFile;"),
         ("src/kv/mod.rs", "pub async fn get() {}"),
         ("src/kv/mod.rs", "fn f() { unsafe { g() } }"),
         ("src/kv/mod.rs", "use std::{fs::File, io};"),
@@ -106,7 +110,8 @@ fn what_is_allowed_passes() {
             "use std::net::TcpStream; use std::time::Instant;",
         ),
         ("src/client/drivers/asynchronous/client.rs", "async fn f() {}"),
-        ("src/io/disk.rs", "use glommio::io::DmaFile; async fn f() { unsafe {} }"),
+        ("src/io/admin/server.rs", "use glommio::Task; async fn f() { unsafe {} }"),
+        ("src/server/backup/mod.rs", "use crate::store::Store; use sunstar_admin::Source;"),
         ("src/lib.rs", "pub mod io; pub mod base;"),
     ];
     for (path, text) in harmless {

@@ -28,6 +28,22 @@ impl SourceFile {
         }
         names
     }
+
+    /// How many names at the front of [`Self::module`] are the folder of the file's crate: 0 in the crate `sunstar`, 1
+    /// in `src/raft`, 2 in `src/io/admin`.
+    pub(crate) fn crate_depth(&self) -> usize {
+        let mut folders = Path::new(&self.path).ancestors().skip(1);
+        let root = folders.find(|folder| repository().join(folder).join("Cargo.toml").exists());
+        root.map_or(0, |folder| folder.components().count().saturating_sub(1))
+    }
+}
+
+/// The folder below `src` of the crate that code calls `name`: `["io", "admin"]` for `sunstar_admin`.
+pub(crate) fn folder_of_crate(name: &str) -> Option<Vec<String>> {
+    let name = name.strip_prefix("sunstar_")?.replace('_', "-");
+    let entry = format!("\nsunstar-{name} = {{ path = \"src/");
+    let (_, rest) = include_str!("../../Cargo.toml").split_once(&entry)?;
+    Some(rest.split('"').next()?.split('/').map(str::to_owned).collect())
 }
 
 /// The top folder of the repository.

@@ -13,7 +13,7 @@ use sunstar_resp::checked_setting;
 use super::call::Call;
 use super::http::{Answer, SILENT, json, respond, text};
 use super::query::{Detail, Query, query};
-use crate::reloading::Unchanged;
+use super::reload::Unchanged;
 
 /// The body of `POST /users`.
 #[derive(Serialize, Deserialize)]
@@ -86,10 +86,10 @@ pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
 }
 
 pub(super) async fn reload(&Call { inbox, .. }: &Call<'_>) -> Answer {
-    let Some(reloader) = query(inbox, Query::Reloader).await else {
+    let Some(reload) = query(inbox, Query::Reloader).await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, SILENT);
     };
-    let mut unchanged = match reloader.reload() {
+    let mut unchanged = match reload() {
         Ok(unchanged) => unchanged,
         Err(cause) => return refuse(GroupReason::Invalid, &cause, "nothing was changed"),
     };

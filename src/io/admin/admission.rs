@@ -10,7 +10,7 @@ use sunstar_acl::{DEFAULT_USER, LoginError, audit};
 use sunstar_client::Credentials;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-use super::call::Call;
+use super::call::{Call, WithUsage};
 use super::http::{Answer, SILENT, json, text, with_body};
 use super::pages::Names;
 use super::query::{Inbox, Query, query};
@@ -25,6 +25,7 @@ pub(super) async fn admit(
     from: SocketAddr,
     inbox: &Inbox,
     names: &Names,
+    with_usage: WithUsage,
 ) -> Answer {
     let request = match with_body(request).await {
         Ok(request) => request,
@@ -35,9 +36,8 @@ pub(super) async fn admit(
     let answer = async |author| match names.refusal(request.headers()) {
         Some(refusal) if !target.only_reads() => text(StatusCode::FORBIDDEN, refusal),
         _ => {
-            target
-                .answer(&Call { request: &request, parameter: target.parameter(), author, inbox })
-                .await
+            let parameter = target.parameter();
+            target.answer(&Call { request: &request, parameter, author, inbox, with_usage }).await
         }
     };
     let Some(right) = target.right(body) else { return answer(String::new()).await };

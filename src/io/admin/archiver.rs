@@ -50,7 +50,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    pub(crate) fn of(users: &Users, has_settings: bool) -> Self {
+    /// The roster of a table of users. `has_settings`: the cluster's version stores settings.
+    pub fn of(users: &Users, has_settings: bool) -> Self {
         let settings =
             users.settings().iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self {

@@ -10,9 +10,12 @@ use sunstar_placement::{
 };
 use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation, PlacementView};
 
+use super::archiver::Archiver;
 use super::query::{Inbox, Query, post};
-use crate::admin::archiver::Archiver;
-use crate::system::threads;
+use super::threads;
+
+/// The name by which log filters know this file's events.
+const LOG_TARGET: &str = "sunstar_io::admin::archiving";
 
 /// How long one answer may take, and how often the shard master is asked.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
@@ -20,7 +23,7 @@ const ATTEMPTS: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The sampler's end of the thread, which ends with it.
-pub(crate) struct Archiving {
+pub struct Archiving {
     chores: Sender<Chores>,
     results: Receiver<Result<(), Setback>>,
     is_busy: bool,
@@ -36,11 +39,11 @@ struct Worker {
 }
 
 impl Archiving {
-    pub(crate) fn start(
-        node: NodeId,
-        archiver: Option<Archiver>,
-        inbox: Inbox,
-    ) -> io::Result<Self> {
+    /// Starts the thread. Without an `archiver`, every chore fails.
+    ///
+    /// # Errors
+    /// If the system refuses a thread.
+    pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: Inbox) -> io::Result<Self> {
         let ((chores, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
         let mut worker = archiver.map(|archiver| Worker { node, archiver, inbox });
         threads::spawn("backups", move || {
@@ -50,7 +53,7 @@ impl Archiving {
                     None => Err("this node takes no backups".to_owned().into()),
                 };
                 _ = done.send(result.inspect_err(|it| {
-                    tracing::warn!(cause = it.cause, "a scheduled backup fails");
+                    tracing::warn!(target: LOG_TARGET, cause = it.cause, "a scheduled backup fails");
                 }));
             }
         })?;
@@ -58,7 +61,7 @@ impl Archiving {
     }
 
     /// What the shard master is to hear.
-    pub(crate) fn work(&mut self, now: Time) -> BackupWork {
+    pub fn work(&mut self, now: Time) -> BackupWork {
         if let Ok(result) = self.results.try_recv() {
             (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
         }
@@ -72,7 +75,8 @@ impl Archiving {
         }
     }
 
-    pub(crate) fn begin(&mut self, chores: Chores) {
+    /// Gives the thread the chores that concern backups, unless it is busy.
+    pub fn begin(&mut self, chores: Chores) {
         let has_work =
             chores.back_up.is_some() || chores.tidy.is_some() || !chores.delete.is_empty();
         if !self.is_busy && has_work {
@@ -162,6 +166,6 @@ impl Archive for Worker {
     }
 
     fn log(&mut self, location: &str, event: &str) {
-        tracing::info!(location, "a scheduled backup {event}");
+        tracing::info!(target: LOG_TARGET, location, "a scheduled backup {event}");
     }
 }

@@ -3,10 +3,14 @@
 use hyper::Request;
 use hyper::body::Bytes;
 use serde::de::DeserializeOwned;
+use sunstar_metrics::Host;
 
 use super::query::Inbox;
 
 pub(super) type Parser<T> = fn(&[u8]) -> serde_json::Result<T>;
+
+/// Brings the process's use of CPU and memory in a [`Host`] up to date.
+pub(super) type WithUsage = fn(Host) -> Host;
 
 /// A request that has been admitted.
 pub(super) struct Call<'a> {
@@ -16,6 +20,7 @@ pub(super) struct Call<'a> {
     /// User and address; empty on an open route.
     pub(super) author: String,
     pub(super) inbox: &'a Inbox,
+    pub(super) with_usage: WithUsage,
 }
 
 impl Call<'_> {

@@ -1,13 +1,15 @@
 //! The administration port: HTTP, off the cores' threads.
 //!
 //! Core 0 accepts a connection and passes it to `server`. Each request passes `admission`, and its handler (`routes`)
-//! puts questions to core 0 (`query`). So does the `sampler`, which applies the health rules at intervals, and
-//! hands the shard master's chores to the threads of `readmission` and `archiving`.
+//! puts questions to core 0 (`query`). The node's sampler (`io/sampler.rs`) asks in the same way, and hands the shard
+//! master's chores to the threads of `readmission` and `archiving`.
+//!
+//! This crate knows the cores only by their [`Inbox`]. So it builds beside `io`, and a release does not optimise it.
 
 mod access;
 mod admission;
-pub(super) mod archiver;
-pub(super) mod archiving;
+mod archiver;
+mod archiving;
 mod call;
 mod cluster;
 mod http;
@@ -15,21 +17,32 @@ mod joiners;
 mod monitoring;
 mod pages;
 pub mod parsers;
-pub(super) mod query;
-pub(super) mod readmission;
+mod query;
+pub mod readmission;
+mod reload;
 mod replacement;
 mod rights;
 mod routes;
 mod server;
+mod threads;
 mod timeout;
 mod transport;
 
 pub use access::UserOperation;
-pub(super) use pages::Names;
-pub use query::MemberIdentity;
-pub(super) use query::{Asker, Detail, Identified, Observation, Query};
+pub use archiver::{Archiver, Roster, Source};
+pub use archiving::Archiving;
+pub use pages::Names;
+pub use query::{
+    Asker, Awaited, Detail, Identified, Inbox, MapCopy, MemberIdentity, Observation, Query, post,
+};
+pub use reload::{ReloadJob, Unchanged};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
-pub(super) use rights::{Admission, Denied};
+pub use rights::{Admission, Denied, Right};
 pub use routes::{ROUTES, Route};
-pub(super) use server::{EXECUTOR_MEMLOCK, Server};
-pub(super) use sunstar_metrics::{CoreReport, NodeReport, REMOVED};
+pub use server::{EXECUTOR_MEMLOCK, Server};
+// The bodies of requests and answers, for the programs that call this port.
+pub use sunstar_reactor::{
+    EpochView, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
+    GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView,
+};
+pub use sunstar_resp::checked_setting;

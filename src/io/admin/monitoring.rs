@@ -12,7 +12,6 @@ use super::call::Call;
 use super::http::{Answer, SILENT, json, response, text};
 use super::query::{Detail, Inbox, Query, query};
 use super::timeout::within;
-use crate::sampler::with_usage;
 
 /// The page loads nothing, and talks only to its own node.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
@@ -59,7 +58,7 @@ pub(super) async fn metrics(call: &Call<'_>) -> Answer {
     let Some(observation) = observation.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, SILENT);
     };
-    let sample = report.map(|report| Sample::new(report, with_usage(observation.host)));
+    let sample = report.map(|report| Sample::new(report, (call.with_usage)(observation.host)));
     let scrape = Scrape { sample, digest: observation.digest.clone(), with_groups };
     response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }

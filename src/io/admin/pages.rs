@@ -20,11 +20,11 @@ const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Names under which browsers may reach a node, beside all addresses.
 #[derive(Clone, Debug)]
-pub(crate) struct Names(Arc<[String]>);
+pub struct Names(Arc<[String]>);
 
 impl Names {
-    /// `addresses`: where others reach the node, `host:port`.
-    pub(crate) fn new<'a>(addresses: impl Iterator<Item = &'a str>) -> Self {
+    /// The hosts of `addresses`, `localhost` and the machine's name. `addresses`: where others reach the node, `host:port`.
+    pub fn new<'a>(addresses: impl Iterator<Item = &'a str>) -> Self {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let hosts = addresses.map(|address| host_of(address).to_owned());
         Self(hosts.chain(["localhost".to_owned(), machine]).collect())

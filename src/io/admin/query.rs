@@ -14,77 +14,124 @@ use sunstar_peering::NoRoom;
 use sunstar_placement::{Forecast, Outlook};
 use sunstar_reactor::{AdminOutcome, GroupOperation, MasterRequest, PlacementOperation};
 
+use super::archiver::Source;
+use super::reload::ReloadJob;
 use super::rights::{Admission, Denied};
 use super::timeout::within;
-use crate::admin::archiver::Source;
-use crate::data_dir::KeptMap;
-use crate::reloading::Reloader;
-use crate::system::Mailbox;
 
 /// How long the cores, or another node, may take to answer.
 const ANSWER_TIME: Micros = Micros::from_secs(10);
 
 /// Where core 0 finds its questions.
-pub(crate) type Inbox = Mailbox<Query>;
+#[derive(Clone)]
+pub struct Inbox(Arc<dyn Fn(Query) + Send + Sync>);
 
-pub(crate) enum Query {
-    /// Whether a request may be answered, and if so its user and address.
+impl Inbox {
+    /// `deliver` passes a question to core 0 and wakes that core. It must not block.
+    pub fn new(deliver: impl Fn(Query) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(deliver))
+    }
+
+    /// Passes `query` to core 0, unless that core has stopped.
+    pub fn post(&self, query: Query) {
+        (self.0)(query);
+    }
+}
+
+/// A question or a notice for core 0.
+pub enum Query {
+    /// Asks whether a request may be answered, and if so for its user and address.
     Admit(Admission, Asker<Result<String, Denied>>),
-    /// The nodes, users and settings, and how to reach the first.
+    /// Asks for the nodes, users and settings, and how to reach the nodes.
     Source(Asker<Source>),
+    /// Changes the table of users.
     EditUsers {
+        /// User and address, for the audit log.
         author: String,
+        /// The change.
         edit: Edit,
+        /// Hears how many users were deleted, or the error.
         asker: Asker<EditAnswer>,
     },
-    Reloader(Asker<Reloader>),
-    /// Whether the settings give a password that the default user does not have.
+    /// Asks for the means to reload the node's settings.
+    Reloader(Asker<ReloadJob>),
+    /// Asks whether the settings give a password that the default user does not have.
     IgnoresPassword(Asker<bool>),
-    /// To be counted.
+    /// Has a failed TLS handshake counted.
     HandshakeFailed,
+    /// Asks all cores for their reports.
     Status {
+        /// What the reports are to include.
         detail: Detail,
+        /// Hears the reports once all cores have answered.
         asker: Asker<NodeReport>,
     },
+    /// Puts a question or a change to a group's leader.
     Group {
+        /// The group.
         group: GroupId,
+        /// The question or change.
         operation: GroupOperation,
-        /// Of a change that the history of epochs is to record.
+        /// Who asks for a change, if the history of epochs is to record the change.
         author: Option<String>,
+        /// Hears the leader's answer.
         asker: Asker<AdminOutcome>,
     },
+    /// Puts a question or a change to the shard master.
     Master {
+        /// The question or change.
         operation: PlacementOperation,
+        /// User and address; empty if the node itself asks.
         author: String,
+        /// Hears the shard master's answer.
         asker: Asker<AdminOutcome>,
     },
-    /// To be reported to the shard master.
+    /// Reports this node's load or state to the shard master.
     Report(MasterRequest, Asker<AdminOutcome>),
-    Map(Asker<KeptMap>),
-    /// The cluster version that is in force, as far as is known here.
+    /// Asks for the shard map that this node goes by.
+    Map(Asker<Box<dyn MapCopy>>),
+    /// Asks for the cluster version that is in force, as far as this node knows.
     Version(Asker<ClusterVersion>),
-    /// The sampler's newest result, and its digest as other nodes get it.
+    /// Hands over the sampler's newest result.
     Publish {
+        /// The result.
         observation: Arc<Observation>,
+        /// The result's digest, as other nodes get it.
         encoded: Vec<u8>,
     },
+    /// Asks for the sampler's newest result.
     Observation(Asker<Arc<Observation>>),
-    /// The digests of all nodes, as far as they are here. `refreshes`: begin to fetch those that are old.
+    /// Asks for the digests of all nodes, as far as this node has them.
     Survey {
+        /// Whether to begin fetching the digests that are old.
         refreshes: bool,
+        /// Hears the digests.
         asker: Asker<Survey>,
     },
-    /// Who `node` is, after `accept` is let in. Nothing if it is no other node of the cluster.
+    /// Asks for a node's identity.
     Member {
+        /// The node.
         node: NodeId,
+        /// An incarnation of the node to let in first.
         accept: Option<Incarnation>,
+        /// Hears the identity, or nothing if `node` is no other node of the cluster.
         asker: Asker<Option<Identified>>,
     },
 }
 
+/// A copy of the shard map. The port encodes it, which spares core 0 that work.
+pub trait MapCopy: Send {
+    /// The map in the format of `schema/map-file.md`.
+    fn encode(&self) -> Vec<u8>;
+
+    /// The map as JSON.
+    fn to_json(&self) -> serde_json::Value;
+}
+
 /// What a report is to have beyond the usual.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Detail {
+pub enum Detail {
+    /// Only the usual figures.
     None,
     /// The states' hashes.
     Hashes,
@@ -94,25 +141,27 @@ pub(crate) enum Detail {
 
 /// The result of one sample.
 #[derive(Default)]
-pub(crate) struct Observation {
-    pub(crate) digest: Arc<Digest>,
-    pub(crate) host: Host,
-    /// The shard master's answer to its load.
-    pub(crate) forecast: Option<Forecast>,
-    /// Its last answer to its state.
-    pub(crate) outlook: Option<Arc<Outlook>>,
+pub struct Observation {
+    /// The node's health and recent history.
+    pub digest: Arc<Digest>,
+    /// The figures of the process and its machine.
+    pub host: Host,
+    /// The shard master's answer to this node's report of its load.
+    pub forecast: Option<Forecast>,
+    /// The shard master's last answer to this node's report of its state.
+    pub outlook: Option<Arc<Outlook>>,
 }
 
 impl Observation {
     /// The nodes in the zone that is to lead. No node is in the zone without a name, which means any.
-    pub(crate) fn leader_zone(&self) -> Vec<NodeId> {
+    pub fn leader_zone(&self) -> Vec<NodeId> {
         let Some(policy) = self.outlook.as_ref().map(|it| &it.policy) else { return Vec::new() };
         policy.zones.iter().filter(|it| *it.1 == policy.leader_zone).map(|it| *it.0).collect()
     }
 }
 
 /// Who a node is, and all groups; or nobody new can be let in.
-pub(crate) type Identified = Result<(MemberIdentity, Vec<GroupId>), NoRoom>;
+pub type Identified = Result<(MemberIdentity, Vec<GroupId>), NoRoom>;
 
 /// A node, as this one knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,26 +182,31 @@ pub struct MemberIdentity {
 type Erased = Box<dyn Any + Send>;
 
 /// Whoever waits for an answer.
-pub(crate) struct Asker<T>(flume::Sender<Erased>, PhantomData<fn(T)>);
+pub struct Asker<T>(flume::Sender<Erased>, PhantomData<fn(T)>);
 
 impl<T: Any + Send> Asker<T> {
-    pub(crate) fn answer(self, answer: T) {
+    /// Sends the answer, without waiting.
+    pub fn answer(self, answer: T) {
         // The request may have been given up.
         let _ = self.0.try_send(Box::new(answer));
     }
 }
 
 /// Where the answer to an [`Asker`] arrives.
-pub(crate) struct Awaited<T>(flume::Receiver<Erased>, PhantomData<fn() -> T>);
+pub struct Awaited<T>(flume::Receiver<Erased>, PhantomData<fn() -> T>);
 
 impl<T: Any> Awaited<T> {
-    pub(crate) fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
+    /// Blocks until the answer arrives.
+    ///
+    /// # Errors
+    /// If `timeout` passes first, or core 0 has dropped the question.
+    pub fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
         self.0.recv_timeout(timeout).map(typed)
     }
 }
 
 /// Asks now. The answer can be awaited later, and is nothing if it does not come in time.
-pub(crate) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
+pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
@@ -161,7 +215,7 @@ pub(crate) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
 }
 
 /// Asks now, and returns where the answer will arrive.
-pub(crate) fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
+pub fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
     let (sender, receiver) = flume::bounded(1);
     inbox.post(question(Asker(sender, PhantomData)));
     Awaited(receiver, PhantomData)

@@ -22,7 +22,10 @@ use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, Pla
 
 use super::query::{Asker, Inbox, MemberIdentity, Query, post};
 use super::replacement::{advance, belongs};
-use crate::system::threads;
+use super::threads;
+
+/// The name by which log filters know this file's events.
+const LOG_TARGET: &str = "sunstar_io::admin::readmission";
 
 /// How long one answer may take. What fails is tried again while the node is refused.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
@@ -32,14 +35,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts a thread that looks into each list of refused nodes, each with whether it is to be replaced. It ends with the
 /// sender.
-pub(crate) fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
+///
+/// # Errors
+/// If the system refuses a thread.
+pub fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     let (sender, refused) = flume::bounded::<Vec<(NodeId, bool)>>(1);
     let run = move || {
         for (node, is_overdue) in refused.iter().flatten() {
             if is_overdue {
                 replace(node, &inbox);
             } else if let Some(incarnation) = readmit(node, &inbox) {
-                tracing::info!(%node, %incarnation, "a new node has the ID of a removed one");
+                tracing::info!(target: LOG_TARGET, %node, %incarnation, "a new node has the ID of a removed one");
             }
         }
     };
@@ -58,11 +64,11 @@ fn replace(node: NodeId, inbox: &Inbox) {
         match step.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => std::thread::sleep(POLL_INTERVAL),
             Poll::Ready(Ok(it)) if it.accepted => {
-                return tracing::info!(%node, %it.incarnation, "a node is let in with a new data directory");
+                return tracing::info!(target: LOG_TARGET, %node, %it.incarnation, "a node is let in with a new data directory");
             }
             Poll::Ready(Ok(_)) => return,
             Poll::Ready(Err(it)) => {
-                return tracing::warn!(%node, it.message, "a node is not let in");
+                return tracing::warn!(target: LOG_TARGET, %node, it.message, "a node is not let in");
             }
         }
     }

@@ -22,19 +22,24 @@ use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use rustix::event::{PollFd, PollFlags, poll};
 use sunstar_base::Micros;
+use sunstar_metrics::Host;
+use sunstar_tls::NodeTls;
 
 use super::admission::admit;
+use super::call::WithUsage;
 use super::http::text;
 use super::pages::Names;
 use super::query::{Inbox, Query};
 use super::routes::Target;
+use super::threads::{self, PolledWaker};
 use super::timeout::within;
 use super::transport::Transport;
-use crate::security::{Port, Security, TLS_REQUIRED};
-use crate::system::{Bell, threads};
+
+/// The name by which log filters know this file's events.
+const LOG_TARGET: &str = "sunstar_io::admin::server";
 
 /// Bytes of lockable memory that the executor demands.
-pub(crate) const EXECUTOR_MEMLOCK: u64 = 512 << 10;
+pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 /// Connections served at once, at most.
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
@@ -48,33 +53,49 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 
 /// Serves connections until it is dropped.
-pub(crate) struct Server {
+pub struct Server {
     connections: flume::Sender<(TcpStream, Visit)>,
     /// Each open connection holds a reference.
     inbox: Arc<Inbox>,
+    with_usage: WithUsage,
 }
 
 struct Visit {
     address: SocketAddr,
-    security: Arc<Security>,
+    tls: Option<NodeTls>,
+    accepts_plain: bool,
     names: Names,
     inbox: Arc<Inbox>,
+    with_usage: WithUsage,
 }
 
 impl Server {
-    /// Returns without waiting for the executor.
-    pub(crate) fn start(inbox: Inbox) -> io::Result<Self> {
+    /// Starts the port's thread, and does not wait for its executor. A scrape of the metrics calls `with_usage` for the
+    /// process's present use of CPU and memory.
+    ///
+    /// # Errors
+    /// If the system refuses a thread.
+    pub fn start(inbox: Inbox, with_usage: fn(Host) -> Host) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
         threads::spawn("admin", move || run(&arrivals))?;
-        Ok(Self { connections, inbox: Arc::new(inbox) })
+        Ok(Self { connections, inbox: Arc::new(inbox), with_usage })
     }
 
-    pub(crate) fn serve(&self, stream: TcpStream, names: Names, security: Arc<Security>) {
+    /// Takes over a connection, or closes it if there are too many. Unless `accepts_plain`, only probes are answered
+    /// without TLS.
+    pub fn serve(
+        &self,
+        stream: TcpStream,
+        names: Names,
+        tls: Option<NodeTls>,
+        accepts_plain: bool,
+    ) {
         if Arc::strong_count(&self.inbox) > CONNECTIONS_MAX {
-            return tracing::warn!("too many connections to the administration port");
+            return tracing::warn!(target: LOG_TARGET, "too many connections to the administration port");
         }
         let Ok(address) = stream.peer_addr() else { return };
-        let visit = Visit { address, names, security, inbox: self.inbox.clone() };
+        let (inbox, with_usage) = (self.inbox.clone(), self.with_usage);
+        let visit = Visit { address, tls, accepts_plain, names, inbox, with_usage };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
@@ -89,10 +110,10 @@ fn run(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
             }
         }),
         Err(error) => {
-            tracing::info!(%error, "the administration port uses a thread per connection");
+            tracing::info!(target: LOG_TARGET, %error, "the administration port uses a thread per connection");
             for (stream, visit) in arrivals {
                 if let Err(error) = as_thread(stream, visit) {
-                    tracing::warn!(%error, "administration connection not accepted");
+                    tracing::warn!(target: LOG_TARGET, %error, "administration connection not accepted");
                 }
             }
         }
@@ -116,59 +137,57 @@ async fn as_task(stream: TcpStream, visit: Visit) {
 
 fn as_thread(stream: TcpStream, visit: Visit) -> io::Result<()> {
     stream.set_nonblocking(true)?;
-    let bell = Bell::new()?;
+    let readiness = PolledWaker::new()?;
     let serve = move || {
-        let (waker, awaited) = (Waker::from(bell.clone()), Cell::new(PollFlags::empty()));
+        let (waker, awaited) = (Waker::from(readiness.clone()), Cell::new(PollFlags::empty()));
         let mut conversation = pin!(converse(Polled { stream: &stream, awaited: &awaited }, visit));
         while conversation.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
             let awaited = awaited.replace(PollFlags::empty());
-            let mut watched = vec![PollFd::new(&*bell, PollFlags::IN)];
+            let mut watched = vec![PollFd::new(&*readiness, PollFlags::IN)];
             watched.extend((!awaited.is_empty()).then(|| PollFd::new(&stream, awaited)));
             // Waking too early does no harm.
             let _ = poll(&mut watched, POLL_INTERVAL.try_into().ok().as_ref());
-            bell.silence();
+            readiness.reset();
         }
     };
-    threads::spawn("admin", serve).map(drop)
+    threads::spawn("admin", serve)
 }
 
 async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
-    let Visit { address, names, inbox, security } = &visit;
-    let transport = match within(HANDSHAKE_TIME, Transport::open(stream, security.tls.as_ref()))
-        .await
-    {
+    let Visit { address, tls, accepts_plain, names, inbox, with_usage } = &visit;
+    let transport = match within(HANDSHAKE_TIME, Transport::open(stream, tls.as_ref())).await {
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
             inbox.post(Query::HandshakeFailed);
-            return tracing::warn!(%address, reason = %error, "administration connection closed");
+            return tracing::warn!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
         _ => return,
     };
-    let lacks_tls = transport.is_plain() && !security.accepts_plain(Port::Admin);
+    let lacks_tls = transport.is_plain() && !accepts_plain;
     let has_asked = &Cell::new(false);
     let service = service_fn(|request: Request<Incoming>| async move {
         has_asked.set(true);
         let is_probe = Target::new(request.method(), request.uri().path()).right(&[]).is_none();
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
-            (false, _) => admit(request, *address, inbox, names).await,
+            (false, _) => admit(request, *address, inbox, names, *with_usage).await,
             // A kubelet has no client certificate. It learns the status and no reasons.
             (true, true) => {
-                let status = admit(request, *address, inbox, names).await.status();
+                let status = admit(request, *address, inbox, names, *with_usage).await.status();
                 text(status, if status.is_success() { "ok\n" } else { "not ready\n" })
             }
             (true, false) => text(
                 StatusCode::BAD_REQUEST,
-                format!("{TLS_REQUIRED}: use https, or give `sunstar` --cacert\n"),
+                "DENIED this port requires TLS: use https, or give `sunstar` --cacert\n",
             ),
         })
     });
     let served = http1::Builder::new().serve_connection(transport, service);
     match within(CONNECTION_TIME, served).await {
         Some(Err(error)) if is_hang_up(&error, has_asked.get()) => {
-            tracing::debug!(%address, reason = %error, "administration connection closed");
+            tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
         Some(Err(error)) => {
-            tracing::warn!(%address, reason = %error, "administration connection closed");
+            tracing::warn!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
         _ => {}
     }
@@ -242,12 +261,15 @@ mod tests {
     fn a_connection_is_served_without_the_executor() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (inbox, queries) = Inbox::new(&Bell::new().unwrap());
+        let (sender, queries) = flume::unbounded();
+        let inbox = Inbox::new(move |query| _ = sender.send(query));
         let visit = Visit {
             address: client.local_addr().unwrap(),
-            security: Arc::default(),
+            tls: None,
+            accepts_plain: true,
             names: Names::new([].into_iter()),
             inbox: Arc::new(inbox),
+            with_usage: |host| host,
         };
         as_thread(listener.accept().unwrap().0, visit).unwrap();
         client

@@ -2,18 +2,17 @@
 
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt;
 use sunstar_base::Micros;
 
-use crate::system::Clock;
-
 /// What `awaited` comes to if it does so within `span`, else nothing. It sets no timer: `server` polls every
 /// connection at intervals.
+#[expect(clippy::disallowed_methods, reason = "the port's timeouts are no part of a protocol")]
 pub(super) async fn within<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
-    let clock = Clock::start();
-    let until = clock.now() + span;
-    let late = poll_fn(|_| if clock.now() >= until { Poll::Ready(None) } else { Poll::Pending });
+    let until = Instant::now() + Duration::from_micros(span.0);
+    let late = poll_fn(|_| if Instant::now() >= until { Poll::Ready(None) } else { Poll::Pending });
     async { Some(awaited.await) }.or(late).await
 }
 

@@ -14,10 +14,10 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
+use sunstar_admin::EXECUTOR_MEMLOCK;
 use sunstar_base::limits::CORES_MAX;
 use sunstar_wal::{BLOCK, SEGMENT_BYTES_MIN};
 
-use crate::admin::EXECUTOR_MEMLOCK;
 use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, DataDirError, create_directory, overwrite_in_place};
 use crate::ring::Listeners;

@@ -3,9 +3,12 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use sunstar_admin::{Detail, Identified, MapCopy, MemberIdentity, Names, Query};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
-use sunstar_metrics::{CoreMeters, KeysReport, PeerReport, RefusedReport, Survey};
+use sunstar_metrics::{
+    CoreMeters, CoreReport, KeysReport, NodeReport, PeerReport, RefusedReport, Survey,
+};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
 
@@ -13,9 +16,9 @@ use super::authentication::EditAsker;
 use super::core::Core;
 use super::letter::Letter;
 use super::questions::Questions;
-use crate::admin::{CoreReport, Detail, Identified, MemberIdentity, Names, NodeReport, Query};
 use crate::config::RespConfig;
 use crate::data_dir::{KeptMap, PeersFile};
+use crate::security::Port;
 use crate::system::calls;
 
 impl Core {
@@ -23,8 +26,9 @@ impl Core {
         let own = self.peering.map().node(self.node.config.node);
         let own = own.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
         let names = Names::new(own.map(String::as_str));
-        let security = self.auth.security.clone();
-        self.questions().server.serve(stream, names, security);
+        let security = &self.auth.security;
+        let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plain(Port::Admin));
+        self.questions().server.serve(stream, names, tls, accepts_plain);
     }
 
     pub(super) fn take_query(&mut self, query: Query) {
@@ -34,7 +38,10 @@ impl Core {
             Query::EditUsers { author, edit, asker } => {
                 self.edit_users(EditAsker::Admin(asker), (author, edit));
             }
-            Query::Reloader(asker) => asker.answer(self.node.config.reloader.clone()),
+            Query::Reloader(asker) => {
+                let reloader = self.node.config.reloader.clone();
+                asker.answer(Box::new(move || reloader.reload()));
+            }
             Query::IgnoresPassword(asker) => {
                 asker.answer(self.auth.guard.borrow().ignores_first_password());
             }
@@ -67,7 +74,7 @@ impl Core {
             }
             Query::Map(asker) => {
                 let map = ShardMap::clone(self.peering.map());
-                asker.answer(KeptMap { cluster: self.node.config.cluster, map });
+                asker.answer(Box::new(KeptMap { cluster: self.node.config.cluster, map }));
             }
             Query::Version(asker) => asker.answer(self.reactor.cluster_version()),
             Query::Publish { observation, encoded } => {
@@ -244,5 +251,15 @@ impl Core {
 
     fn questions(&mut self) -> &mut Questions {
         self.questions.as_mut().expect("only the administration port asks")
+    }
+}
+
+impl MapCopy for KeptMap {
+    fn encode(&self) -> Vec<u8> {
+        self.encode()
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        self.to_json()
     }
 }

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use sunstar_acl::{EditAnswer, Editor, Guard};
+use sunstar_admin::{Asker, Query};
 use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_resp::{NativeClient, catalogue};
 
 use super::sockets::Token;
-use crate::admin::{Asker, Query};
 use crate::security::Security;
 use crate::system::process::fill_unguessable;
 

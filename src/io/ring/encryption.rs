@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use sunstar_admin::Unchanged;
 use sunstar_peering::Ending;
 use sunstar_tls::HANDSHAKE_BYTE;
 use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
@@ -18,7 +19,6 @@ use super::core::Core;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
 use super::sockets::Token;
-use crate::reloading::Unchanged;
 use crate::security::{Port, Security, TLS_REQUIRED};
 
 /// Handshakes that may read in one turn. Each can cost a signature, and the others wait for the next turn.

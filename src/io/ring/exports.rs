@@ -3,13 +3,13 @@
 //! A core makes one file at a time, which does not depend on any client. It sends several at once, so no client waits for
 //! another to read.
 
+use sunstar_admin::{Roster, Source};
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
 use super::core::Core;
 use super::role::CloseReason;
 use super::sockets::Token;
-use crate::admin::archiver::{Roster, Source};
 use crate::exporting::{Chunk, Export};
 
 /// Bytes that may wait in the client's socket.

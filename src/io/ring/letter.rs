@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use sunstar_acl::{Edit, EditAnswer};
+use sunstar_admin::Detail;
 use sunstar_base::{GroupId, NodeId, PeerCore};
 use sunstar_client::Credentials;
+use sunstar_metrics::CoreReport;
 use sunstar_peering::News;
 use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
 use sunstar_resp::Message;
 use sunstar_wire::client::LocalReply;
 
 use super::socket::Handed;
-use crate::admin::{CoreReport, Detail};
 use crate::security::Security;
 
 pub(super) enum Letter {

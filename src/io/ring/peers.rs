@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use sunstar_base::{CoreId, PeerCore};
+use sunstar_metrics::REMOVED;
 use sunstar_peering::{Inbound, Output, Reached, Rival};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{Input, PeerSend};
@@ -15,7 +16,6 @@ use super::letter::Letter;
 use super::role::Role;
 use super::socket::Handed;
 use super::sockets::Token;
-use crate::admin::REMOVED;
 use crate::data_dir::{PeersFile, note_rival};
 
 /// Bytes that wait for a link, at most; what exceeds it is dropped.

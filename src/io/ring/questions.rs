@@ -4,14 +4,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
+use sunstar_admin::{Asker, Inbox, Observation, Query, Server};
 use sunstar_base::CoreId;
 use sunstar_base::collections::VecMap;
+use sunstar_metrics::{CoreReport, NodeReport};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::AdminOutcome;
 
 use super::shared::Node;
-use crate::admin::{Asker, CoreReport, NodeReport, Observation, Query, Server};
-use crate::sampler::Sampler;
+use crate::sampler::{Sampler, with_usage};
 use crate::system::Mailbox;
 
 /// Questions of one kind that are kept, at most. The oldest goes first: a group's leader may never answer.
@@ -39,14 +40,15 @@ pub(super) struct Tickets<T> {
 impl Questions {
     pub(super) fn start(node: &Node) -> io::Result<Self> {
         let (mailbox, queries) = Mailbox::new(node.bell(CoreId(0)));
+        let inbox = Inbox::new(move |query| mailbox.post(query));
         Ok(Self {
             _sampler: Sampler::start(
                 &node.config,
                 node.clock,
                 node.starting.progress.clone(),
-                mailbox.clone(),
+                inbox.clone(),
             )?,
-            server: Server::start(mailbox)?,
+            server: Server::start(inbox, with_usage)?,
             queries,
             operations: Tickets::new(),
             reports: Tickets::new(),

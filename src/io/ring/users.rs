@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use sunstar_acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
+use sunstar_admin::{Admission, Asker, Denied, Query};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
@@ -12,7 +13,6 @@ use super::authentication::EditAsker;
 use super::core::Core;
 use super::letter::Letter;
 use super::role::{CloseReason, Role};
-use crate::admin::{Admission, Asker, Denied, Query};
 use crate::config::RespConfig;
 
 /// Marks the tickets of the editor's proposals.

@@ -22,6 +22,9 @@ use crate::data_dir::Progress;
 use crate::security::{Port, Security};
 use crate::system::{Clock, service_manager, threads};
 
+/// The name by which log filters know this file's events.
+const LOG_TARGET: &str = "sunstar_io::admin::starting";
+
 /// How often the port is looked at.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// How often the log is told.
@@ -105,7 +108,7 @@ impl Starting {
             let since = self.clock.now().since(self.began);
             let standing = self.progress.at(since);
             tracing::info!(
-                %node,
+                target: LOG_TARGET, %node,
                 bytes = standing.bytes(),
                 took_ms = since.0 / 1_000,
                 mb_per_s = standing.rate(),
@@ -131,7 +134,7 @@ impl Teller {
         while self.follow(phases) && !self.progress.is_loaded() {
             let waits = matches!(self.phase, Phase::Seeking(Some(_)));
             if self.is_due(&mut told_at, if waits { interval } else { LINE_INTERVAL }) {
-                tracing::info!(node = %self.node, "{}", self.standing());
+                tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.standing());
                 if waits {
                     interval = STILL_LINE_INTERVAL;
                     service_manager::ready(&self.standing());
@@ -179,7 +182,7 @@ impl Teller {
             {
                 let why = if is_still { "; waiting for a leader or for memory" } else { "" };
                 let line = format!("{}{why}", self.standing());
-                tracing::info!(node = %self.node, "{line}");
+                tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");
                 (told_left, is_awaited) = (left, is_awaited && !is_still);
                 if is_awaited {
                     service_manager::recovering(&line);
@@ -223,7 +226,7 @@ impl Teller {
             // Plain connections are answered in any mode: they learn no more than a probe does.
             let opened = open(stream, ports.security.tls.as_ref(), true);
             if let Err(error) = opened.and_then(|stream| self.answer(stream)) {
-                tracing::debug!(%address, %error, "administration connection closed");
+                tracing::debug!(target: LOG_TARGET, %address, %error, "administration connection closed");
             }
         }
     }

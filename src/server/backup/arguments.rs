@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use sunstar_base::WallTime;
+use sunstar_cli::failure::Failure;
+use sunstar_cli::{byte_size, span};
 
 use super::outage::Retries;
 use super::reading::Choice;
 use super::store::Store;
-use crate::base::WallTime;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::{byte_size, span};
 
 const BACKUP_HELP: &str = "\
 Examples:
@@ -29,7 +29,8 @@ Given the location of a schedule, the command takes its newest sound backup.
 The backup is checked and unpacked into TMPDIR before the cluster is changed. Keep clients away until
 the command ends. If it is interrupted, run it again to continue.";
 
-pub(crate) fn backup_arguments(command: Command) -> Command {
+/// Adds the arguments of `sunstar ctl backup` to `command`.
+pub fn backup_arguments(command: Command) -> Command {
     let follow = flag("follow", "Keep running and add a cut every second, until interrupted");
     command
         .args([location_argument(), follow.conflicts_with("timeout")])
@@ -53,7 +54,8 @@ fn timeout_argument() -> Arg {
         .help("Give up if the store fails or is silent for this long")
 }
 
-pub(crate) fn restore_arguments(command: Command) -> Command {
+/// Adds the arguments of `sunstar ctl restore` to `command`.
+pub fn restore_arguments(command: Command) -> Command {
     command
         .arg(location_argument())
         .args(choice_arguments())
@@ -73,7 +75,8 @@ pub(crate) fn restore_arguments(command: Command) -> Command {
         .after_help(RESTORE_HELP)
 }
 
-pub(crate) fn inspect_command() -> Command {
+/// The command line of `sunstar inspect backup`.
+pub fn inspect_command() -> Command {
     Command::new("backup")
         .about("Verify a backup by rebuilding its slots in TMPDIR, and show what it holds")
         .arg(location_argument())
@@ -82,7 +85,8 @@ pub(crate) fn inspect_command() -> Command {
         .arg(timeout_argument())
 }
 
-pub(crate) fn list_command() -> Command {
+/// The command line of `sunstar inspect backups`.
+pub fn list_command() -> Command {
     Command::new("backups")
         .about("List the backups in a schedule's location, newest first, without verifying them")
         .arg(location_argument())

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use serde_json::Value;
+use sunstar_admin::Roster;
+use sunstar_base::NodeId;
+use sunstar_base::eviction::{Eviction, maxmemory};
+use sunstar_base::settings::ClusterSettings;
+use sunstar_cli::failure::Failure;
+use sunstar_remote::asking::answer_of;
+use sunstar_remote::http;
+use sunstar_remote::master::Master;
 
 use super::progress::{note, size};
-use crate::base::NodeId;
-use crate::base::eviction::{Eviction, maxmemory};
-use crate::base::settings::ClusterSettings;
-use crate::io::Roster;
-use crate::server::cli::failure::Failure;
-use crate::server::remote::asking::answer_of;
-use crate::server::remote::http;
-use crate::server::remote::master::Master;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

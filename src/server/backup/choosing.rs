@@ -2,14 +2,14 @@
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
+use sunstar_cli::failure::Failure;
+use sunstar_placement::RunName;
 
 use super::arguments;
 use super::progress::{date, note};
 use super::reading::{self, Choice, Soundness, Unpacked};
 use super::store::Store;
 use super::summary::Summary;
-use crate::placement::RunName;
-use crate::server::cli::failure::Failure;
 
 /// Which backup was taken.
 pub(super) struct Origin {

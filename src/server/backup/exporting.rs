@@ -10,8 +10,12 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use rustix::fs::{AtFlags, CWD, linkat};
+use sunstar_admin::Source;
 use sunstar_backup::Cut;
+use sunstar_base::SLOT_COUNT;
+use sunstar_cli::failure::Failure;
 use sunstar_rdb::Writer;
+use sunstar_remote::master::governing;
 use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
@@ -22,10 +26,6 @@ use super::reading::Totals;
 use super::spool::Spool;
 use super::spooling::spool_cut;
 use super::summary::{Summary, report};
-use crate::base::SLOT_COUNT;
-use crate::io::Source;
-use crate::server::cli::failure::Failure;
-use crate::server::remote::master::governing;
 
 /// How long a node tries without progress, for a client that waits.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,7 +38,8 @@ struct Dialect {
     is_for_valkey: bool,
 }
 
-pub(crate) fn export_command() -> Command {
+/// The command line of `sunstar export`.
+pub fn export_command() -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
         .required(true)
@@ -72,7 +73,11 @@ pub(crate) fn export_command() -> Command {
         .after_help("The cluster keeps serving. TMPDIR needs room for all of its data.")
 }
 
-pub(crate) fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+/// `sunstar export`.
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, write(matches))
 }
 
@@ -103,7 +108,10 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// The file for a node's answer to `SYNC`. It has no name.
-pub(crate) fn export_for_sync(source: &Source) -> Result<File, String> {
+///
+/// # Errors
+/// Why the file cannot be made.
+pub fn export_for_sync(source: &Source) -> Result<File, String> {
     let make = || {
         let (spool, cut) = spool_cut(Links::of_node(source), 0, SYNC_TIMEOUT)?;
         let file = tempfile::tempfile().map_err(no_room)?;

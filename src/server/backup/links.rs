@@ -10,24 +10,24 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_admin::Source;
 use sunstar_backup::{Question, Replica, Response};
+use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
+use sunstar_base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId};
+use sunstar_cli::failure::Failure;
+use sunstar_client::{Access, Credentials, Options, blocking::Client};
+use sunstar_load_engine::ports;
+use sunstar_placement::ShardMap;
+use sunstar_remote::connection;
+use sunstar_remote::master::Master;
+use sunstar_tls::Stream;
+use sunstar_wire::WireError;
+use sunstar_wire::client::{Outcome, encode_map_request, parse_reply};
+use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
+use sunstar_wire::handshake::{ClientHello, ClientHelloReply};
+use sunstar_wire::map::{ClusterView, parse_map_reply};
 
 use super::progress::now;
-use crate::base::limits::CLIENT_FRAME_BODY_MAX;
-use crate::base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId};
-use crate::client::{Access, Credentials, Options, blocking::Client};
-use crate::io::Source;
-use crate::load::ports;
-use crate::placement::ShardMap;
-use crate::server::cli::failure::Failure;
-use crate::server::remote::connection;
-use crate::server::remote::master::Master;
-use crate::tls::Stream;
-use crate::wire::WireError;
-use crate::wire::client::{Outcome, encode_map_request, parse_reply};
-use crate::wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
-use crate::wire::handshake::{ClientHello, ClientHelloReply};
-use crate::wire::map::{ClusterView, parse_map_reply};
 
 /// For connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -333,8 +333,8 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::base::{Index, SessionId};
-    use crate::wire::client::{Answer, ReplyBuilder, ReplyHead, Status};
+    use sunstar_base::{Index, SessionId};
+    use sunstar_wire::client::{Answer, ReplyBuilder, ReplyHead, Status};
 
     const REPLICA: Replica = Replica { group: GroupId(1), node: NodeId(1) };
 

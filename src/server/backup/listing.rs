@@ -2,13 +2,13 @@
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
+use sunstar_cli::failure::Failure;
+use sunstar_cli::table::aligned;
+use sunstar_placement::RunName;
 
 use super::arguments;
 use super::progress::size;
 use super::summary::Summary;
-use crate::placement::RunName;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::table::aligned;
 
 /// Reads no part, so a backup that it lists may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {

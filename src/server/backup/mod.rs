@@ -32,35 +32,45 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use serde_json::json;
+use sunstar_cli::failure::Failure;
 
-pub(super) use self::arguments::{
-    backup_arguments, inspect_command, list_command, restore_arguments,
-};
-pub(super) use self::exporting::{export, export_command, export_for_sync};
-pub(super) use self::progress::wall;
+pub use self::arguments::{backup_arguments, inspect_command, list_command, restore_arguments};
+pub use self::exporting::{export, export_command, export_for_sync};
+pub use self::progress::wall;
 use self::progress::{date, size};
 use self::reading::Unpacked;
-pub(super) use self::scheduled::ARCHIVER;
+pub use self::scheduled::ARCHIVER;
 use self::summary::{Summary, describe, report};
-use super::cli::failure::Failure;
 
 /// `sunstar ctl backup`.
-pub(super) fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, taking::take(matches))
 }
 
 /// `sunstar ctl restore`.
-pub(super) fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, restoring::restore(matches))
 }
 
 /// `sunstar inspect backup`.
-pub(super) fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, verify(matches))
 }
 
 /// `sunstar inspect backups`.
-pub(super) fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, listing::list(matches))
 }
 

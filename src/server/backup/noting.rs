@@ -4,12 +4,12 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use sunstar_admin::{GroupReason, PlacementOperation, Roster};
 use sunstar_backup::Cut;
+use sunstar_placement::{BackupEntry, CatalogueChange};
+use sunstar_remote::master::Master;
 
 use super::progress::{note, now};
-use crate::io::{GroupReason, PlacementOperation, Roster};
-use crate::placement::{BackupEntry, CatalogueChange};
-use crate::server::remote::master::Master;
 
 /// Between two notes of a command that follows.
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -6,8 +6,10 @@ use std::io::Write;
 use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat};
+use sunstar_base::WallTime;
 
-use crate::base::WallTime;
+/// The name by which log filters know this file's events.
+const LOG_TARGET: &str = "sunstar::server::backup::progress";
 
 /// Between two lines of progress.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -31,7 +33,7 @@ impl Ticker {
 /// Prints a line to standard error, or within a node to its log. A closed terminal does not end a backup.
 pub(super) fn note(line: &str) {
     if tracing::dispatcher::has_been_set() {
-        return tracing::debug!("{line}");
+        return tracing::debug!(target: LOG_TARGET, "{line}");
     }
     let _ = writeln!(std::io::stderr(), "{line}");
 }
@@ -44,7 +46,8 @@ pub(super) fn sleep_until(time: Instant) {
     std::thread::sleep(time.saturating_duration_since(now()));
 }
 
-pub(crate) fn wall() -> WallTime {
+/// The present date and time.
+pub fn wall() -> WallTime {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }

@@ -4,17 +4,17 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use sunstar_admin::Roster;
 use sunstar_backup::{Chain, Cut, Damage, Identity, Part, unpack};
+use sunstar_base::{SLOT_COUNT, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_kv::SlotContent;
 
 use super::outage::StoreError;
 use super::progress::{Ticker, date, note, size};
 use super::spool::{BUCKETS, Spool};
 use super::store::{LATER, Store};
 use super::summary::describe;
-use crate::base::{SLOT_COUNT, WallTime};
-use crate::io::Roster;
-use crate::kv::SlotContent;
-use crate::server::cli::failure::Failure;
 
 /// Parts that are read at once.
 const READ_AHEAD: u8 = 8;

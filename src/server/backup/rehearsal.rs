@@ -2,10 +2,10 @@
 //!
 //! The machine has the cluster's rules. So it refuses what the cluster would, and counts memory as the cluster will.
 
-use crate::base::call::call_of;
-use crate::base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
-use crate::kv::{Command, Machine, Operation, Place, SlotContent, SlotExport};
-use crate::server::cli::failure::Failure;
+use sunstar_base::call::call_of;
+use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_kv::{Command, Machine, Operation, Place, SlotContent, SlotExport};
 
 const PIECE_BYTES: usize = 512 << 10;
 

@@ -9,6 +9,15 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use sunstar_backup::Cut;
+use sunstar_base::call::call_of;
+use sunstar_base::{ClusterVersion, Micros, Slot, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_client::blocking::{Client, Ticket};
+use sunstar_client::{ClientError, Command, Rejection, Reply};
+use sunstar_kv::{SlotContent, SlotExport};
+use sunstar_remote::asking::Pauses;
+use sunstar_remote::master::Master;
+use sunstar_remote::version;
 
 use super::capacity::Limits;
 use super::progress::wall;
@@ -16,15 +25,6 @@ use super::reading::Unpacked;
 use super::rehearsal::{self, Rehearsal};
 use super::summary::{Summary, describe};
 use super::{arguments, capacity, choosing, links, roster};
-use crate::base::call::call_of;
-use crate::base::{ClusterVersion, Micros, Slot, WallTime};
-use crate::client::blocking::{Client, Ticket};
-use crate::client::{ClientError, Command, Rejection, Reply};
-use crate::kv::{SlotContent, SlotExport};
-use crate::server::cli::failure::Failure;
-use crate::server::remote::asking::Pauses;
-use crate::server::remote::master::Master;
-use crate::server::remote::version;
 
 /// Holds the backup's ID while a restore is unfinished. It tells a partly restored cluster from one in use.
 const MARKER: &[u8] = b"sunstar:restoring";

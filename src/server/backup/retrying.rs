@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use sunstar_backup::BackupError;
+use sunstar_cli::failure::Failure;
 
 use super::links::Links;
 use super::progress::{Ticker, now, sleep_until};
-use crate::server::cli::failure::Failure;
 
 /// The least rest after an attempt. One whose pause was long gets more, so that clients keep most of the time.
 const RETRY_AFTER: Duration = Duration::from_millis(200);

@@ -4,13 +4,13 @@
 //! without a flag only what a new cluster lacks is restored.
 
 use clap::ArgMatches;
+use sunstar_admin::{Roster, UserOperation, checked_setting};
+use sunstar_cli::failure::Failure;
+use sunstar_remote::asking::Unanswered;
+use sunstar_remote::connection;
+use sunstar_remote::master::Master;
 
 use super::progress::note;
-use crate::io::{Roster, UserOperation, checked_setting};
-use crate::server::cli::failure::Failure;
-use crate::server::remote::asking::Unanswered;
-use crate::server::remote::connection;
-use crate::server::remote::master::Master;
 
 /// Returns how many users and settings were restored.
 pub(super) fn restore(

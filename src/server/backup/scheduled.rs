@@ -2,21 +2,23 @@
 
 use std::time::Duration;
 
+use sunstar_admin::{Archiver, Source};
+use sunstar_base::WallTime;
+use sunstar_placement::RunName;
+
 use super::links::Links;
 use super::outage::Retries;
 use super::progress::{date, wall};
 use super::reading::{self, Soundness};
 use super::store::Store;
 use super::taking::{Job, take_by};
-use crate::base::WallTime;
-use crate::io::{Archiver, Source};
-use crate::placement::RunName;
 
 /// As the defaults of `sunstar ctl backup`.
 const RATE: u64 = 32 << 20;
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-pub(crate) const ARCHIVER: Archiver = Archiver { name, take, verify, size, delete };
+/// The functions with which a node takes, verifies and deletes scheduled backups.
+pub const ARCHIVER: Archiver = Archiver { name, take, verify, size, delete };
 
 fn name(root: &str) -> Result<String, String> {
     let listing =

@@ -7,9 +7,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use crate::base::{Index, SLOT_COUNT, Slot};
-use crate::kv::{Decisions, SlotContent, SlotExport, WholeRound, round_begun_by};
-use crate::server::cli::failure::Failure;
+use sunstar_base::{Index, SLOT_COUNT, Slot};
+use sunstar_cli::failure::Failure;
+use sunstar_kv::{Decisions, SlotContent, SlotExport, WholeRound, round_begun_by};
 
 pub(super) const BUCKETS: usize = 256;
 const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use sunstar_backup::{
     Backup, BackupError, Chain, Cut, Host, Identity, Progress, Question, Replica, Response,
 };
+use sunstar_base::{Micros, SLOT_COUNT, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_wire::map::ClusterView;
 
 use super::links::Links;
 use super::progress::{Ticker, now, sleep_until, wall};
 use super::retrying::FailedAttempt;
 use super::spool::Spool;
-use crate::base::{Micros, SLOT_COUNT, WallTime};
-use crate::server::cli::failure::Failure;
-use crate::wire::map::ClusterView;
 
 struct Spooling {
     links: Links,

@@ -12,13 +12,13 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use sunstar_backup::{PART_BYTES_MAX, part_name, part_number};
+use sunstar_cli::failure::Failure;
+use sunstar_placement::{RunName, has_ignored_suffix};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
 use super::directory;
 use super::outage::{Retries, StoreError, is_busy};
-use crate::placement::{RunName, has_ignored_suffix};
-use crate::server::cli::failure::Failure;
 
 /// The remedy for an outage.
 pub(super) const LATER: &str = "run the command again when the store is back";
@@ -318,7 +318,7 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
         _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
     };
     // It fails only if a provider is installed already.
-    let _ = Arc::unwrap_or_clone(crate::tls::provider()).install_default();
+    let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| name.starts_with(prefix));

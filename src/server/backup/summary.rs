@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_backup::Cut;
+use sunstar_cli::failure::Failure;
+use sunstar_cli::is_json;
 
 use super::progress::date;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::is_json;
 
 /// What a command has done, for people and for programs.
 pub(super) struct Summary {

@@ -8,9 +8,15 @@ use clap::ArgMatches;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
+use sunstar_admin::Roster;
 use sunstar_backup::{
     Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response, pack,
 };
+use sunstar_base::{Micros, SLOT_COUNT, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_placement::{RunName, has_ignored_suffix};
+use sunstar_remote::master::Master;
+use sunstar_wire::map::ClusterView;
 
 use super::links::Links;
 use super::noting::{Follower, Notes};
@@ -20,12 +26,6 @@ use super::retrying::FailedAttempt;
 use super::store::Store;
 use super::summary::{Summary, describe};
 use super::{arguments, reading};
-use crate::base::{Micros, SLOT_COUNT, WallTime};
-use crate::io::Roster;
-use crate::placement::{RunName, has_ignored_suffix};
-use crate::server::cli::failure::Failure;
-use crate::server::remote::master::Master;
-use crate::wire::map::ClusterView;
 
 /// From one cut to the next while following.
 const CUT_INTERVAL: Duration = Duration::from_secs(1);

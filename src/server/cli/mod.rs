@@ -1,39 +1,42 @@
 //! What the subcommands share in reading a command line and in printing.
 
-pub(crate) mod failure;
-pub(crate) mod nearest;
-pub(crate) mod seconds;
-pub(crate) mod table;
+pub mod failure;
+pub mod nearest;
+pub mod seconds;
+pub mod table;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches};
 
-pub(crate) use crate::load::byte_size;
-use crate::load::command_line::duration;
-pub(crate) use crate::load::ports::with_host;
+pub use sunstar_load_engine::byte_size;
+use sunstar_load_engine::command_line::duration;
+pub use sunstar_load_engine::ports::with_host;
 
 /// Reads the address of a node to call.
-pub(crate) fn address() -> impl TypedValueParser<Value = String> {
+pub fn address() -> impl TypedValueParser<Value = String> {
     StringValueParser::new().map(|text| with_host(&text))
 }
 
 /// A flag that takes a whole number.
-pub(crate) fn number(name: &'static str, placeholder: &'static str) -> Arg {
+pub fn number(name: &'static str, placeholder: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(placeholder).value_parser(clap::value_parser!(u64))
 }
 
 /// A flag that takes a span of time, for [`whole_seconds`].
-pub(crate) fn span(name: &'static str) -> Arg {
+pub fn span(name: &'static str) -> Arg {
     Arg::new(name).long(name).value_name("SECONDS").value_parser(whole_seconds)
 }
 
 /// Reads a number of seconds, or a span such as `90s` or `5m`, which it rounds up.
-pub(crate) fn whole_seconds(text: &str) -> Result<u64, String> {
+///
+/// # Errors
+/// A text that says what was expected.
+pub fn whole_seconds(text: &str) -> Result<u64, String> {
     duration(text).map(|span| span.as_secs() + u64::from(span.subsec_nanos() > 0))
 }
 
 /// `--output`, which [`is_json`] reads.
-pub(crate) fn output() -> Arg {
+pub fn output() -> Arg {
     Arg::new("output").long("output").value_parser(["text", "json"]).default_value("text").help(
         "Output format; json prints one object to standard output, the rest to standard \
              error",
@@ -41,6 +44,6 @@ pub(crate) fn output() -> Arg {
 }
 
 /// Whether a program will read the output.
-pub(crate) fn is_json(matches: &ArgMatches) -> bool {
+pub fn is_json(matches: &ArgMatches) -> bool {
     matches.get_one::<String>("output").is_some_and(|format| format == "json")
 }

@@ -1,10 +1,7 @@
 //! "Did you mean": the known name nearest to one that is not known.
 
 /// The candidate with the fewest edits to `name`, if it takes few enough to be a slip of the hand.
-pub(crate) fn nearest<'a>(
-    name: &str,
-    candidates: impl Iterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (distance, found) =
         candidates.map(|known| (distance(name, known), known)).min_by_key(|&(edits, _)| edits)?;
     (distance <= name.chars().count().div_ceil(2)).then_some(found)

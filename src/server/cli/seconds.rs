@@ -6,7 +6,7 @@ use std::time::Duration;
 ///
 /// # Errors
 /// A text that says what was expected. The unit `M` is refused: some mean months by it, and some minutes.
-pub(crate) fn parse(text: &str) -> Result<u32, String> {
+pub fn parse(text: &str) -> Result<u32, String> {
     if has_unit(text, "M") {
         return Err("M may be months or minutes: write 6months or 6min".to_owned());
     }
@@ -14,7 +14,7 @@ pub(crate) fn parse(text: &str) -> Result<u32, String> {
 }
 
 /// Whether a span has this unit, in this case.
-pub(crate) fn has_unit(text: &str, unit: &str) -> bool {
+pub fn has_unit(text: &str, unit: &str) -> bool {
     text.split(|it: char| !it.is_alphabetic()).any(|it| it == unit)
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn has_unit(text: &str, unit: &str) -> bool {
 ///
 /// # Errors
 /// A text that says what was expected.
-pub(crate) fn parse_setting(text: &str) -> Result<u32, String> {
+pub fn parse_setting(text: &str) -> Result<u32, String> {
     let seconds = match text.trim().to_ascii_lowercase().as_str() {
         "never" | "off" => Some(0),
         // In lower case, `M` is minutes and not months.
@@ -52,7 +52,7 @@ fn nanos_in(mut text: &str) -> Option<u128> {
 }
 
 /// What [`parse`] reads as the same.
-pub(crate) fn format(seconds: u32) -> String {
+pub fn format(seconds: u32) -> String {
     match seconds {
         0 => "never".to_owned(),
         // Longer ones would be printed in months, which are not whole days.

@@ -1,7 +1,7 @@
 //! Text in columns.
 
 /// Pads each column to its widest text; the first row has the heads.
-pub(crate) fn aligned<R: AsRef<[String]>>(rows: &[R]) -> String {
+pub fn aligned<R: AsRef<[String]>>(rows: &[R]) -> String {
     let columns = rows.iter().map(|row| row.as_ref().len()).max().unwrap_or(0);
     let width = |column: usize| {
         let texts = rows.iter().filter_map(|row| row.as_ref().get(column));

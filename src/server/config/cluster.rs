@@ -1,11 +1,11 @@
 //! The cluster a node is started into: its initial nodes and their addresses.
 
 use sunstar_base::collections::ColdSort;
+use sunstar_cli::with_host;
 
 use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
 use crate::placement::NodeInfo;
-use crate::server::cli::with_host;
 
 /// Reads `n1=PEER/CLIENT,n2=…`; the answer is sorted by node id.
 ///

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
+use sunstar_cli::failure::Failure;
 
 use super::Config;
 use super::layers::Layers;
 use super::machine::Machine;
 use super::membership::{FirstNodes, Membership};
 use super::sources::{add_environment, add_file, file, flags, gather};
-use crate::server::cli::failure::Failure;
 
 pub(crate) fn command() -> Command {
     Command::new("config")

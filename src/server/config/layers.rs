@@ -6,13 +6,13 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use sunstar_cli::failure::Failure;
+use sunstar_cli::nearest::nearest;
 use toml::{Table, Value};
 
 use super::settings::{SETTINGS, Setting, position};
 use super::synonyms::meant_by;
 use super::types::Kind;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::nearest::nearest;
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
 //! Which events are logged.
 
+use sunstar_cli::nearest::nearest;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
-
-use crate::server::cli::nearest::nearest;
 
 /// Reads a level, or filters such as `info,sunstar::io=debug`.
 ///

@@ -27,11 +27,12 @@ mod types;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
+use sunstar_cli::failure::Failure;
+
 use self::layers::{ConfigError, Layers, toml_text};
 use self::machine::Machine;
 use self::membership::{FirstNodes, Membership};
 use self::settings::{SETTINGS, Settings};
-use super::cli::failure::Failure;
 use crate::base::ClusterId;
 use crate::client::Access;
 use crate::io::{Founding, KeptMap, NodeConfig, RespConfig, RespDoor, Security, identity_of};

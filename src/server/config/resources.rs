@@ -1,11 +1,12 @@
 //! Fits the settings for CPUs and memory to the machine: computes their defaults, and rejects what it cannot give.
 
+use sunstar_cli::byte_size;
+
 use super::cpu_list;
 use super::layers::{ConfigError, Layers};
 use super::machine::Machine;
 use crate::base::limits::CORES_MAX;
 use crate::io::NodeConfig;
-use crate::server::cli::byte_size;
 
 pub(super) fn fit(
     node: &mut NodeConfig,

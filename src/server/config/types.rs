@@ -6,13 +6,14 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use sunstar_cli::{byte_size, seconds, with_host};
+
 use super::cluster::{self, parse_address};
 use super::{cpu_list, log_filter};
 use crate::base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::{ClusterVersion, Micros, NodeId};
 use crate::io::{CommandId, Port, ReactorBackend};
 use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
-use crate::server::cli::{byte_size, seconds, with_host};
 use crate::wal::SEGMENT_BYTES_MIN;
 
 /// Reads and prints values of `T`.

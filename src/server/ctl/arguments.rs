@@ -1,16 +1,16 @@
 //! The command line of `sunstar ctl`.
 
 use clap::{Arg, ArgAction, ArgGroup, Command};
+use sunstar_backup_driver as backup;
+use sunstar_cli::{number, output, span};
+use sunstar_remote::master::{addresses, governing};
 
 use super::force::force;
 use super::watching::watch;
 use super::{backups, plan, usage};
-use crate::server::backup;
-use crate::server::cli::{number, output, span};
-use crate::server::remote::master::{addresses, governing};
 
-/// All that can be asked.
-pub(crate) fn command() -> Command {
+/// The command line of `sunstar ctl`, with all its subcommands.
+pub fn command() -> Command {
     Command::new("ctl")
         .about("Query and administer a running cluster")
         .after_help(CTL_HELP)

@@ -4,18 +4,18 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
+use sunstar_admin::{PlacementOperation, PlacementView};
+use sunstar_backup_driver::wall;
+use sunstar_cli::failure::Failure;
+use sunstar_cli::table::aligned;
+use sunstar_cli::{is_json, seconds};
 use sunstar_metrics::SupervisionReport;
+use sunstar_placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
+use sunstar_remote::asking::Unanswered;
+use sunstar_remote::master::{Master, governing};
 
 use super::views::{head, utc};
 use super::watching::{Shown, show};
-use crate::io::{PlacementOperation, PlacementView};
-use crate::placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
-use crate::server::backup::wall;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::table::aligned;
-use crate::server::cli::{is_json, seconds};
-use crate::server::remote::asking::Unanswered;
-use crate::server::remote::master::{Master, governing};
 
 const SCHEDULE_HELP: &str = "\
 Example:

@@ -7,16 +7,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_admin::{GroupMembers, GroupReason, PlacementOperation, PlacementView};
+use sunstar_base::{GroupId, NodeId, slot_runs};
+use sunstar_cli::failure::Failure;
+use sunstar_cli::is_json;
+use sunstar_remote::asking::{Pauses, Unanswered};
+use sunstar_remote::master::Master;
 
 use super::force::is_forced;
 use super::outcome::{Trouble, conclude};
 use super::views::{Movement, all_groups, groups, lanes, named};
-use crate::base::{GroupId, NodeId, slot_runs};
-use crate::io::{GroupMembers, GroupReason, PlacementOperation, PlacementView};
-use crate::server::cli::failure::Failure;
-use crate::server::cli::is_json;
-use crate::server::remote::asking::{Pauses, Unanswered};
-use crate::server::remote::master::Master;
 
 /// Pauses between two lines about how far it is.
 const PAUSES_BETWEEN_LINES: u128 = 20;
@@ -265,13 +265,12 @@ fn half_of(view: &PlacementView, group: GroupId) -> Result<Vec<slot_runs::Run>, 
 mod tests {
     use super::super::views::tests::sample;
     use super::*;
-    use crate::server::command_line::command;
+    use crate::command;
 
     fn typed(words: &[&str]) -> Result<Wanted, String> {
-        let line = [&["sunstar", "ctl"], words].concat();
+        let line = [&["ctl"], words].concat();
         let matches = command().try_get_matches_from(line).map_err(|error| error.to_string())?;
-        let (_, ctl) = matches.subcommand().expect("ctl");
-        let (name, matches) = ctl.subcommand().expect("a command");
+        let (name, matches) = matches.subcommand().expect("a command");
         ChangeCommand::read(name, matches).map(|it| it.wanted).map_err(|failure| failure.text)
     }
 

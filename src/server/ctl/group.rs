@@ -7,15 +7,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_admin::{GroupMembers, GroupOperation, GroupReason, PlacementOperation};
+use sunstar_base::{GroupId, NodeId};
+use sunstar_cli::failure::Failure;
+use sunstar_cli::is_json;
+use sunstar_remote::asking::{Pauses, Unanswered};
+use sunstar_remote::master::Master;
 
 use super::force::is_forced;
 use super::outcome::{Trouble, conclude};
-use crate::base::{GroupId, NodeId};
-use crate::io::{GroupMembers, GroupOperation, GroupReason, PlacementOperation};
-use crate::server::cli::failure::Failure;
-use crate::server::cli::is_json;
-use crate::server::remote::asking::{Pauses, Unanswered};
-use crate::server::remote::master::Master;
 
 /// What to do about a change that goes on.
 const LOOK_AGAIN: &str = "`sunstar ctl group members` shows its progress";
@@ -240,8 +240,8 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::base::{Index, Term};
-    use crate::io::MemberProgress;
+    use sunstar_admin::MemberProgress;
+    use sunstar_base::{Index, Term};
 
     fn nodes(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()

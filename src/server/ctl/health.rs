@@ -11,21 +11,21 @@ use std::time::Duration;
 use clap::ArgMatches;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sunstar_admin::{GroupMembers, GroupPlacement, GroupRefusal, NodePlacement, PlacementView};
+use sunstar_base::{GroupId, NodeId};
+use sunstar_cli::is_json;
 use sunstar_metrics::causes::{self, SYMPTOM};
 use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
 use sunstar_metrics::{Problem, REMOVED, exposure_text};
+use sunstar_placement::{Exposure, REPLICAS};
+use sunstar_remote::asking::{Pauses, Unanswered};
+use sunstar_remote::http;
+use sunstar_remote::master::Master;
+use sunstar_remote::status::{self, NodeStatus};
 
 use super::plan::exposures;
 use super::views::{Movement, all_groups};
 use super::watching::{Shown, interval, show};
-use crate::base::{GroupId, NodeId};
-use crate::io::{GroupMembers, GroupPlacement, GroupRefusal, NodePlacement, PlacementView};
-use crate::placement::{Exposure, REPLICAS};
-use crate::server::cli::is_json;
-use crate::server::remote::asking::{Pauses, Unanswered};
-use crate::server::remote::http;
-use crate::server::remote::master::Master;
-use crate::server::remote::status::{self, NodeStatus};
 
 /// How long a node may take to collect the other nodes' problems.
 const OVERVIEW_TIME: Duration = Duration::from_secs(4);
@@ -469,9 +469,10 @@ fn symptom(subject: &str, message: String) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use super::super::status::tests::sample as sample_status;
     use super::super::views::tests::sample;
     use super::*;
-    use crate::io::MemberProgress;
+    use sunstar_admin::MemberProgress;
 
     const NEAR: u64 = 1_000;
 
@@ -511,16 +512,16 @@ mod tests {
 
     #[test]
     fn a_replica_that_knows_no_leader_is_named() {
-        let lost = Ok(status::tests::sample(false));
+        let lost = Ok(sample_status(false));
         let troubles = messages(&troubles_at("a:1", &lost, &Roster::default()));
         assert_eq!(troubles[1..], ["n1: its replica of g2 knows no leader"]);
-        assert_eq!(troubles_at("a:1", &Ok(status::tests::sample(true)), &Roster::default()), []);
+        assert_eq!(troubles_at("a:1", &Ok(sample_status(true)), &Roster::default()), []);
     }
 
     #[test]
     fn a_node_that_has_left_is_one_line_and_misses_no_leader() {
         let line = |removed: bool, roster: Roster| {
-            let mut status = status::tests::sample(false);
+            let mut status = sample_status(false);
             (status.json["removed"], status.json["epoch"]) = (json!(removed), json!(2));
             let troubles = troubles_at("a:1", &Ok(status), &roster);
             let (causes, _) = Findings { troubles, ..Findings::default() }.lines();
@@ -560,7 +561,7 @@ mod tests {
 
     #[test]
     fn what_its_reporters_no_longer_see_is_no_warning() {
-        let mut status = status::tests::sample(true);
+        let mut status = sample_status(true);
         status.json["peers"] = json!([{"node": 2, "up": true}, {"node": 3, "up": false}]);
         let is_kept = |rule: &str, subject: &str, reporter| {
             let (rule, subject) = (rule.to_owned(), subject.to_owned());

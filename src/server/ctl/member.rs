@@ -8,14 +8,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_admin::{GroupReason, Replacement, ReplacementStep};
+use sunstar_base::{Incarnation, NodeId};
+use sunstar_cli::failure::Failure;
+use sunstar_cli::is_json;
+use sunstar_remote::asking::{Pauses, Unanswered};
+use sunstar_remote::master::Master;
 
 use super::outcome::{Trouble, conclude};
-use crate::base::{Incarnation, NodeId};
-use crate::io::{GroupReason, Replacement, ReplacementStep};
-use crate::server::cli::failure::Failure;
-use crate::server::cli::is_json;
-use crate::server::remote::asking::{Pauses, Unanswered};
-use crate::server::remote::master::Master;
 
 /// How long one question may take: every group is asked.
 const PATIENCE: Duration = Duration::from_secs(25);
@@ -127,8 +127,8 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::base::GroupId;
-    use crate::io::{GroupRefusal, GroupReplacement};
+    use sunstar_admin::{GroupRefusal, GroupReplacement};
+    use sunstar_base::GroupId;
 
     #[test]
     fn the_table_says_what_is_left_and_why() {

@@ -18,18 +18,21 @@ mod watching;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
+use sunstar_backup_driver as backup;
+use sunstar_cli::failure::Failure;
 
-pub(super) use self::arguments::command;
+pub use self::arguments::command;
 use self::change::ChangeCommand;
 use self::group::GroupCommand;
 use self::health::HealthCommand;
 use self::member::ReplaceCommand;
 use self::views::ViewCommand;
-use super::backup;
-use super::cli::failure::Failure;
 
 /// Runs the subcommand `name` of `ctl`.
-pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match (name, matches.subcommand()) {
         ("status", _) => Ok(status::status(matches)),
         ("backup", _) => backup::backup(matches),

@@ -4,9 +4,8 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::server::cli::failure::Failure;
-use crate::server::remote::asking::Unanswered;
+use sunstar_cli::failure::Failure;
+use sunstar_remote::asking::Unanswered;
 
 /// Why a change is not done.
 #[derive(Debug)]

@@ -4,17 +4,17 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::json;
+use sunstar_admin::{PlacementOperation, PlacementView};
+use sunstar_base::{GroupId, NodeId, WallTime};
+use sunstar_cli::failure::Failure;
+use sunstar_cli::{is_json, seconds};
 use sunstar_metrics::SupervisionReport;
+use sunstar_placement::{Exposure, Outlook};
+use sunstar_remote::asking::Unanswered;
+use sunstar_remote::master::{Master, governing};
 
 use super::force::{force, is_forced};
 use super::watching::{Shown, interval, show, watch};
-use crate::base::{GroupId, NodeId, WallTime};
-use crate::io::{PlacementOperation, PlacementView};
-use crate::placement::{Exposure, Outlook};
-use crate::server::cli::failure::Failure;
-use crate::server::cli::{is_json, seconds};
-use crate::server::remote::asking::Unanswered;
-use crate::server::remote::master::{Master, governing};
 
 const PLAN_HELP: &str = "\
 The cluster takes one step at a time: it repairs, spreads replicas over zones, and evens out bytes and

@@ -4,13 +4,13 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
+use sunstar_base::GroupId;
+use sunstar_cli::is_json;
+use sunstar_cli::table::aligned;
+use sunstar_remote::master::Master;
+use sunstar_remote::status::{NodeStatus, ask, different_clusters};
 
 use super::watching::{Shown, interval, show};
-use crate::base::GroupId;
-use crate::server::cli::is_json;
-use crate::server::cli::table::aligned;
-use crate::server::remote::master::Master;
-use crate::server::remote::status::{NodeStatus, ask, different_clusters};
 
 /// Asks the nodes that were named and shows their answers. Exit code 0: all are ready; 1: not; 3: one does
 /// not answer.
@@ -210,12 +210,27 @@ fn role(group: &Value) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use expect_test::expect;
     use serde_json::json;
 
     use super::*;
-    use crate::server::remote::status::tests::sample;
+
+    /// A node with one core and two groups, the second without a leader unless `led`.
+    pub(crate) fn sample(led: bool) -> NodeStatus {
+        let leader = if led { Value::from(2) } else { Value::Null };
+        let json = json!({
+            "node": 1, "stalls": 0, "cores": [{
+                "core": 0, "commands": 7, "groups": [
+                    {"group": 1, "role": "leader", "leader": 1, "keys": 5, "applied_index": 9,
+                     "term": 1, "commit_index": 9},
+                    {"group": 2, "role": "follower", "leader": leader, "keys": 1,
+                     "applied_index": 3, "term": 2, "commit_index": 4},
+                ],
+            }],
+        });
+        NodeStatus { json, is_ready: led, reason: "group g2 has no leader".to_owned() }
+    }
 
     #[test]
     fn lanes_are_shown_where_there_are_any() {

@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
+use sunstar_base::slot_runs::{self, Run};
+use sunstar_cli::is_json;
+use sunstar_cli::table::aligned;
 use sunstar_metrics::{Key, Usage};
+use sunstar_placement::mebibytes;
+use sunstar_remote::master::{Master, governing};
 
 use super::views::head;
 use super::watching::{Shown, interval, show, watch};
-use crate::base::slot_runs::{self, Run};
-use crate::placement::mebibytes;
-use crate::server::cli::is_json;
-use crate::server::cli::table::aligned;
-use crate::server::remote::master::{Master, governing};
 
 /// Slots that a list of the top ones has.
 const TOP: usize = 5;

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
+use sunstar_acl::Digest;
+use sunstar_admin::UserOperation;
+use sunstar_cli::failure::Failure;
+use sunstar_cli::is_json;
+use sunstar_load_engine::access::read_password;
+use sunstar_remote::asking::ask;
+use sunstar_remote::master::Master;
 
 use super::outcome::Trouble;
-use crate::acl::Digest;
-use crate::io::UserOperation;
-use crate::load::access::read_password;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::is_json;
-use crate::server::remote::asking::ask;
-use crate::server::remote::master::Master;
 
 const RELOAD_TIME: Duration = Duration::from_secs(12);
 

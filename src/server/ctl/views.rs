@@ -4,18 +4,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
-
-use super::watching::{Shown, interval, show};
-use crate::base::{GroupId, NodeId, slot_runs};
-use crate::io::{
+use sunstar_admin::{
     EpochView, GroupPlacement, GroupProgress, NodePlacement, PlacementOperation, PlacementView,
 };
-use crate::placement::FIRST_EPOCH;
-use crate::placement::Policy;
-use crate::server::cli::is_json;
-use crate::server::cli::table::aligned;
-use crate::server::remote::asking::Unanswered;
-use crate::server::remote::master::Master;
+use sunstar_base::{GroupId, NodeId, slot_runs};
+use sunstar_cli::is_json;
+use sunstar_cli::table::aligned;
+use sunstar_placement::{FIRST_EPOCH, Policy};
+use sunstar_remote::asking::Unanswered;
+use sunstar_remote::master::Master;
+
+use super::watching::{Shown, interval, show};
 
 /// What is to be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -321,7 +320,7 @@ pub(super) mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::base::GroupId;
+    use sunstar_base::GroupId;
 
     /// Two nodes, of which one drains, and three groups in epoch 7, of which one gets 100 slots.
     pub(crate) fn sample() -> PlacementView {

@@ -5,9 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
-
-use crate::server::cli::span;
-use crate::server::remote::asking::Unanswered;
+use sunstar_cli::span;
+use sunstar_remote::asking::Unanswered;
 
 /// What is to be shown.
 #[derive(Debug, Default)]

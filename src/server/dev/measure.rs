@@ -4,13 +4,14 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use sunstar_cli::failure::Failure;
+
 use super::interrupt::Interrupt;
 use super::options::Options;
 use crate::base::Micros;
 use crate::client::blocking::Client;
 use crate::client::{self, Command};
 use crate::load::{self, LoadOptions, Workload};
-use crate::server::cli::failure::Failure;
 
 /// Puts the load on `targets`, until a signal comes at most, and prints its figures; a success only if
 /// every command was answered.

@@ -20,9 +20,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use sunstar_cli::failure::Failure;
+use sunstar_remote::status;
 
-use super::cli::failure::Failure;
-use crate::server::remote::status;
 use folder::Folder;
 use interrupt::Interrupt;
 use node::{Node, Plan};

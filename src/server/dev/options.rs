@@ -1,9 +1,9 @@
 //! The command line of `sunstar dev`.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};
+use sunstar_cli::{is_json, output, whole_seconds};
 
 use crate::load::command_line::{value_size, warn_of_unused};
-use crate::server::cli::{is_json, output, whole_seconds};
 
 #[derive(Args, Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of the command line")]

@@ -4,13 +4,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use sunstar_cli::byte_size;
+use sunstar_cli::failure::Failure;
+
 use super::node::Plan;
 use super::options::Options;
 use super::ports;
 use crate::base::NodeId;
 use crate::placement::NodeInfo;
-use crate::server::cli::byte_size;
-use crate::server::cli::failure::Failure;
 use crate::server::config::layers::Layers;
 use crate::server::config::machine::Machine;
 use crate::server::config::sources::add_file;

@@ -1,10 +1,10 @@
 //! The command line of `sunstar inspect`.
 
 use clap::{Arg, ArgAction, Command};
+use sunstar_backup_driver as backup;
+use sunstar_cli::output;
 
 use crate::base::GroupId;
-use crate::server::backup;
-use crate::server::cli::output;
 
 pub(crate) fn command() -> Command {
     let core = Arg::new(CORE)

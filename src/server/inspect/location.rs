@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use sunstar_base::collections::ColdSort;
+use sunstar_cli::failure::Failure;
 
 use crate::base::{CoreId, GroupId, Index};
 use crate::io::{core_root, segment_of, snapshot_of};
-use crate::server::cli::failure::Failure;
 use crate::wal::{BLOCK, SegmentId, Superblock};
 
 /// What part of a location is asked for.

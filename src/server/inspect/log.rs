@@ -1,12 +1,12 @@
 //! `sunstar inspect log`: segments, batches and entries as they lie, and what the log comes to.
 
 use serde_json::Value;
+use sunstar_cli::failure::Failure;
 
 use super::location::{CoreDirectory, Location, Wanted, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::base::{GroupId, Index};
 use crate::io::segment_of;
-use crate::server::cli::failure::Failure;
 use crate::wal::{
     BatchNumber, BatchView, DoubtRecord, HeaderView, Identity, LogConfig, LogError, LogView,
     RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView, Superblock,

@@ -1,12 +1,12 @@
 //! `sunstar inspect map`: the shard map that a node keeps.
 
 use serde_json::Value;
+use sunstar_cli::failure::Failure;
 
 use super::location::{Location, name_of, read};
 use super::report::{Part, Report, Table};
 use crate::io::KeptMap;
 use crate::placement::{GroupInfo, NodeInfo};
-use crate::server::cli::failure::Failure;
 use crate::wal::MapFile;
 
 /// Looks at the map.

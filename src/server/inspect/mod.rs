@@ -31,8 +31,8 @@ use self::arguments::{CORE, ENTRIES, GROUP, PATH};
 use self::location::{Location, Wanted};
 use self::report::Report;
 use crate::base::GroupId;
-use crate::server::cli::failure::Failure;
-use crate::server::cli::is_json;
+use sunstar_cli::failure::Failure;
+use sunstar_cli::is_json;
 
 /// Shows the part of a data directory that `name` says.
 pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {

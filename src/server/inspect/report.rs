@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
-
-use crate::server::cli::table::aligned;
+use sunstar_cli::table::aligned;
 
 /// Everything that was found.
 #[derive(Debug, Default)]

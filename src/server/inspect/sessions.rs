@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use sunstar_cli::failure::Failure;
 
 use super::location::{CoreDirectory, Location, Wanted, read};
 use super::log::CoreLog;
@@ -13,7 +14,6 @@ use super::report::{Part, Report, Table};
 use super::snapshot::{Contents, contents, place_facts};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
 use crate::kv::{Machine, SessionView};
-use crate::server::cli::failure::Failure;
 use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use serde_json::Value;
+use sunstar_cli::failure::Failure;
 
 use super::location::{Location, Wanted, name_of, read};
 use super::report::{Part, Report};
 use crate::base::NodeId;
 use crate::kv::{Machine, Restore, RestoreError};
-use crate::server::cli::failure::Failure;
 use crate::wal::{SnapshotHeader, read_snapshot};
 
 /// Looks at all snapshots, or at one.

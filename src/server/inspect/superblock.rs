@@ -1,10 +1,10 @@
 //! `sunstar inspect superblock`: both slots, and which one counts.
 
 use serde_json::Value;
+use sunstar_cli::failure::Failure;
 
 use super::location::{Location, name_of, read};
 use super::report::{Part, Report, Table};
-use crate::server::cli::failure::Failure;
 use crate::wal::{BLOCK, SlotView, Superblock};
 
 const COLUMNS: &[&str] = &[

@@ -8,12 +8,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use sunstar_cli::{byte_size, output};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use crate::client::CommandError;
 use crate::load::command_line::duration;
 use crate::load::ports;
-use crate::server::cli::{byte_size, output};
 
 /// Where a plain `sunstar start` and the first node of `sunstar dev` listen.
 const USUAL_TARGET: &str = "127.0.0.1:7400";

@@ -16,13 +16,13 @@ use clap::ArgMatches;
 pub(super) use self::arguments::commands;
 use self::arguments::{Request, Verb};
 use self::outcome::Outcome;
-use super::cli::is_json;
-use super::remote::asking::now;
-use super::remote::client_port;
-use super::remote::connection::access;
 use crate::client::blocking::{Client, ConnectError};
 use crate::client::{ClientError, Options};
 use crate::load::ports;
+use sunstar_cli::is_json;
+use sunstar_remote::asking::now;
+use sunstar_remote::client_port;
+use sunstar_remote::connection::access;
 
 /// Runs the command called `name`, and prints what became of it.
 pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use sunstar_cli::failure::Failure;
 
 use crate::client::ClientError;
-use crate::server::cli::failure::Failure;
 
 #[derive(Debug)]
 pub(super) enum Outcome {

@@ -2,10 +2,10 @@
 
 use std::iter;
 
+use sunstar_base::call::{call_of, push_argument};
 use sunstar_rdb::{Collection, Type, payload};
 
 use super::streams;
-use crate::base::call::{call_of, push_argument};
 
 /// A call ends after so many bytes, so that no log entry holds the target's core up.
 const CALL_BYTES: usize = 256 << 10;

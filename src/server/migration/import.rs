@@ -4,14 +4,18 @@ use std::fs;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches};
+use sunstar_cli::failure::Failure;
+use sunstar_remote::client_port;
 
 use super::options::Options;
 use super::report::Report;
 use super::{files, live};
-use crate::server::cli::failure::Failure;
-use crate::server::remote::client_port;
 
-pub(crate) fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
+/// `sunstar import`.
+///
+/// # Errors
+/// Why the command has failed, with its exit code.
+pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let options = Options::from_arg_matches(matches).map_err(Failure::usage)?;
     let url = options.url();
     if url.is_some() && options.sources.len() > 1 {

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::call::call_of;
+use sunstar_cli::failure::Failure;
 use sunstar_rdb::payload;
 
 use super::options::Options;
 use super::skipped::{Origin, Reason, Skip, Skipped};
 use super::target::Target;
-use crate::base::call::call_of;
-use crate::server::cli::failure::Failure;
 
 /// The libraries of one file or server: their code, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -22,6 +22,6 @@ mod streams;
 mod target;
 
 pub use files::{log_commands, manifest_parts};
-pub(super) use import::import;
+pub use import::import;
 pub use live::parsers::{cluster_nodes, redis_replies, redis_url};
-pub(super) use options::import_command;
+pub use options::import_command;

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command};
-
-use crate::base::limits::DATABASES;
-use crate::base::scope::database_of;
-use crate::server::cli;
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::database_of;
+use sunstar_cli as cli;
 
 /// The databases that are imported, each under its own number: one, or all that Sunstar has.
 #[derive(Clone, Copy, Default)]
@@ -89,7 +88,8 @@ impl Options {
     }
 }
 
-pub(crate) fn import_command() -> Command {
+/// The command line of `sunstar import`.
+pub fn import_command() -> Command {
     Options::augment_args(Command::new("import"))
         .about("Import from RDB files or an append-only log, or from a running Redis or Redis Cluster until the switch")
         .after_help(EXAMPLES)

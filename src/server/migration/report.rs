@@ -1,12 +1,12 @@
 //! What an import tells its user: progress, and the final report.
 
 use serde_json::json;
+use sunstar_base::{Micros, Time};
+use sunstar_cli::failure::Failure;
+use sunstar_client::blocking::Clock;
 
 use super::options::Options;
 use super::skipped::Skipped;
-use crate::base::{Micros, Time};
-use crate::client::blocking::Clock;
-use crate::server::cli::failure::Failure;
 
 pub(super) struct Report {
     /// Keys taken from snapshots.

@@ -1,11 +1,11 @@
 //! Decides what is imported and what is skipped.
 
+use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Collection, Item, Kind, Record, Value};
 
 use super::options::Databases;
 use super::skipped::{Reason, Skip};
 use super::target::{Content, Sizes, Write};
-use crate::server::cli::failure::Failure;
 
 /// What becomes of something that the source holds.
 pub(super) enum Selected {

@@ -7,9 +7,8 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
 use serde_json::{Value, json};
+use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Error, Kind, Reader};
-
-use crate::server::cli::failure::Failure;
 
 /// Something that is not imported.
 #[derive(Debug, PartialEq, Eq)]

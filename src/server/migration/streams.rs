@@ -9,9 +9,8 @@
 use std::collections::BTreeSet;
 use std::iter;
 
+use sunstar_base::call::call_of;
 use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState, Type, payload};
-
-use crate::base::call::call_of;
 
 /// IDs in one command, at most.
 const IDS_MAX: usize = 1_000;

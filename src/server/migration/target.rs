@@ -3,20 +3,20 @@
 use std::fmt::Display;
 use std::iter;
 
+use sunstar_base::call::call_of;
+use sunstar_base::decimal::Decimal;
+use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_base::scope::Scope;
+use sunstar_base::{ClusterVersion, SLOT_COUNT, Slot, SlotSet};
+use sunstar_cli::failure::Failure;
+use sunstar_client::blocking::{Client, Ticket};
+use sunstar_client::{self as client, Answer, ClientError, Command, Rejection, Reply};
 use sunstar_rdb::Collection;
+use sunstar_remote::{connection, version};
 
 use super::collections::{self, Calls};
 use super::options::{Databases, Options};
 use super::skipped::quoted;
-use crate::base::call::call_of;
-use crate::base::decimal::Decimal;
-use crate::base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
-use crate::base::scope::Scope;
-use crate::base::{ClusterVersion, SLOT_COUNT, Slot, SlotSet};
-use crate::client::blocking::{Client, Ticket};
-use crate::client::{self, Answer, ClientError, Command, Rejection, Reply};
-use crate::server::cli::failure::Failure;
-use crate::server::remote::{connection, version};
 
 /// The new state of a key.
 pub(super) struct Write {

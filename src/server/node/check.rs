@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::json;
+use sunstar_cli::failure::Failure;
+use sunstar_cli::{is_json, output, table};
 
 use super::joining;
 use crate::base::Micros;
 use crate::io::{Finding, Grade, NodeConfig, check_machine};
-use crate::server::cli::failure::Failure;
-use crate::server::cli::{is_json, output, table};
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, cpu_list, sources};

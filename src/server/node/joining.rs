@@ -16,15 +16,16 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use sunstar_cli::failure::Failure;
+use sunstar_remote::asking::{Pauses, Unanswered, ask};
+use sunstar_remote::http::{self, Response};
+use sunstar_remote::status;
+
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use crate::io::{self, GroupReason, KeptMap, NodeConfig, PlacementOperation, PlacementView};
 use crate::placement::{NodeInfo, Reason, ShardMap};
-use crate::server::cli::failure::Failure;
 use crate::server::config::membership::Joining;
 use crate::server::config::{Config, Home};
-use crate::server::remote::asking::{Pauses, Unanswered, ask};
-use crate::server::remote::http::{self, Response};
-use crate::server::remote::status;
 
 /// How long a cluster is asked to take the node in.
 const PATIENCE: Duration = Duration::from_mins(2);

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
+use sunstar_cli::failure::Failure;
 
 use crate::acl::Digest;
 use crate::io::reset_default_user;
-use crate::server::cli::failure::Failure;
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
 

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use sunstar_cli::failure::Failure;
 
 use super::logging;
 use crate::base::{GroupId, NodeId};
 use crate::io::{Forcing, OfflineNode, Survivor};
 use crate::placement::{META, ShardMap, slots_text};
-use crate::server::cli::failure::Failure;
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
 

@@ -6,15 +6,15 @@ use std::process::{self, ExitCode};
 
 use clap::{Arg, ArgMatches, Command};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use sunstar_cli::failure::Failure;
+use sunstar_remote::connection;
 
 use super::reloading::Running;
 use super::{joining, logging};
 use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
-use crate::server::cli::failure::Failure;
 use crate::server::config::machine::Machine;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
-use crate::server::remote::connection;
 
 pub(crate) fn command() -> Command {
     Command::new("start")

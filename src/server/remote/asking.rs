@@ -4,10 +4,10 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
+use sunstar_admin::{GroupReason, GroupRefusal};
+use sunstar_cli::failure::Failure;
 
 use super::http;
-use crate::io::{GroupReason, GroupRefusal};
-use crate::server::cli::failure::Failure;
 
 /// Between two questions while waiting.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -19,7 +19,7 @@ const ASK_ANOTHER: &str = "see whether the node runs, or name one that does with
 
 /// Why a question has no answer.
 #[derive(Debug)]
-pub(crate) enum Unanswered {
+pub enum Unanswered {
     /// Nobody answers, or not what is understood.
     Silent(String),
     /// It cannot be done so.
@@ -27,7 +27,10 @@ pub(crate) enum Unanswered {
 }
 
 /// Posts `body` to the node at `address`; `patience`: how long the answer may take.
-pub(crate) fn ask<T: DeserializeOwned>(
+///
+/// # Errors
+/// If the node does not answer, or refuses.
+pub fn ask<T: DeserializeOwned>(
     address: &str,
     path: &str,
     body: &str,
@@ -37,7 +40,10 @@ pub(crate) fn ask<T: DeserializeOwned>(
 }
 
 /// What a node has answered in JSON.
-pub(crate) fn answer_of<T: DeserializeOwned>(
+///
+/// # Errors
+/// If the response is none, a refusal, or not a `T`.
+pub fn answer_of<T: DeserializeOwned>(
     address: &str,
     response: io::Result<http::Response>,
 ) -> Result<T, Unanswered> {
@@ -55,7 +61,10 @@ pub(crate) fn answer_of<T: DeserializeOwned>(
 
 impl Unanswered {
     /// A part of an answer that a cluster has only from version 5 on.
-    pub(crate) fn need_version_5<T>(part: Option<T>) -> Result<T, Self> {
+    ///
+    /// # Errors
+    /// If the part is missing.
+    pub fn need_version_5<T>(part: Option<T>) -> Result<T, Self> {
         part.ok_or_else(|| {
             let (message, remedy) =
                 ("this needs version 5 of the cluster", "finish the upgrade of all nodes");
@@ -67,7 +76,8 @@ impl Unanswered {
         })
     }
 
-    pub(crate) fn text(&self) -> String {
+    /// Cause and remedy, for people.
+    pub fn text(&self) -> String {
         let (message, remedy) = match self {
             Self::Silent(cause) => (cause.as_str(), ASK_ANOTHER),
             Self::Refused(refusal) => (refusal.message.as_str(), refusal.remedy.as_str()),
@@ -76,14 +86,15 @@ impl Unanswered {
     }
 
     /// 1: refused; 3: nobody answers, and what became of it is not known.
-    pub(crate) fn code(&self) -> u8 {
+    pub fn code(&self) -> u8 {
         match self {
             Self::Refused(_) => 1,
             Self::Silent(_) => 3,
         }
     }
 
-    pub(crate) fn json(&self) -> serde_json::Value {
+    /// Reason, cause and remedy, for programs.
+    pub fn json(&self) -> serde_json::Value {
         match self {
             Self::Silent(cause) => {
                 serde_json::json!({ "reason": "silent", "message": cause, "remedy": ASK_ANOTHER })
@@ -100,30 +111,31 @@ impl From<Unanswered> for Failure {
 }
 
 /// The pauses between questions that a time allows. What the questions take is part of it.
-pub(crate) struct Pauses {
+pub struct Pauses {
     left: u128,
     end: Instant,
 }
 
 impl Pauses {
-    pub(crate) fn within(time: Duration) -> Self {
+    /// The pauses that `time` allows from now on.
+    pub fn within(time: Duration) -> Self {
         let time = time.min(TIME_MAX);
         Self { left: time.as_millis() / PAUSE.as_millis(), end: now() + time }
     }
 
     /// How many there are still.
-    pub(crate) fn left(&self) -> u128 {
+    pub fn left(&self) -> u128 {
         if self.time_left().is_zero() { 0 } else { self.left }
     }
 
     /// How much of the time there is still.
-    pub(crate) fn time_left(&self) -> Duration {
+    pub fn time_left(&self) -> Duration {
         self.end.saturating_duration_since(now())
     }
 
     /// Waits a while; false, at once, if the time is over.
     #[expect(clippy::disallowed_methods, reason = "another process is waited for, by asking it")]
-    pub(crate) fn take_one(&mut self) -> bool {
+    pub fn take_one(&mut self) -> bool {
         let Some(left) = self.left().checked_sub(1) else { return false };
         self.left = left;
         std::thread::sleep(PAUSE);
@@ -131,7 +143,8 @@ impl Pauses {
     }
 }
 
+/// The present moment, for deadlines.
 #[expect(clippy::disallowed_methods, reason = "people wait, and say how long")]
-pub(crate) fn now() -> Instant {
+pub fn now() -> Instant {
     Instant::now()
 }

@@ -1,10 +1,11 @@
 //! The check of `--target` before a command that would otherwise wait long at a wrong port.
 
+use sunstar_cli::failure::Failure;
+use sunstar_client::Options;
+use sunstar_client::blocking::{Client, ConnectError};
+use sunstar_load_engine::{Protocol, ports};
+
 use super::connection::access;
-use crate::client::Options;
-use crate::client::blocking::{Client, ConnectError};
-use crate::load::{Protocol, ports};
-use crate::server::cli::failure::Failure;
 
 const REMEDY: &str = "--target takes a node's --client-addr (port 7400 by default)";
 
@@ -12,7 +13,7 @@ const REMEDY: &str = "--target takes a node's --client-addr (port 7400 by defaul
 ///
 /// # Errors
 /// If every address speaks another protocol, or the nodes refuse the client.
-pub(crate) fn check(addresses: &[String]) -> Result<(), Failure> {
+pub fn check(addresses: &[String]) -> Result<(), Failure> {
     let options = Options { operation_timeout: ports::DOUBT_AFTER, ..Options::default() };
     match Client::connect_with(addresses, options, access()) {
         Err(ConnectError::Unreachable { .. }) => {}
@@ -27,7 +28,7 @@ pub(crate) fn check(addresses: &[String]) -> Result<(), Failure> {
 ///
 /// # Errors
 /// If every one speaks another protocol.
-pub(crate) fn check_kind(addresses: &[String]) -> Result<(), Failure> {
+pub fn check_kind(addresses: &[String]) -> Result<(), Failure> {
     let wrong = ports::describe_wrong(addresses, Protocol::Native, access());
     wrong
         .map_or(Ok(()), |wrong| Err(Failure::unreachable(format!("wrong port: {wrong}; {REMEDY}"))))

@@ -4,24 +4,27 @@ use std::io;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use crate::client::Access;
-use crate::load::ports;
-use crate::tls::Stream;
+use sunstar_client::Access;
+use sunstar_load_engine::ports;
+use sunstar_tls::Stream;
 
 /// A process runs one command, as one user.
 static ACCESS: OnceLock<Access> = OnceLock::new();
 
 /// Sets the user and TLS of all connections that the command makes.
-pub(crate) fn use_access(access: Access) {
+pub fn use_access(access: Access) {
     ACCESS.set(access).expect("it is set before the first connection");
 }
 
 /// What was set.
-pub(crate) fn access() -> &'static Access {
+pub fn access() -> &'static Access {
     ACCESS.get_or_init(Access::default)
 }
 
 /// [`ports::connect`], with TLS if the command uses it.
-pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+///
+/// # Errors
+/// If nobody accepts the connection within `timeout`.
+pub fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
     ports::connect(address, access(), timeout)
 }

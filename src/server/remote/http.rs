@@ -4,7 +4,7 @@
 //! the address that was named, and a change is sent once.
 
 use std::error::Error;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Cursor, ErrorKind, Read, Write};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -16,23 +16,24 @@ use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
 use hyper::rt::ReadBufCursor;
+use sunstar_admin::GroupRefusal;
+use sunstar_client::Credentials;
+use sunstar_tls::{Stream, explain};
 
 use super::connection::{access, connect};
-use crate::client::Credentials;
-use crate::io::GroupRefusal;
-use crate::tls::{Stream, explain};
 
 /// An answer.
 #[derive(Debug)]
-pub(crate) struct Response {
+pub struct Response {
     /// The status code.
-    pub(crate) code: u16,
-    pub(crate) body: Vec<u8>,
+    pub code: u16,
+    /// The whole body.
+    pub body: Vec<u8>,
 }
 
 impl Response {
     /// The body of a refusal, for people.
-    pub(crate) fn complaint(&self) -> String {
+    pub fn complaint(&self) -> String {
         match serde_json::from_slice(&self.body) {
             Ok(GroupRefusal { message, remedy, .. }) => format!("{message}; {remedy}"),
             Err(_) => String::from_utf8_lossy(&self.body).trim().to_owned(),
@@ -44,17 +45,15 @@ impl Response {
 ///
 /// # Errors
 /// If nobody answers in time, or not with HTTP.
-pub(crate) fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response> {
+pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response> {
     exchange(connect(address, timeout)?, address, Request::get(path), "")
 }
 
 /// Gives `address` a `body` of JSON for `path`; otherwise as `get`.
-pub(crate) fn post(
-    address: &str,
-    path: &str,
-    body: &str,
-    timeout: Duration,
-) -> io::Result<Response> {
+///
+/// # Errors
+/// If nobody answers in time, or not with HTTP.
+pub fn post(address: &str, path: &str, body: &str, timeout: Duration) -> io::Result<Response> {
     let request = Request::post(path).header(CONTENT_TYPE, "application/json");
     exchange(connect(address, timeout)?, address, request, body)
 }
@@ -92,7 +91,7 @@ fn in_words(error: &(dyn Error + 'static)) -> io::Error {
     }
 }
 
-pub(crate) fn converse(
+fn converse(
     stream: Box<dyn Stream>,
     request: Request<String>,
 ) -> Result<Response, Box<dyn Error + Send + Sync>> {
@@ -167,12 +166,33 @@ impl hyper::rt::Write for Blocking {
     }
 }
 
+/// The status code and body of an HTTP response, for tests and fuzz targets.
+pub fn parse_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
+    /// Answers any request with its bytes.
+    struct Node(Cursor<Vec<u8>>);
+    impl Read for Node {
+        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
+            self.0.read(room)
+        }
+    }
+    impl Write for Node {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+    let node = Box::new(Node(Cursor::new(bytes.to_vec())));
+    converse(node, Request::default()).ok().map(|it| (it.code, it.body))
+}
+
 /// A status of many cores and groups is a few hundred kilobytes.
 const RESPONSE_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
-    use crate::server::parsers::http_response as parse;
+    use super::parse_response as parse;
 
     #[test]
     fn answers_are_read_plain_and_chunked() {

@@ -7,17 +7,16 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-
-use sunstar_base::collections::ColdSort;
-
-use super::asking::{Pauses, Unanswered, answer_of, ask};
-use super::{http, status};
-use crate::base::{GroupId, Incarnation, NodeId};
-use crate::io::{
+use sunstar_admin::{
     GroupMembers, GroupOperation, GroupReason, PlacementOperation, PlacementView, Replacement,
     Roster, UserOperation,
 };
-use crate::server::cli::{self, output};
+use sunstar_base::collections::ColdSort;
+use sunstar_base::{GroupId, Incarnation, NodeId};
+use sunstar_cli::{self as cli, output};
+
+use super::asking::{Pauses, Unanswered, answer_of, ask};
+use super::{http, status};
 
 /// How long one answer may take.
 const PATIENCE: Duration = Duration::from_secs(12);
@@ -27,7 +26,7 @@ const HELLO_TIME: Duration = Duration::from_secs(2);
 const ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// A subcommand that asks any node of a cluster.
-pub(crate) fn governing(name: &'static str, about: &'static str) -> Command {
+pub fn governing(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
         .arg(addresses("Admin addresses; the first that answers is used"))
@@ -35,7 +34,7 @@ pub(crate) fn governing(name: &'static str, about: &'static str) -> Command {
 }
 
 /// The flag that [`Master::read`] reads.
-pub(crate) fn addresses(help: &'static str) -> Arg {
+pub fn addresses(help: &'static str) -> Arg {
     Arg::new("admin-addr")
         .long("admin-addr")
         .value_name("HOST:PORT,…")
@@ -47,9 +46,9 @@ pub(crate) fn addresses(help: &'static str) -> Arg {
 
 /// Nodes to ask, any of which will do.
 #[derive(Clone, Debug)]
-pub(crate) struct Master {
+pub struct Master {
     /// Administration addresses; the first that is ready is asked, and the next where that one cannot tell.
-    pub(crate) addresses: Vec<String>,
+    pub addresses: Vec<String>,
     /// Those that were silent, the latest last. They are asked after the others, or a command of many questions would
     /// wait for the same node before each one.
     silent: RefCell<Vec<String>>,
@@ -57,13 +56,13 @@ pub(crate) struct Master {
 
 impl Master {
     /// The nodes that were named.
-    pub(crate) fn read(matches: &ArgMatches) -> Self {
+    pub fn read(matches: &ArgMatches) -> Self {
         let addresses = matches.get_many::<String>("admin-addr").into_iter().flatten();
         Self { addresses: addresses.cloned().collect(), silent: RefCell::default() }
     }
 
     /// The addresses, in the order in which to try them.
-    pub(crate) fn candidates(&self) -> Vec<&String> {
+    pub fn candidates(&self) -> Vec<&String> {
         let mut addresses: Vec<&String> = self.addresses.iter().collect();
         addresses
             .cold_sort_by_key(|&address| self.silent.borrow().iter().position(|it| it == address));
@@ -74,7 +73,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers, or it is refused.
-    pub(crate) fn ask(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
+    pub fn ask(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
         let body = serde_json::to_string(operation).expect("an operation is plain data");
         let mut pauses = Pauses::within(ELECTION_TIME);
         loop {
@@ -92,10 +91,7 @@ impl Master {
     ///
     /// # Errors
     /// As `ask`.
-    pub(crate) fn ensure(
-        &self,
-        operation: &PlacementOperation,
-    ) -> Result<PlacementView, Unanswered> {
+    pub fn ensure(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
         match self.ask(operation) {
             Err(why) if why.is(GroupReason::NoChange) => {
                 eprintln!("nothing to do: the cluster is already in that state");
@@ -109,7 +105,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers, or it is refused.
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
         self.any(
             |address| answer_of(address, http::get(address, path, PATIENCE)),
             Unanswered::may_pass,
@@ -120,7 +116,7 @@ impl Master {
     ///
     /// # Errors
     /// As `get`.
-    pub(crate) fn roster(&self) -> Result<Roster, Unanswered> {
+    pub fn roster(&self) -> Result<Roster, Unanswered> {
         self.get("/users")
     }
 
@@ -128,7 +124,7 @@ impl Master {
     ///
     /// # Errors
     /// As `ask`.
-    pub(crate) fn view(&self) -> Result<PlacementView, Unanswered> {
+    pub fn view(&self) -> Result<PlacementView, Unanswered> {
         self.ask(&PlacementOperation::Query { epoch: None })
     }
 
@@ -136,7 +132,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers, the group's leader least of all.
-    pub(crate) fn members(&self, group: GroupId) -> Result<GroupMembers, Unanswered> {
+    pub fn members(&self, group: GroupId) -> Result<GroupMembers, Unanswered> {
         self.ask_group(group, &GroupOperation::Members {})
     }
 
@@ -144,7 +140,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers, or it is refused.
-    pub(crate) fn ask_group(
+    pub fn ask_group(
         &self,
         group: GroupId,
         operation: &GroupOperation,
@@ -159,7 +155,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers within `patience`, or it is refused.
-    pub(crate) fn replace(
+    pub fn replace(
         &self,
         node: NodeId,
         incarnation: Option<Incarnation>,
@@ -180,7 +176,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers, or it is refused.
-    pub(crate) fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
+    pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
         let question = |address: &str| match operation {
             Some(operation) => {
                 ask(address, "/users", &serde_json::json!(operation).to_string(), PATIENCE)
@@ -194,7 +190,7 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers.
-    pub(crate) fn liveness(&self) -> Result<Vec<(u64, bool)>, Unanswered> {
+    pub fn liveness(&self) -> Result<Vec<(u64, bool)>, Unanswered> {
         let ask = |address: &str| status::ask(address, false).map_err(Unanswered::Silent);
         let status = self.any(ask, Unanswered::is_silence)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
@@ -248,7 +244,7 @@ fn standing(address: &str) -> io::Result<bool> {
 
 impl Unanswered {
     /// Whether it certainly was not done, and asking again may help.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub fn may_pass(&self) -> bool {
         self.is(GroupReason::NoLeader) || self.is(GroupReason::NotReady)
     }
 
@@ -259,12 +255,12 @@ impl Unanswered {
     }
 
     /// Whether nobody answered, or not in time.
-    pub(crate) fn is_silence(&self) -> bool {
+    pub fn is_silence(&self) -> bool {
         matches!(self, Self::Silent(_))
     }
 
     /// Whether it was refused for this reason.
-    pub(crate) fn is(&self, reason: GroupReason) -> bool {
+    pub fn is(&self, reason: GroupReason) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.reason == reason)
     }
 }
@@ -275,7 +271,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::io::GroupRefusal;
+    use sunstar_admin::GroupRefusal;
 
     /// Gives every request `answer` until a connection says nothing. Returns how many requests there were.
     fn serve(listener: &TcpListener, answer: &str) -> usize {

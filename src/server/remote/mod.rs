@@ -4,10 +4,10 @@
 //! master ─▶ status, asking ─▶ http ─▶ connection
 //! ```
 
-pub(crate) mod asking;
-pub(crate) mod client_port;
-pub(crate) mod connection;
-pub(crate) mod http;
-pub(crate) mod master;
-pub(crate) mod status;
-pub(crate) mod version;
+pub mod asking;
+pub mod client_port;
+pub mod connection;
+pub mod http;
+pub mod master;
+pub mod status;
+pub mod version;

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
+use sunstar_base::ClusterVersion;
 
 use super::http;
-use crate::base::ClusterVersion;
 
 /// One node's answer to `/status`.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeStatus {
+pub struct NodeStatus {
     /// The whole answer.
-    pub(crate) json: Value,
+    pub json: Value,
     /// Whether the node serves: `/readyz`.
-    pub(crate) is_ready: bool,
+    pub is_ready: bool,
     /// The first reason why it does not.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 impl NodeStatus {
     /// The newest cluster version by which one of its replicas goes, if it has any.
-    pub(crate) fn version(&self) -> Option<ClusterVersion> {
+    pub fn version(&self) -> Option<ClusterVersion> {
         let cores = self.json["cores"].as_array()?.iter();
         let replicas = cores.filter_map(|core| core["groups"].as_array()).flatten();
         replicas
@@ -35,7 +35,7 @@ impl NodeStatus {
 ///
 /// # Errors
 /// A text that names address and cause.
-pub(crate) fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> {
+pub fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> {
     let path = if with_hash { "/status?hash=1" } else { "/status" };
     let fail = |cause: String| format!("{address}: {cause}");
     let ready = http::get(address, "/readyz", PATIENCE).map_err(|error| fail(error.to_string()))?;
@@ -50,9 +50,7 @@ pub(crate) fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> 
 }
 
 /// Says which nodes belong to which cluster, if they do not all belong to one.
-pub(crate) fn different_clusters<'a>(
-    nodes: impl IntoIterator<Item = &'a NodeStatus>,
-) -> Option<String> {
+pub fn different_clusters<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Option<String> {
     let mut members = BTreeMap::<&str, Vec<String>>::new();
     for NodeStatus { json, .. } in nodes {
         if let Some(cluster) = json["cluster"].as_str() {
@@ -77,47 +75,47 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 impl NodeStatus {
     /// Its cores.
-    pub(crate) fn cores(&self) -> &[Value] {
+    pub fn cores(&self) -> &[Value] {
         self.json["cores"].as_array().map_or(&[], Vec::as_slice)
     }
 
     /// Its replicas of groups, over all cores.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &Value> {
+    pub fn groups(&self) -> impl Iterator<Item = &Value> {
         self.cores().iter().flat_map(|core| core["groups"].as_array().into_iter().flatten())
     }
 
     /// Other nodes that are there, and that it does not let in.
-    pub(crate) fn refused(&self) -> impl Iterator<Item = &Value> {
+    pub fn refused(&self) -> impl Iterator<Item = &Value> {
         self.json["refused"].as_array().into_iter().flatten()
     }
 
     /// What it says of each other node.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = &Value> {
+    pub fn peers(&self) -> impl Iterator<Item = &Value> {
         self.json["peers"].as_array().into_iter().flatten()
     }
 
     /// The sum of a counter over all cores.
-    pub(crate) fn total(&self, counter: &str) -> u64 {
+    pub fn total(&self, counter: &str) -> u64 {
         self.cores().iter().filter_map(|core| core[counter].as_u64()).sum()
     }
 
     /// How many groups it leads.
-    pub(crate) fn leads(&self) -> usize {
+    pub fn leads(&self) -> usize {
         self.groups().filter(|group| group["role"] == "leader").count()
     }
 
     /// Whether each of its replicas knows a leader.
-    pub(crate) fn knows_all_leaders(&self) -> bool {
+    pub fn knows_all_leaders(&self) -> bool {
         self.groups().next().is_some() && self.groups().all(|group| group["leader"].is_u64())
     }
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     /// A node with one core and two groups, the second without a leader unless `led`.
-    pub(crate) fn sample(led: bool) -> NodeStatus {
+    fn sample(led: bool) -> NodeStatus {
         let leader = if led { Value::from(2) } else { Value::Null };
         let json = serde_json::json!({
             "node": 1, "stalls": 0, "cores": [{

@@ -1,14 +1,17 @@
 //! Which data a cluster takes. Client ports do not tell the cluster version, so reads try its rules.
 
-use crate::base::call::call_of;
-use crate::base::limits::KEY_MAX;
-use crate::base::{ClusterVersion, Slot};
-use crate::client::blocking::Client;
-use crate::client::{Answer, ClientError, Command, Rejection, Reply};
-use crate::server::cli::failure::Failure;
+use sunstar_base::call::call_of;
+use sunstar_base::limits::KEY_MAX;
+use sunstar_base::{ClusterVersion, Slot};
+use sunstar_cli::failure::Failure;
+use sunstar_client::blocking::Client;
+use sunstar_client::{Answer, ClientError, Command, Rejection, Reply};
 
 /// The newest version that takes no more types and sizes than the cluster. If the user may not ask, it takes all.
-pub(crate) fn of_data(client: &mut Client) -> Result<ClusterVersion, Failure> {
+///
+/// # Errors
+/// If a read gets no answer.
+pub fn of_data(client: &mut Client) -> Result<ClusterVersion, Failure> {
     Ok(if !is_refused(client, b"EXISTS", &vec![b'k'; KEY_MAX + 1])? {
         ClusterVersion::NEWEST
     } else if is_refused(client, b"LLEN", b"k")? {

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use sunstar_admin::EXECUTOR_MEMLOCK;
+
 use super::Finding;
-use crate::admin::EXECUTOR_MEMLOCK;
 use crate::config::NodeConfig;
 use crate::node::preflight::{
     check_calls, check_io_uring, memlock, open_ring, raise_descriptor_limit, raise_memlock,

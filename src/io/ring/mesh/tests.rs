@@ -15,7 +15,7 @@ fn ring() -> Ring {
 }
 
 fn numbered(ticket: u64) -> Letter {
-    Letter::StatusRequest { ticket, detail: crate::admin::Detail::None }
+    Letter::StatusRequest { ticket, detail: sunstar_admin::Detail::None }
 }
 
 fn number(letter: &Letter) -> u64 {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::Cursor;
 
+use sunstar_base::call::call_of;
+use sunstar_base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
+use sunstar_kv::{Command, Image, Machine, Operation, Place};
 use sunstar_rdb::{Item, Reader, Type, Value, Writer};
 
 use super::*;
-use crate::base::call::call_of;
-use crate::base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
-use crate::kv::{Command, Image, Machine, Operation, Place};
 
 const AHEAD_MS: i64 = 77;
 

@@ -3,9 +3,10 @@
 //! Redis logs a command only if it has changed something, so a condition in the log is known to have held. The
 //! exception is a repeated `XADD … IDMP`.
 
+use sunstar_base::decimal;
+use sunstar_commands::{Access, Command};
+
 use super::commands::Words;
-use crate::base::decimal;
-use crate::commands::{Access, Command};
 
 /// A key that a command names.
 #[derive(Clone, Copy)]

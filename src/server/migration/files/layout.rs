@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::path::Path;
 
+use sunstar_cli::failure::Failure;
+
 use super::commands::{Commands, Words};
 use super::manifest;
 use super::part::{Part, unreadable};
 use super::replay::Replay;
-use crate::server::cli::failure::Failure;
-use crate::server::migration::report::{Progress, Report};
+use crate::report::{Progress, Report};
 
 pub(super) const INCOMPLETE: &str = "it is only a part of an append-only log, and lacks writes: name the whole \
                                      appendonlydir, with its manifest";

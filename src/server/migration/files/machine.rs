@@ -1,15 +1,17 @@
 //! A group's state machine without the group: it has all slots, and a clock that stands at 0, so that nothing expires.
 
+use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
+use sunstar_base::stage::{Handle, Owner, Stage};
+use sunstar_base::{
+    GroupId, Index, SLOT_COUNT, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
+};
+use sunstar_cli::failure::Failure;
+use sunstar_client::Reply;
+use sunstar_kv::{self as kv, Command, Limits, Operation, Place, SlotContent, Status};
 use sunstar_rdb::{Record, Value};
 
-use crate::base::call::call_of;
-use crate::base::scope::Scope;
-use crate::base::stage::{Handle, Owner, Stage};
-use crate::base::{GroupId, Index, SLOT_COUNT, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
-use crate::client::Reply;
-use crate::kv::{self, Command, Limits, Operation, Place, SlotContent, Status};
-use crate::server::cli::failure::Failure;
-use crate::server::migration::target::slot_in;
+use crate::target::slot_in;
 
 /// Why a call did nothing.
 #[derive(Debug)]

@@ -5,8 +5,9 @@ use std::fs;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use sunstar_cli::failure::Failure;
+
 use super::part::unreadable;
-use crate::server::cli::failure::Failure;
 
 /// The manifest of the log that `path` stands for: as its directory, Redis' directory, the manifest or one of the files.
 pub(super) fn manifest_of(path: &Path) -> Result<Option<PathBuf>, Failure> {

@@ -27,14 +27,15 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use sunstar_base::SlotSet;
+use sunstar_cli::failure::Failure;
+
 use super::libraries::{Libraries, Registry};
 use super::options::{Databases, Options};
 use super::report::{Progress, Report, date_ms};
 use super::selection::{Selected, Selection};
 use super::skipped::Origin;
 use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, Content, Target, Write};
-use crate::base::SlotSet;
-use crate::server::cli::failure::Failure;
 pub use commands::log_commands;
 use layout::Layout;
 pub use manifest::manifest_parts;

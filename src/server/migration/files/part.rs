@@ -6,11 +6,11 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Item, Reader};
 
-use crate::server::cli::failure::Failure;
-use crate::server::migration::report::Progress;
-use crate::server::migration::skipped::unreadable_item;
+use crate::report::Progress;
+use crate::skipped::unreadable_item;
 
 /// Stays open between the passes, since Redis may rename a newer file over it.
 pub(super) struct Part {

@@ -6,23 +6,23 @@
 
 use std::hash::BuildHasher;
 
+use sunstar_base::call::call_of;
+use sunstar_base::collections::Set;
+use sunstar_base::decimal;
+use sunstar_base::limits::DATABASES;
+use sunstar_base::scope::database_of;
+use sunstar_cli::failure::Failure;
+use sunstar_commands::Id;
 use sunstar_rdb::{Item, Record, Value};
 
 use super::commands::Words;
 use super::dialect::{self, Key};
 use super::machine::{Machine, Refusal};
-use crate::base::call::call_of;
-use crate::base::collections::Set;
-use crate::base::decimal;
-use crate::base::limits::DATABASES;
-use crate::base::scope::database_of;
-use crate::commands::Id;
-use crate::server::cli::failure::Failure;
-use crate::server::migration::libraries::Libraries;
-use crate::server::migration::options::Databases;
-use crate::server::migration::selection::{Selected, Selection};
-use crate::server::migration::skipped::{Origin, Reason, Skip, Skipped};
-use crate::server::migration::target::{Content, Sizes, Write};
+use crate::libraries::Libraries;
+use crate::options::Databases;
+use crate::selection::{Selected, Selection};
+use crate::skipped::{Origin, Reason, Skip, Skipped};
+use crate::target::{Content, Sizes, Write};
 
 pub(super) struct Replay {
     machine: Machine,

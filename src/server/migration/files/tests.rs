@@ -9,9 +9,9 @@ use super::commands::{Words, log_commands};
 use super::dialect::translate;
 use super::manifest::manifest_parts;
 use super::replay::{EVERYTHING, Replay};
-use crate::server::migration::selection::Selected;
-use crate::server::migration::skipped::Skipped;
-use crate::server::migration::target::Content;
+use crate::selection::Selected;
+use crate::skipped::Skipped;
+use crate::target::Content;
 
 const NOW_MS: i64 = 1_000_000;
 
@@ -135,7 +135,7 @@ fn a_large_hash_is_rebuilt_with_its_deadlines() {
     let fields = |hash: &Collection| -> BTreeSet<_> {
         hash.elements().map(|it| it.map(<[u8]>::to_vec)).zip(hash.deadlines()).collect()
     };
-    let calls = crate::server::migration::collections::calls(b"h", &hash, None);
+    let calls = crate::collections::calls(b"h", &hash, None);
     assert_eq!(fields(&collection_after(calls)), fields(&hash));
 }
 
@@ -158,8 +158,8 @@ fn a_large_stream_is_rebuilt_with_all_that_is_pending() {
                 XCLAIM s g d 0 3;XNACK s g FATAL IDS 2 7 6;XDEL s 4 9;XTRIM s MINID 3;XGROUP CREATE s h $";
     let additions = (1..10).map(|id| format!("XADD s {id} f {}", "x".repeat(90_000)));
     let lines = additions.chain(rest.split(';').map(str::to_owned));
-    let stream = collection_after(lines.map(|it| crate::base::call::call_of(it.split(' '))));
-    let calls: Vec<_> = crate::server::migration::collections::calls(b"s", &stream, None).collect();
+    let stream = collection_after(lines.map(|it| sunstar_base::call::call_of(it.split(' '))));
+    let calls: Vec<_> = crate::collections::calls(b"s", &stream, None).collect();
     assert!(calls.len() > 2 && stream.stream_state().groups[0].pending.len() == 9);
     let copy = collection_after(calls.into_iter());
     assert_eq!(copy.stream_state(), stream.stream_state());

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sunstar_base::decimal;
+use sunstar_commands::{Command, Id};
 use sunstar_rdb::Value;
 
 use super::trouble::Trouble;
-use crate::base::decimal;
-use crate::commands::{Command, Id};
-use crate::server::migration::options::Databases;
-use crate::server::migration::skipped::{Reason, Skip};
-use crate::server::migration::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
+use crate::options::Databases;
+use crate::skipped::{Reason, Skip};
+use crate::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
 /// What a key of the source holds.
 #[derive(Clone, Debug, PartialEq, Eq)]

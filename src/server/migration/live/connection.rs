@@ -5,14 +5,14 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use sunstar_base::limits::LONG_VALUE_MAX;
+use sunstar_client::Reply;
 use sunstar_tls::Stream;
+use sunstar_wire::resp::{Protocol, Writer};
 
 use super::endpoint::Endpoint;
 use super::replies::Replies;
 use super::trouble::{Trouble, is_refusal};
-use crate::base::limits::LONG_VALUE_MAX;
-use crate::client::Reply;
-use crate::wire::resp::{Protocol, Writer};
 
 pub(super) struct Connection {
     replies: Replies<BufReader<Box<dyn Stream>>>,

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use percent_encoding::percent_decode_str;
+use sunstar_cli::failure::Failure;
 use sunstar_tls::{ClientTls, TlsError};
 use url::Url;
 
-use crate::server::cli::failure::Failure;
-use crate::server::migration::options::{self, Databases, Options};
+use crate::options::{self, Databases, Options};
 
 /// Displayed as `host:port`. It has no `Debug`, which would show the password.
 #[derive(Clone)]

@@ -3,15 +3,15 @@
 //! The reads of one key are not atomic and need not be: a write between them comes later in the stream, and has the
 //! key copied again.
 
+use sunstar_base::limits::LONG_VALUE_MAX;
+use sunstar_client::Reply;
 use sunstar_rdb::{Kind, Value, payload};
 
 use super::changes::State;
 use super::connection::{Connection, PAYLOAD_MAX};
 use super::trouble::{Trouble, is_refusal};
-use crate::base::limits::LONG_VALUE_MAX;
-use crate::client::Reply;
-use crate::server::migration::report::date_ms;
-use crate::server::migration::target::BATCH_BYTES_MAX;
+use crate::report::date_ms;
+use crate::target::BATCH_BYTES_MAX;
 
 pub(super) struct Fetcher {
     pub(super) source: Connection,

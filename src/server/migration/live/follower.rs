@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use sunstar_base::{Slot, Time};
+use sunstar_cli::failure::Failure;
+use sunstar_client::blocking::Clock;
 use sunstar_rdb::Item;
 
 use super::changes::{Changes, State};
@@ -20,14 +23,11 @@ use super::replication::{Link, Position, no_room, read_items};
 use super::switch::{Goal, Switch, without_fence};
 use super::topology::{Role, Shard, Topology, field};
 use super::trouble::Trouble;
-use crate::base::{Slot, Time};
-use crate::client::blocking::Clock;
-use crate::server::cli::failure::Failure;
-use crate::server::migration::libraries::Libraries;
-use crate::server::migration::options::Options;
-use crate::server::migration::selection::{Selected, Selection};
-use crate::server::migration::skipped::{Origin, Reason, Skip};
-use crate::server::migration::target::{Content, Target, Write};
+use crate::libraries::Libraries;
+use crate::options::Options;
+use crate::selection::{Selected, Selection};
+use crate::skipped::{Origin, Reason, Skip};
+use crate::target::{Content, Target, Write};
 
 /// How long changes are gathered before they are applied.
 const GATHERING: Duration = Duration::from_millis(50);

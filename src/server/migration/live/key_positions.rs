@@ -1,10 +1,11 @@
 //! Which arguments of a command are keys. The source is asked, so commands of modules and newer versions work too.
 
+use sunstar_base::collections::Map;
+use sunstar_client::Reply;
+use sunstar_commands::{Access, Keys};
+
 use super::connection::{Connection, strings};
 use super::trouble::Trouble;
-use crate::base::collections::Map;
-use crate::client::Reply;
-use crate::commands::{Access, Keys};
 
 /// By command name; `None` where the positions depend on the arguments.
 #[derive(Default)]

@@ -38,13 +38,13 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
 use signal_hook::consts::SIGUSR1;
+use sunstar_cli::failure::Failure;
 
 use super::libraries::Registry;
 use super::options::Options;
 use super::report::Report;
 use super::selection::Selection;
 use super::target::Target;
-use crate::server::cli::failure::Failure;
 use endpoint::Endpoint;
 use follower::{Event, Follower, Job, Phase, Status};
 use switch::{FENCE, without_fence};

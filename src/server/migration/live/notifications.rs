@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use sunstar_base::decimal;
+use sunstar_client::Reply;
+use sunstar_commands::Command;
+
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::trouble::{Trouble, is_refusal};
-use crate::base::decimal;
-use crate::client::Reply;
-use crate::commands::Command;
 
 /// Both kinds of channel, since the source may publish on either.
 const SUBSCRIBE: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];

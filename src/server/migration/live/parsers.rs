@@ -1,13 +1,14 @@
-//! What an import reads from Redis: see [`crate::server::parsers`].
+//! What an import reads from Redis: see `server/parsers.rs`.
+
+use sunstar_base::SlotSet;
+use sunstar_base::limits::VALUE_MAX;
+use sunstar_client::Reply;
 
 use super::endpoint::Endpoint;
 use super::key_positions::fixed_positions;
 use super::replies::Replies;
 use super::topology::Topology;
-use crate::base::SlotSet;
-use crate::base::limits::VALUE_MAX;
-use crate::client::Reply;
-use crate::server::migration::options::Options;
+use crate::options::Options;
 
 /// The `host:port` of a URL, or the complaint about it.
 ///

@@ -3,14 +3,14 @@
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
+use sunstar_cli::failure::Failure;
+use sunstar_client::Reply;
 use sunstar_rdb::{Error, Item, Reader};
 
 use super::connection::{Connection, strings};
 use super::endpoint::Endpoint;
 use super::trouble::{Trouble, is_refusal};
-use crate::client::Reply;
-use crate::server::cli::failure::Failure;
-use crate::server::migration::skipped::unreadable_item;
+use crate::skipped::unreadable_item;
 
 /// A place in a primary's stream of writes.
 #[derive(Clone)]

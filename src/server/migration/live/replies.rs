@@ -2,9 +2,10 @@
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
+use sunstar_base::resp::{Line, Token};
+use sunstar_client::Reply;
+
 use super::trouble::Trouble;
-use crate::base::resp::{Line, Token};
-use crate::client::Reply;
 
 const LINE_MAX: u64 = 64 << 10;
 

@@ -3,11 +3,12 @@
 //! A replica's own settings say nothing about that. Its primary is asked instead, and the replica must have received
 //! what the primary had written by then.
 
+use sunstar_base::decimal;
+
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::topology::{Role, field};
 use super::trouble::Trouble;
-use crate::base::decimal;
 
 /// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes.
 /// No real setup has so many replicas, so an outage is never mistaken for the switch.

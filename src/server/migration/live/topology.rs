@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use sunstar_base::{Slot, SlotSet};
+use sunstar_client::Reply;
+
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::trouble::Trouble;
-use crate::base::{Slot, SlotSet};
-use crate::client::Reply;
 
 pub(super) struct Topology {
     /// Together they have every slot.

@@ -3,9 +3,10 @@
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 
+use sunstar_cli::failure::Failure;
+use sunstar_client::Reply;
+
 use super::endpoint::Endpoint;
-use crate::client::Reply;
-use crate::server::cli::failure::Failure;
 
 /// Why talking to Redis ended.
 #[derive(Debug)]

@@ -8,20 +8,20 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use sunstar_client::Reply;
 use sunstar_rdb::{Item, Record, Value};
 
 use super::{Event, Follower, GATHERING, Pass, Phase};
-use crate::client::Reply;
-use crate::server::migration::libraries::Libraries;
-use crate::server::migration::live::changes::{Changes, State};
-use crate::server::migration::live::connection::{Connection, PATIENCE, strings};
-use crate::server::migration::live::fetch::Fetcher;
-use crate::server::migration::live::notifications::{Coverage, Notice, Subscription};
-use crate::server::migration::live::switch::{Goal, Switch};
-use crate::server::migration::live::topology::{Role, field};
-use crate::server::migration::live::trouble::{Trouble, is_refusal};
-use crate::server::migration::live::witnesses::Witnesses;
-use crate::server::migration::skipped::{Origin, Reason, Skip};
+use crate::libraries::Libraries;
+use crate::live::changes::{Changes, State};
+use crate::live::connection::{Connection, PATIENCE, strings};
+use crate::live::fetch::Fetcher;
+use crate::live::notifications::{Coverage, Notice, Subscription};
+use crate::live::switch::{Goal, Switch};
+use crate::live::topology::{Role, field};
+use crate::live::trouble::{Trouble, is_refusal};
+use crate::live::witnesses::Witnesses;
+use crate::skipped::{Origin, Reason, Skip};
 
 /// How long to wait for events between two steps of a scan. A socket cannot be told not to wait at all.
 const GLANCE: Duration = Duration::from_micros(1);
