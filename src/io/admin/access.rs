@@ -33,7 +33,7 @@ pub enum UserOperation {
     },
     /// Stores settings for the whole cluster, all or none. They are checked as by `CONFIG SET`.
     Configure {
-        /// By name.
+        /// The settings' values, by name.
         settings: BTreeMap<String, String>,
     },
 }
@@ -96,7 +96,7 @@ pub(super) async fn reload(&Call { inbox, .. }: &Call<'_>) -> Answer {
     if query(inbox, Query::IgnoresPassword).await == Some(true) {
         unchanged.push(Unchanged::password());
     }
-    // Each core answers this after it has taken the settings.
+    // Each core reports its status only after it has taken the new settings.
     let report = query(inbox, |asker| Query::Status { detail: Detail::None, asker }).await;
     let answer = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
     json(StatusCode::OK, answer.as_ref())

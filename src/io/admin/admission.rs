@@ -42,7 +42,7 @@ pub(super) async fn admit(
     };
     let Some(right) = target.right(body) else { return answer(String::new()).await };
     let route = format!("{method} {path}");
-    // Edits of users hold passwords, and the editor logs them without.
+    // Edits of users contain passwords, so the editor of users logs them itself, without the passwords.
     let action = (!method.is_safe()
         && matches!(right, Right::Manage | Right::Change | Right::BackUp))
     .then(|| (route.clone(), body.slice(..body.len().min(LOGGED_MAX))));
@@ -62,7 +62,7 @@ pub(super) async fn admit(
     answer
 }
 
-/// Written when dropped, so that hanging up does not keep a change out of the log.
+/// A line of the audit log. It is written when dropped, so that hanging up does not keep a change out of the log.
 struct AuditLine {
     author: String,
     route: String,
@@ -72,7 +72,7 @@ struct AuditLine {
 
 impl Drop for AuditLine {
     fn drop(&mut self) {
-        // What no route has understood may be a password that went astray.
+        // A body that its route has not understood may hold a stray password.
         let is_understood =
             self.status.is_none_or(|it| !it.is_client_error() || it == StatusCode::CONFLICT);
         let body = String::from_utf8_lossy(if is_understood { &self.body } else { &[] });
@@ -81,7 +81,7 @@ impl Drop for AuditLine {
     }
 }
 
-/// Source: RFC 7617. An empty name is the default user's, as in a Redis URL.
+/// The credentials of a request's Basic authentication (RFC 7617). An empty name is the default user's, as in a Redis URL.
 pub(super) fn credentials_of(headers: &HeaderMap) -> Option<Credentials> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (_, encoded) =

@@ -8,10 +8,10 @@ use sunstar_base::{NodeId, WallTime};
 use sunstar_client::Credentials;
 use sunstar_tls::ClientTls;
 
-/// Functions that block. An error says why, and the remedy.
+/// The operations on backups that a node's schedule needs. They block, and their errors give cause and remedy.
 #[derive(Clone, Copy, Debug)]
 pub struct Archiver {
-    /// A new location below this one.
+    /// Names the location of a new backup below a root.
     pub name: fn(&str) -> Result<String, String>,
     /// Takes a backup to a location.
     pub take: fn(Source, &str) -> Result<Taken, String>,
@@ -30,9 +30,9 @@ type Taken = (WallTime, u64);
 pub struct Source {
     /// Each node's client address.
     pub nodes: Vec<(NodeId, String)>,
-    /// Those of a node.
+    /// The credentials with which one node logs in to another.
     pub credentials: Credentials,
-    /// The TLS of its connections to other nodes, as of its last reload.
+    /// The TLS of the node's connections to other nodes, as of its last reload.
     pub tls: Option<ClientTls>,
     /// What the cluster holds besides its keys.
     pub roster: Roster,
@@ -44,7 +44,7 @@ pub struct Source {
 pub struct Roster {
     /// The lines of `ACL LIST`.
     pub users: Vec<String>,
-    /// Those that the cluster stores. None before cluster version 5.
+    /// The settings that the cluster stores. None before cluster version 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BTreeMap<String, String>>,
 }

@@ -17,12 +17,14 @@ use super::threads;
 /// The name by which log filters know this file's events.
 const LOG_TARGET: &str = "sunstar_io::admin::archiving";
 
-/// How long one answer may take, and how often the shard master is asked.
+/// How long one answer of core 0 or the shard master may take.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
+/// How many times the shard master is asked before a chore fails.
 const ATTEMPTS: usize = 10;
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The sampler's end of the thread, which ends with it.
+/// The sampler's handle of the thread for backups. Dropping it ends the thread.
 pub struct Archiving {
     chores: Sender<Chores>,
     results: Receiver<Result<(), Setback>>,
@@ -60,7 +62,7 @@ impl Archiving {
         Ok(Self { chores, results, is_busy: false, failure: None, tidied: None })
     }
 
-    /// What the shard master is to hear.
+    /// The state of this node's work on backups, for its report to the shard master.
     pub fn work(&mut self, now: Time) -> BackupWork {
         if let Ok(result) = self.results.try_recv() {
             (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
@@ -103,7 +105,8 @@ impl Worker {
         })
     }
 
-    /// Returns nothing if the list stays as it is. Each change may be repeated.
+    /// Reads or changes the shard master's list of backups. Returns nothing if the change leaves the list as it is. A
+    /// change may be sent twice, which does no harm.
     #[expect(
         clippy::disallowed_methods,
         reason = "this thread is no core, and waits for an election"

@@ -17,7 +17,7 @@ pub(super) struct Call<'a> {
     pub(super) request: &'a Request<Bytes>,
     /// What stands in the path where the route has `<…>`.
     pub(super) parameter: &'a str,
-    /// User and address; empty on an open route.
+    /// The caller's user and address; empty on a route that needs no right.
     pub(super) author: String,
     pub(super) inbox: &'a Inbox,
     pub(super) with_usage: WithUsage,
@@ -29,12 +29,12 @@ impl Call<'_> {
         self.request.uri().query().is_some_and(|query| query.split('&').any(|part| part == option))
     }
 
-    /// The body as JSON, which is to be `what`.
+    /// Parses the body as JSON. `what` names the expected body in the error.
     pub(super) fn body<T: DeserializeOwned>(&self, what: &str) -> Result<T, String> {
         self.body_by(what, |body| serde_json::from_slice(body))
     }
 
-    /// As [`Self::body`], for a type that brings its parser.
+    /// Parses the body with the type's own parser. `what` names the expected body in the error.
     pub(super) fn body_by<T>(&self, what: &str, parse: Parser<T>) -> Result<T, String> {
         parse(self.request.body()).map_err(|error| format!("no {what}: {error}\n"))
     }

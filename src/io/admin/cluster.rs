@@ -2,18 +2,18 @@
 //! groups and nodes there are and who owns what, and changing that; `/map`: the shard map.
 //!
 //! ```text
-//! GET, POST ──▶ connection's task ──inbox──▶ core 0 ──mesh──▶ home core of the group: its reactor
+//! GET, POST ──▶ connection's task ──inbox──▶ core 0 ──mesh──▶ the group's core: its reactor
 //!                      ◀──────────────────────────────────────── answer, by ticket
 //! ```
 //!
 //! | path | method | body | answer |
 //! |---|---|---|---|
 //! | `/group/<id>` | GET | | the members, as the leader sees them |
-//! | `/group/<id>` | POST | an operation: `{"operation":"add","node":4}` | the same, the operation having begun |
+//! | `/group/<id>` | POST | an operation: `{"operation":"add","node":4}` | the members once the operation has begun |
 //! | `/placement` | GET | | the newest map, as the shard master has it |
-//! | `/placement` | POST | an operation: `{"operation":"join","groups":2}` | the same, in the epoch that it began |
+//! | `/placement` | POST | an operation: `{"operation":"join","groups":2}` | the map of the epoch that the operation began |
 //! | `/map` | GET | | the map that this node goes by, as it is kept: `schema/map-file.md` |
-//! | `/map?json` | GET | | the same as JSON |
+//! | `/map?json` | GET | | that map as JSON |
 //!
 //! A refusal is a JSON object with `reason`, `message` and `remedy`; its code says whether asking
 //! again may help (503), or not (400, 404, 409).
@@ -120,7 +120,7 @@ pub(super) async fn map(call: &Call<'_>) -> Answer {
     bytes(kept.encode())
 }
 
-/// The body of a POST; a GET stands for `question`.
+/// The operation in the body of a POST, or `question` for a GET.
 fn operation_of<T>(call: &Call<'_>, parse: Parser<T>, question: T) -> Result<T, String> {
     if call.request.method() == Method::POST {
         call.body_by("operation", parse)

@@ -7,14 +7,14 @@ use hyper::{Request, Response, StatusCode};
 use serde::Serialize;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-/// Bytes of an operation, at most: a move that names every slot by itself fits, however it is indented.
+/// The size limit of a request's body. A move that names every slot by itself fits, however it is indented.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 pub(super) const SILENT: &str = "a core does not answer";
 
 pub(super) type Answer = Response<Full<Bytes>>;
 
-/// The request with all its body.
+/// Reads the request's whole body.
 pub(super) async fn with_body(request: Request<Incoming>) -> Result<Request<Bytes>, String> {
     let (head, body) = request.into_parts();
     let body =
@@ -22,7 +22,7 @@ pub(super) async fn with_body(request: Request<Incoming>) -> Result<Request<Byte
     Ok(Request::from_parts(head, body.to_bytes()))
 }
 
-/// What was asked for, or why not.
+/// The response for a result: its value, or its refusal, as JSON.
 pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> Answer {
     match answer {
         Ok(value) => json(StatusCode::OK, Some(value)),
@@ -30,7 +30,7 @@ pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> Answer 
     }
 }
 
-/// What says to programs whether asking again may help.
+/// The status code of a refusal, which tells programs whether asking again may help.
 fn code_of(reason: GroupReason) -> StatusCode {
     match reason {
         GroupReason::UnknownGroup => StatusCode::NOT_FOUND,
@@ -53,7 +53,7 @@ pub(super) fn text(code: StatusCode, body: impl Into<Bytes>) -> Answer {
     response(code, "text/plain; charset=utf-8", body.into())
 }
 
-/// What is for programs only.
+/// A response with a binary body.
 pub(super) fn bytes(body: Vec<u8>) -> Answer {
     response(StatusCode::OK, "application/octet-stream", body.into())
 }

@@ -9,7 +9,7 @@ use hyper::{HeaderMap, Request};
 use sunstar_base::{ClusterVersion, NodeId};
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-/// The newest version that a release supports whose nodes do not say so.
+/// The newest cluster version of the releases whose nodes name no version when they join.
 const SILENT_MAX: u8 = 5;
 
 /// Checks the `request` to add `node` to a cluster whose version is `in_force`.
@@ -33,7 +33,8 @@ pub(super) fn check_version<B>(
     })
 }
 
-/// HTTP tools and libraries name themselves, or what they accept. Those releases send just these headers.
+/// Whether a node of release 0.1.3 or before has sent these headers. HTTP tools and libraries send more: their names, or
+/// what they accept.
 fn is_of_older_node(headers: &HeaderMap) -> bool {
     let sent = [HOST, CONNECTION, CONTENT_TYPE, CONTENT_LENGTH];
     sent.iter().all(|name| headers.contains_key(name))

@@ -13,11 +13,11 @@ use super::http::{Answer, SILENT, json, response, text};
 use super::query::{Detail, Inbox, Query, query};
 use super::timeout::within;
 
-/// The page loads nothing, and talks only to its own node.
+/// The status page loads nothing, and talks only to its own node.
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
     img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'";
 
-/// How long a scrape waits for all cores: less than Prometheus waits, so that it learns why they are missing.
+/// How long a scrape waits for all cores: less than Prometheus waits, so that Prometheus learns why metrics are missing.
 const SCRAPE_TIME: Micros = Micros::from_secs(3);
 
 /// How often, and how long each time, an overview waits for other nodes' digests.

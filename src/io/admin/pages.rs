@@ -15,7 +15,7 @@ use std::sync::Arc;
 use hyper::header::{HOST, HeaderMap, HeaderName, ORIGIN};
 use sunstar_tls::host_of;
 
-/// Who has had this sent, in the words of browsers.
+/// The header in which a browser says what kind of page caused a request.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Names under which browsers may reach a node, beside all addresses.
@@ -35,7 +35,7 @@ impl Names {
         host.parse::<IpAddr>().is_ok() || self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
 
-    /// Why a change is not to be made that was asked for with these headers, if so.
+    /// Why a change that comes with these headers is refused, if it is.
     pub(super) fn refusal(&self, headers: &HeaderMap) -> Option<&'static str> {
         let (origin, site) = (headers.get(ORIGIN), headers.get(FETCH_SITE));
         if origin.is_none() && site.is_none() {

@@ -128,7 +128,7 @@ pub trait MapCopy: Send {
     fn to_json(&self) -> serde_json::Value;
 }
 
-/// What a report is to have beyond the usual.
+/// What a core's report is to include besides the usual figures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     /// Only the usual figures.
@@ -160,28 +160,28 @@ impl Observation {
     }
 }
 
-/// Who a node is, and all groups; or nobody new can be let in.
+/// A node's identity and the IDs of all groups, or that this node has no room to record another incarnation.
 pub type Identified = Result<(MemberIdentity, Vec<GroupId>), NoRoom>;
 
-/// A node, as this one knows it.
+/// Another node's identity, as this node knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberIdentity {
     /// The node.
     pub node: NodeId,
-    /// Whether it is up, as the incarnation that counts.
+    /// Whether the node is up as the incarnation that counts.
     pub up: bool,
-    /// The incarnation that counts; none if it was never met.
+    /// The incarnation that counts; none if the node was never met.
     pub incarnation: Option<Incarnation>,
-    /// When it took the place of the one before, in seconds since 1970; 0 for the first one met.
+    /// When that incarnation replaced the one before, in seconds since 1970; 0 for the first one met.
     pub generation: u64,
-    /// Those that try to connect and are refused.
+    /// The node's incarnations that try to connect and are refused.
     pub refused: Vec<Incarnation>,
 }
 
 /// An answer on its way. Without its type, all questions share the code of one channel.
 type Erased = Box<dyn Any + Send>;
 
-/// Whoever waits for an answer.
+/// The sender for one question's answer.
 pub struct Asker<T>(flume::Sender<Erased>, PhantomData<fn(T)>);
 
 impl<T: Any + Send> Asker<T> {
@@ -205,7 +205,7 @@ impl<T: Any> Awaited<T> {
     }
 }
 
-/// Asks now. The answer can be awaited later, and is nothing if it does not come in time.
+/// Puts a question to core 0 at once. The answer can be awaited later, and is nothing if it does not come in time.
 pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
@@ -214,7 +214,7 @@ pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
     async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok().map(typed) }
 }
 
-/// Asks now, and returns where the answer will arrive.
+/// Puts a question to core 0, and returns where the answer will arrive.
 pub fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
     let (sender, receiver) = flume::bounded(1);
     inbox.post(question(Asker(sender, PhantomData)));

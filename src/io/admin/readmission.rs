@@ -27,14 +27,14 @@ use super::threads;
 /// The name by which log filters know this file's events.
 const LOG_TARGET: &str = "sunstar_io::admin::readmission";
 
-/// How long one answer may take. What fails is tried again while the node is refused.
+/// How long one answer of core 0 may take. A failed readmission is tried again while the node is refused.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 
 /// How often answers are looked for during a step of a replacement.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Starts a thread that looks into each list of refused nodes, each with whether it is to be replaced. It ends with the
-/// sender.
+/// Starts the thread. It takes lists of refused nodes, each node with whether the shard master wants it replaced, and ends
+/// when the sender is dropped.
 ///
 /// # Errors
 /// If the system refuses a thread.
@@ -74,7 +74,7 @@ fn replace(node: NodeId, inbox: &Inbox) {
     }
 }
 
-/// Returns the incarnation that was let in, if any.
+/// Lets `node` in if it has the ID of a removed node. Returns the incarnation that was let in, if any.
 fn readmit(node: NodeId, inbox: &Inbox) -> Option<Incarnation> {
     let look_up = |accept| ask(inbox, |asker| Query::Member { node, accept, asker })??.ok();
     let (identity, groups) = look_up(None)?;

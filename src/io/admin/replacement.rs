@@ -12,7 +12,7 @@
 //! | method | body | answer |
 //! |---|---|---|
 //! | GET | | which incarnation counts here, and which are refused |
-//! | POST | `{}`, or `{"incarnation":"…"}` where several are refused | how far it is, a step further |
+//! | POST | `{}`, or `{"incarnation":"…"}` where several are refused | the replacement's progress, after one more step |
 //!
 //! Each request does what can be done now, and says what is left: asked again, of whichever node, it
 //! goes on from what the groups' logs and the nodes' registries say. Nothing is kept in between, so
@@ -40,22 +40,22 @@ use super::call::Call;
 use super::http::{Answer, respond, text};
 use super::query::{Inbox, MemberIdentity, Query, query};
 
-/// Groups asked at once.
+/// The most groups with a question in flight.
 const ASKED_AT_ONCE: usize = 64;
 
 /// How far a replacement is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    /// The node.
+    /// The node that is replaced.
     pub node: NodeId,
-    /// Its new incarnation.
+    /// The node's new incarnation.
     pub incarnation: Incarnation,
-    /// Whether it is let in, at least by the node that was asked.
+    /// Whether the new incarnation is let in, at least by the node that was asked.
     pub accepted: bool,
-    /// Whether it is up, as that incarnation. One that was let in and is down may have lost its disk once
-    /// more, and not have called yet: nobody knows that all is done.
+    /// Whether the node is up as the new incarnation. A node that was let in and is down may have lost its disk again,
+    /// so its replacement does not count as done.
     pub up: bool,
-    /// The groups it belongs to.
+    /// The progress in each group that the node belongs to.
     pub groups: Vec<GroupReplacement>,
 }
 
@@ -64,21 +64,21 @@ pub struct Replacement {
 pub struct GroupReplacement {
     /// The group.
     pub group: GroupId,
-    /// How far.
+    /// The last step that the group has taken.
     pub step: ReplacementStep,
-    /// Why it does not go on, if it does not.
+    /// Why the group does not go on, if it is stuck.
     pub trouble: Option<GroupRefusal>,
 }
 
-/// What a group has done.
+/// The steps of a replacement in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplacementStep {
-    /// Nothing yet, or nothing that is committed.
+    /// The group has committed no step yet.
     Begun,
     /// The old incarnation is out; the new one is to catch up.
     OldOut,
-    /// The new incarnation is what the old one was.
+    /// The new incarnation has the old one's role.
     Done,
 }
 
@@ -132,7 +132,7 @@ async fn identity_of(
     })
 }
 
-/// Does what can be done now.
+/// Takes every step of a node's replacement that is possible now.
 pub(super) async fn advance(
     node: NodeId,
     wanted: Option<Incarnation>,
@@ -178,7 +178,7 @@ fn chosen(
     wanted: Option<Incarnation>,
 ) -> Result<Incarnation, GroupRefusal> {
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
-    // Groups may have something left to do for one that was let in, or for one that they had put out.
+    // Groups may have steps left for an incarnation that was let in, or for one that they had put out.
     let present = known.filter(|_| generation > 0 || identity.up);
     let refusal = |reason, message, remedy: &str| {
         Err(GroupRefusal { reason, message, remedy: remedy.to_owned() })
@@ -215,7 +215,7 @@ fn nobody_is_refused(node: NodeId) -> GroupRefusal {
     }
 }
 
-/// Goes on in one group; nothing if the node does not belong to it.
+/// Advances the replacement in one group. Returns nothing if the node does not belong to that group.
 async fn advance_in(
     group: GroupId,
     (node, incarnation): (NodeId, Incarnation),
@@ -251,7 +251,7 @@ fn step_of(members: &GroupMembers, (node, incarnation): (NodeId, Incarnation)) -
     } else if settled && !members.voters_next.contains(&node) {
         ReplacementStep::Done
     } else if settled || members.voters.contains(&node) {
-        // It votes only after what put the old one out was committed.
+        // The new incarnation votes only after the old one's removal was committed.
         ReplacementStep::OldOut
     } else {
         ReplacementStep::Begun

@@ -34,7 +34,7 @@ pub struct Admission {
     pub from: SocketAddr,
     /// The right that its route takes.
     pub right: Right,
-    /// Method and path.
+    /// The request's method and path.
     pub route: String,
 }
 
@@ -63,7 +63,7 @@ impl Right {
         }
     }
 
-    /// The rule that grants it.
+    /// The ACL rule that grants this right.
     pub(super) const fn rule(self) -> &'static str {
         match self {
             Self::Look => "+info",

@@ -38,11 +38,11 @@ pub static ROUTES: &[Route] = &[
 pub struct Route {
     /// `GET` or `POST`.
     pub method: &'static str,
-    /// It may end in a parameter such as `<id>`, which takes the rest of a request's path.
+    /// The route's path. It may end in a parameter such as `<id>`, which takes the rest of a request's path.
     pub path: &'static str,
     needs: Needs,
     handler: Handler,
-    /// How the answer to an unknown path suggests it, if at all.
+    /// The path with which the answer to an unknown path suggests this route, if it does.
     hint: Option<&'static str>,
 }
 
@@ -51,7 +51,7 @@ pub struct Route {
 enum Needs {
     Nothing,
     Only(Right),
-    /// The function finds it from the request's body.
+    /// The function finds the right from the request's body.
     ByBody(fn(&[u8]) -> Right),
 }
 
@@ -95,7 +95,8 @@ impl<'a> Target<'a> {
         self.method == "GET"
     }
 
-    /// Nothing if the route is open. A wrong method takes the right of POST at that path, and all else `+@admin`.
+    /// The right that the request needs; none if its route is open. A wrong method needs the right of POST at that path,
+    /// and an unknown path `+@admin`.
     pub(super) fn right(&self, body: &[u8]) -> Option<Right> {
         let unlisted = Only(if self.only_reads() { Manage } else { Change });
         match self.route(self.method).or(self.route("POST")).map_or(unlisted, |route| route.needs) {

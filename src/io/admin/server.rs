@@ -40,7 +40,7 @@ const LOG_TARGET: &str = "sunstar_io::admin::server";
 
 /// Bytes of lockable memory that the executor demands.
 pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
-/// Connections served at once, at most.
+/// The most connections that are served at once.
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
 const HANDSHAKE_TIME: Micros = Micros::from_secs(5);
@@ -55,7 +55,7 @@ const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 /// Serves connections until it is dropped.
 pub struct Server {
     connections: flume::Sender<(TcpStream, Visit)>,
-    /// Each open connection holds a reference.
+    /// Each open connection has a reference to the inbox, so the references count the connections.
     inbox: Arc<Inbox>,
     with_usage: WithUsage,
 }

@@ -1,4 +1,4 @@
-//! Waiting for something, but not for ever.
+//! Timeouts for the port's futures.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use futures_lite::FutureExt;
 use sunstar_base::Micros;
 
-/// What `awaited` comes to if it does so within `span`, else nothing. It sets no timer: `server` polls every
-/// connection at intervals.
+/// The output of `awaited`, or nothing once `span` has passed. No timer is set, because `server` polls every connection at
+/// intervals.
 #[expect(clippy::disallowed_methods, reason = "the port's timeouts are no part of a protocol")]
 pub(super) async fn within<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
     let until = Instant::now() + Duration::from_micros(span.0);

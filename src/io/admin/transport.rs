@@ -1,4 +1,4 @@
-//! An administration connection as hyper wants it, with TLS if the client begins so.
+//! An administration connection with hyper's traits, and with TLS if the client begins a handshake.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,7 +18,7 @@ pub(super) struct Transport<S> {
     tunnel: Option<Tunnel>,
     /// Plain bytes that hyper has not taken.
     input: VecDeque<u8>,
-    /// Records that the socket has not taken.
+    /// TLS records that the socket has not taken.
     output: Vec<u8>,
 }
 

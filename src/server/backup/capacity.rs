@@ -15,7 +15,7 @@ use sunstar_remote::master::Master;
 
 use super::progress::{note, size};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Eviction begins this part below a node's `--memory`.
 const EVICTION_PART: u64 = 16;
@@ -138,7 +138,8 @@ pub(super) fn check(
 ) -> Result<bool, Failure> {
     let (view, mut may_evict) = (master.view()?, false);
     let [status, overview] = ["/status", "/overview"].map(|path| {
-        let ask = |address: &String| answer_of(address, http::get(address, path, PATIENCE)).ok();
+        let ask =
+            |address: &String| answer_of(address, http::get(address, path, ANSWER_TIMEOUT)).ok();
         master.candidates().into_iter().find_map(ask).unwrap_or(Value::Null)
     });
     for node in view.nodes.iter().map(|it| it.node) {

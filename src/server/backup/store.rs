@@ -250,7 +250,7 @@ impl Store {
         format!("{self}/{}", part_name(number))
     }
 
-    /// `is_added`: it was just added. If it is missing then, S3 has refused it because an earlier attempt was under way.
+    /// `is_added`: it was just added. If it is missing then, S3 has refused it because an earlier attempt was in flight.
     fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
         let name = self.name(number);
         let failed = |error| StoreError {

@@ -153,7 +153,7 @@ impl Config {
             Failure::usage(format!("node.data_dir = `{}`: {error}", node.data_dir.display()))
         })?;
         let host = shard_map.node(node.node).and_then(|it| it.client_address.rsplit_once(':'));
-        let door = |addr: SocketAddr, advertised: Option<&String>| {
+        let listener = |addr: SocketAddr, advertised: Option<&String>| {
             let advertised = match (advertised, host) {
                 (Some(advertised), _) => advertised.clone(),
                 (None, Some((host, _))) if addr.ip().is_unspecified() => {
@@ -163,16 +163,16 @@ impl Config {
             };
             RespDoor { addr, advertised }
         };
-        let doors =
-            resp_addr.iter().enumerate().map(|(at, &addr)| door(addr, resp_advertised.get(at)));
-        let plain_doors = resp_plain_addr
+        let listeners =
+            resp_addr.iter().enumerate().map(|(at, &addr)| listener(addr, resp_advertised.get(at)));
+        let plain_listeners = resp_plain_addr
             .iter()
             .enumerate()
-            .map(|(at, &addr)| door(addr, resp_plain_advertised.get(at)));
+            .map(|(at, &addr)| listener(addr, resp_plain_advertised.get(at)));
         let listens = !resp_addr.is_empty() || !resp_plain_addr.is_empty();
         let resp = listens.then(|| RespConfig {
-            doors: doors.collect(),
-            plain_doors: plain_doors.collect(),
+            doors: listeners.collect(),
+            plain_doors: plain_listeners.collect(),
             ..*resp
         });
         let first = match &self.membership {

@@ -111,7 +111,7 @@ impl GroupCommand {
     }
 
     /// What to ask next: how things stand. A transfer that its leader gave up, since the successor
-    /// did not stand in time, is wanted all the same; but while one is under way writes wait, so
+    /// did not stand in time, is wanted all the same; but while one is in flight writes wait, so
     /// there is time between two.
     fn question(&self, pauses: &Pauses) -> &GroupOperation {
         let again = pauses.left().is_multiple_of(PAUSES_BETWEEN_TRANSFERS);
@@ -185,13 +185,13 @@ fn is_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
     }
 }
 
-/// Whether nothing is under way any more that could lead to what was wanted.
+/// Whether nothing is in flight any more that could lead to what was wanted.
 fn is_undone(operation: &GroupOperation, members: &GroupMembers) -> bool {
     let transfer = matches!(operation, GroupOperation::Transfer { .. });
     is_settled(members) && !transfer && !is_done(operation, members)
 }
 
-/// Whether no change of the members is under way.
+/// Whether no change of the members is in flight.
 fn is_settled(members: &GroupMembers) -> bool {
     members.committed && members.outgoing.is_empty() && members.voters_next.is_empty()
 }

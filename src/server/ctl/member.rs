@@ -18,9 +18,9 @@ use sunstar_remote::master::Master;
 use super::outcome::{Trouble, conclude};
 
 /// How long one question may take: every group is asked.
-const PATIENCE: Duration = Duration::from_secs(25);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
 /// The same, at least, however little time there is.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// What was typed.
 #[derive(Debug)]
@@ -82,12 +82,12 @@ impl ReplaceCommand {
     }
 
     fn ask(&self, pauses: &Pauses) -> Result<Replacement, Unanswered> {
-        let patience = if self.wait.is_zero() {
-            PATIENCE
+        let timeout = if self.wait.is_zero() {
+            ANSWER_TIMEOUT
         } else {
-            pauses.time_left().clamp(PATIENCE_MIN, PATIENCE)
+            pauses.time_left().clamp(ANSWER_TIMEOUT_MIN, ANSWER_TIMEOUT)
         };
-        self.nodes.replace(self.node, self.incarnation, patience)
+        self.nodes.replace(self.node, self.incarnation, timeout)
     }
 }
 

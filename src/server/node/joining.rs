@@ -28,7 +28,7 @@ use crate::server::config::membership::Joining;
 use crate::server::config::{Config, Home};
 
 /// How long a cluster is asked to take the node in.
-const PATIENCE: Duration = Duration::from_mins(2);
+const JOIN_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long one answer may take.
 const ANSWER_TIME: Duration = Duration::from_secs(12);
 /// How long a newer map is waited for by a node that can do without.
@@ -129,7 +129,7 @@ struct Asking<'a> {
 impl Asking<'_> {
     /// Asks until the node is in the map.
     fn carry_out(mut self) -> Result<KeptMap, Failure> {
-        let mut pauses = Pauses::within(PATIENCE);
+        let mut pauses = Pauses::within(JOIN_TIMEOUT);
         loop {
             let waits_for = match self.step()? {
                 Ok(map) => return Ok(map),
@@ -142,7 +142,7 @@ impl Asking<'_> {
                 return Err(Failure::unreachable(format!(
                     "{waits_for}: the cluster has not taken the node in for {} s. Check --join; a \
                      majority of the nodes that hold the shard master (g0) must be up",
-                    PATIENCE.as_secs()
+                    JOIN_TIMEOUT.as_secs()
                 )));
             }
         }
@@ -236,8 +236,8 @@ fn is_up(node: NodeId, through: &str) -> Result<bool, Failure> {
 ///
 /// # Errors
 /// If this node's password or certificate is refused: waiting would not help.
-fn map_of(address: &str, patience: Duration) -> Result<Result<KeptMap, String>, Failure> {
-    let (is_refused, cause) = match http::get(address, "/map", patience) {
+fn map_of(address: &str, timeout: Duration) -> Result<Result<KeptMap, String>, Failure> {
+    let (is_refused, cause) = match http::get(address, "/map", timeout) {
         Ok(Response { code: 200, body }) => {
             return Ok(KeptMap::decode(&body)
                 .map_err(|error| format!("{address} sent no valid shard map: {error}")));

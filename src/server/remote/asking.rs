@@ -26,7 +26,7 @@ pub enum Unanswered {
     Refused(GroupRefusal),
 }
 
-/// Posts `body` to the node at `address`; `patience`: how long the answer may take.
+/// Posts `body` to the node at `address`; `timeout`: how long the answer may take.
 ///
 /// # Errors
 /// If the node does not answer, or refuses.
@@ -34,9 +34,9 @@ pub fn ask<T: DeserializeOwned>(
     address: &str,
     path: &str,
     body: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<T, Unanswered> {
-    answer_of(address, http::post(address, path, body, patience))
+    answer_of(address, http::post(address, path, body, timeout))
 }
 
 /// What a node has answered in JSON.

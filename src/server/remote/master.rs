@@ -19,7 +19,7 @@ use super::asking::{Pauses, Unanswered, answer_of, ask};
 use super::{http, status};
 
 /// How long one answer may take.
-const PATIENCE: Duration = Duration::from_secs(12);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a node may take to say that it is there.
 const HELLO_TIME: Duration = Duration::from_secs(2);
 /// How long a leader of the meta group is waited for.
@@ -80,7 +80,7 @@ impl Master {
             // What became of a question that was not answered does not matter.
             let asks_only = operation.is_question();
             let passes_on = |it: &Unanswered| it.may_pass() || asks_only && it.is_silence();
-            match self.any(|address| ask(address, "/placement", &body, PATIENCE), passes_on) {
+            match self.any(|address| ask(address, "/placement", &body, ANSWER_TIMEOUT), passes_on) {
                 Err(unanswered) if unanswered.may_pass() && pauses.take_one() => {}
                 answer => return answer,
             }
@@ -107,7 +107,7 @@ impl Master {
     /// If nobody answers, or it is refused.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
         self.any(
-            |address| answer_of(address, http::get(address, path, PATIENCE)),
+            |address| answer_of(address, http::get(address, path, ANSWER_TIMEOUT)),
             Unanswered::may_pass,
         )
     }
@@ -147,19 +147,19 @@ impl Master {
     ) -> Result<GroupMembers, Unanswered> {
         let body = serde_json::to_string(operation).expect("an operation is plain data");
         let path = format!("/group/{group}");
-        self.any(|address| ask(address, &path, &body, PATIENCE), Unanswered::may_pass)
+        self.any(|address| ask(address, &path, &body, ANSWER_TIMEOUT), Unanswered::may_pass)
     }
 
     /// Takes a node's replacement a step further. Whoever answers does, but the node itself; to be asked twice
     /// does no harm.
     ///
     /// # Errors
-    /// If nobody answers within `patience`, or it is refused.
+    /// If nobody answers within `timeout`, or it is refused.
     pub fn replace(
         &self,
         node: NodeId,
         incarnation: Option<Incarnation>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Replacement, Unanswered> {
         let body = match incarnation {
             Some(incarnation) => serde_json::json!({ "incarnation": incarnation }).to_string(),
@@ -167,7 +167,7 @@ impl Master {
         };
         let path = format!("/member/{node}");
         self.any(
-            |address| ask(address, &path, &body, patience),
+            |address| ask(address, &path, &body, timeout),
             |it| it.may_pass() || it.is_silence() || it.is(GroupReason::UnknownNode),
         )
     }
@@ -179,9 +179,9 @@ impl Master {
     pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
         let question = |address: &str| match operation {
             Some(operation) => {
-                ask(address, "/users", &serde_json::json!(operation).to_string(), PATIENCE)
+                ask(address, "/users", &serde_json::json!(operation).to_string(), ANSWER_TIMEOUT)
             }
-            None => answer_of(address, http::get(address, "/users", PATIENCE)),
+            None => answer_of(address, http::get(address, "/users", ANSWER_TIMEOUT)),
         };
         self.any(question, Unanswered::may_pass)
     }

@@ -38,8 +38,10 @@ impl NodeStatus {
 pub fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> {
     let path = if with_hash { "/status?hash=1" } else { "/status" };
     let fail = |cause: String| format!("{address}: {cause}");
-    let ready = http::get(address, "/readyz", PATIENCE).map_err(|error| fail(error.to_string()))?;
-    let status = http::get(address, path, PATIENCE).map_err(|error| fail(error.to_string()))?;
+    let ready =
+        http::get(address, "/readyz", ANSWER_TIMEOUT).map_err(|error| fail(error.to_string()))?;
+    let status =
+        http::get(address, path, ANSWER_TIMEOUT).map_err(|error| fail(error.to_string()))?;
     if status.code != 200 {
         return Err(fail(format!("answered {} to {path}: {}", status.code, status.complaint())));
     }
@@ -71,7 +73,7 @@ pub fn different_clusters<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -
 }
 
 /// An administration port answers at once or not at all; hashing a large state takes a while.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeStatus {
     /// Its cores.

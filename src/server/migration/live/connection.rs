@@ -24,7 +24,7 @@ pub(super) struct Connection {
 }
 
 /// Redis' default `repl-timeout`.
-pub(super) const PATIENCE: Duration = Duration::from_mins(1);
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const PAYLOAD_MAX: usize = 2 << 30;
 pub(super) const DEPTH_MAX: usize = 16;
@@ -33,8 +33,8 @@ impl Connection {
     pub(super) fn open(endpoint: &Endpoint) -> Result<Self, Trouble> {
         let socket = connect(endpoint)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(SILENCE_TIMEOUT))?;
+        socket.set_write_timeout(Some(SILENCE_TIMEOUT))?;
         let stream: Box<dyn Stream> = match &endpoint.tls {
             None => Box::new(socket.try_clone()?),
             Some(tls) => tls.connect(&endpoint.to_string())?.over(socket.try_clone()?),
@@ -124,7 +124,7 @@ impl Connection {
         }
         self.socket.set_read_timeout(Some(timeout))?;
         let filled = self.replies.input.fill_buf().map(|_| true);
-        self.socket.set_read_timeout(Some(PATIENCE))?;
+        self.socket.set_read_timeout(Some(SILENCE_TIMEOUT))?;
         match filled {
             Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(false),
             filled => Ok(filled?),

@@ -16,7 +16,7 @@ use sunstar_client::blocking::Clock;
 use sunstar_rdb::Item;
 
 use super::changes::{Changes, State};
-use super::connection::{Connection, PATIENCE};
+use super::connection::{Connection, SILENCE_TIMEOUT};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
 use super::replication::{Link, Position, no_room, read_items};
@@ -178,7 +178,7 @@ impl Follower<'_> {
             (Changes::new(self.job.selection.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
-                Err(Trouble::Passing(cause)) if !self.is_silent_for(2 * PATIENCE) => cause,
+                Err(Trouble::Passing(cause)) if !self.is_silent_for(2 * SILENCE_TIMEOUT) => cause,
                 outcome => return outcome,
             };
             if self.status.phase != Phase::Connecting || cause != last_cause {
@@ -389,7 +389,8 @@ impl Follower<'_> {
                 if self.status.lag_bytes == 0 {
                     break;
                 }
-                if self.is_silent_for(PATIENCE) && self.clock.now().since(started) > PATIENCE.into()
+                if self.is_silent_for(SILENCE_TIMEOUT)
+                    && self.clock.now().since(started) > SILENCE_TIMEOUT.into()
                 {
                     return Err(Trouble::Passing("its stream of writes has stalled".to_owned()));
                 }

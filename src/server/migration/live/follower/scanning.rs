@@ -1,7 +1,7 @@
 //! Follows a source that does not replicate to the import: `SCAN` finds its keys, and keyspace events the changes.
 //!
 //! The subscription comes before the scan, and a key is read after each of its events. So a key is equal on both sides
-//! unless an event of it is still under way. Whenever events may have been lost, everything is copied again: after a broken
+//! unless an event of it is still in flight. Whenever events may have been lost, everything is copied again: after a broken
 //! connection, and when the [`Coverage`] changes. If they are not known to be complete, it is copied again at the switch.
 //! So is a single database, unless [`Witnesses`] prove that it was not flushed.
 
@@ -14,7 +14,7 @@ use sunstar_rdb::{Item, Record, Value};
 use super::{Event, Follower, GATHERING, Pass, Phase};
 use crate::libraries::Libraries;
 use crate::live::changes::{Changes, State};
-use crate::live::connection::{Connection, PATIENCE, strings};
+use crate::live::connection::{Connection, SILENCE_TIMEOUT, strings};
 use crate::live::fetch::Fetcher;
 use crate::live::notifications::{Coverage, Notice, Subscription};
 use crate::live::switch::{Goal, Switch};
@@ -182,7 +182,7 @@ impl Follower<'_> {
         if let Some(subscription) = &mut scan.subscription {
             subscription.send_barrier()?;
             while !self.apply_events(scan, GATHERING)? {
-                if self.is_silent_for(PATIENCE) {
+                if self.is_silent_for(SILENCE_TIMEOUT) {
                     return Err(Trouble::Passing("its keyspace events have stalled".to_owned()));
                 }
                 self.enter(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
