@@ -31,6 +31,7 @@ pub mod locked_key;
 pub mod planted;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod resp;
+mod rules;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod runs;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -56,6 +57,8 @@ pub use ids::{
     ClusterId, ConnectionId, CoreId, GroupId, Index, NodeId, PeerCore, Sequence, SessionId, Term,
 };
 pub use incarnation::{Incarnation, NotAnIncarnation};
+#[doc(hidden)]
+pub use rules::Rules;
 pub use slot::{SLOT_COUNT, Slot};
 pub use slot_set::SlotSet;
 pub use time::{Micros, Time, WallTime};

@@ -102,7 +102,7 @@ impl Monitor {
         let report = &self.last.as_ref()?.1.report;
         // A node without replicas has no version of its own.
         let version = report.cluster_version().map_or(ClusterVersion::NEWEST, ClusterVersion);
-        (version.has_policy() && !report.removed).then(|| state_of(report, &self.state))
+        (version.rules().has_policy() && !report.removed).then(|| state_of(report, &self.state))
     }
 
     fn take_sample(&mut self, now: Time, wall: WallTime, mut sample: Sample) {

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_meter::{self as meter, STEP_BYTES};
@@ -20,7 +20,7 @@ pub(crate) struct Input<R> {
     /// How its listpacks are read.
     pub(crate) listpack: Unpack,
     /// A type that this cluster version lacks is skipped.
-    pub(crate) rules: ClusterVersion,
+    pub(crate) rules: Rules,
 }
 
 /// LZF turns three bytes into 264 at best.
@@ -41,7 +41,7 @@ impl<R: Read> Input<R> {
             position: 0,
             text_max: LONG_VALUE_MAX,
             listpack: packed::listpack,
-            rules: ClusterVersion::NEWEST,
+            rules: Rules::NEWEST,
         }
     }
 

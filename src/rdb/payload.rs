@@ -3,8 +3,8 @@
 //! Replicas call these functions while they apply entries. A change to any result, such as accepting a newer RDB
 //! version or another type, needs a new cluster version.
 
-use sunstar_base::ClusterVersion;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
+use sunstar_base::{ClusterVersion, Rules};
 use sunstar_meter::{self as meter, STEP_BYTES};
 
 use crate::groups::WITH_RELEASES;
@@ -112,7 +112,7 @@ pub fn read_within(payload: &[u8], size_max: usize) -> Result<Value, Error> {
 /// # Errors
 /// As that.
 pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    decode(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD)
+    decode(payload, [VALUE_MAX, size_max], version_max, ClusterVersion::THIRD.rules())
 }
 
 /// As [`read`], but a value that expands to more than about `size_max` bytes is [`Value::TooLarge`].
@@ -120,7 +120,7 @@ pub fn read_up_to(payload: &[u8], size_max: usize, version_max: u16) -> Result<V
 /// # Errors
 /// Also [`Error::Version`] if the version is neither Valkey 9's nor at most `version_max`.
 pub fn read_long(payload: &[u8], size_max: usize, version_max: u16) -> Result<Value, Error> {
-    read_by(payload, size_max, version_max, ClusterVersion::NEWEST)
+    read_by(payload, size_max, version_max, Rules::NEWEST)
 }
 
 /// As [`read_long`], but a type that a cluster version lacks is [`Value::Unsupported`].
@@ -131,7 +131,7 @@ pub fn read_by(
     payload: &[u8],
     size_max: usize,
     version_max: u16,
-    rules: ClusterVersion,
+    rules: Rules,
 ) -> Result<Value, Error> {
     decode(payload, [LONG_VALUE_MAX.min(size_max), size_max], version_max, rules)
 }
@@ -140,7 +140,7 @@ fn decode(
     payload: &[u8],
     [text_max, size_max]: [usize; 2],
     version_max: u16,
-    rules: ClusterVersion,
+    rules: Rules,
 ) -> Result<Value, Error> {
     let (body, version) = unseal(payload, version_max)?;
     let mut input = Input::new(body);

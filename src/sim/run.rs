@@ -370,7 +370,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let mut client = Client::new(number, &addresses, options, random, ends_at);
         if self.plan.shape.limits.inline_reply_max < self.plan.shape.limits.reply_max
             && number.is_multiple_of(2)
-            && self.undoes_calls()
+            && self.all_groups_undo_calls()
         {
             client.shrink_pieces();
             self.world.out.shrinks_pieces = true;

@@ -3,7 +3,7 @@
 
 use std::ops::{Add, Sub};
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 
 /// A count steps by so much at most when a value grows by one byte.
 pub const STEP_MAX: u64 = 64 << 10;
@@ -34,7 +34,7 @@ impl Bytes {
 
     /// The count that entries of these rules go by.
     #[inline]
-    pub const fn by(self, rules: ClusterVersion) -> u64 {
+    pub const fn by(self, rules: Rules) -> u64 {
         if rules.counts_compact_storage() { self.actual } else { self.former }
     }
 }

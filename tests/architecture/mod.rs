@@ -7,6 +7,7 @@ mod folders;
 mod limits;
 mod source;
 mod tidy;
+mod versions;
 
 use source::{SourceFile, repository, rust_files};
 
@@ -38,6 +39,38 @@ fn the_planted_bugs_of_every_crate_are_hunted() {
 fn files_are_tidy() {
     let files = rust_files(&["src", "tests", "bench", "tools"]);
     refuse(files.iter().flat_map(tidy::violations));
+}
+
+#[test]
+fn code_asks_for_rules_by_name() {
+    let rules = versions::released_rules();
+    assert!(rules.len() > 20, "found the table: {rules:?}");
+    refuse(rust_files(&["src"]).iter().flat_map(|file| versions::violations(file, &rules)));
+}
+
+#[test]
+fn a_look_at_a_version_number_is_caught() {
+    let rules = versions::released_rules();
+    let count = |text| versions::violations(&file("src/kv/mod.rs", text), &rules).len();
+    for wrong in [
+        "if version >= ClusterVersion::FOURTH {}",
+        "let old = sunstar_base::ClusterVersion::THIRD > version;",
+        "let old = version == sunstar_base::ClusterVersion::FIRST;",
+        "match version { ClusterVersion::FIRST => 1, _ => 2 }",
+        "let new = version > ClusterVersion(4);",
+        "let new = version.0 >= 5;",
+        "let new = machine.version().locks_keys();",
+        "let new = version.is_some_and(ClusterVersion::locks_keys);",
+    ] {
+        assert_eq!(count(wrong), 1, "{wrong}");
+    }
+    for right in [
+        "let new = rules.locks_keys() && version.rules().has_holds();",
+        "let version = match format { 4 => ClusterVersion::FIRST, _ => stored };",
+        "let known = version <= ClusterVersion::NEWEST && version > machine.version();",
+    ] {
+        assert_eq!(count(right), 0, "{right}");
+    }
 }
 
 #[test]

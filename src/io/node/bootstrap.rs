@@ -150,7 +150,7 @@ fn with_origin(
         map.with_lanes(lanes.or(config.first_lanes.asked).unwrap_or(1)).map_err(io::Error::other)
     };
     let (cluster, groups, shard_map) = match origin {
-        Origin::Founder if config.version_max.draws_identity() => {
+        Origin::Founder if config.version_max.rules().draws_identity() => {
             let random = u32::try_from(random()? >> 32).expect("half of the bits");
             (
                 founding.founders.drawn(config.groups, random),

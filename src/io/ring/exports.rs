@@ -99,7 +99,8 @@ impl Core {
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
         let guard = self.auth.guard.borrow();
         let (name, key) = guard.node_credentials();
-        let roster = Roster::of(guard.users(), self.reactor.cluster_version().has_settings());
+        let roster =
+            Roster::of(guard.users(), self.reactor.cluster_version().rules().has_settings());
         let tls = self.auth.security.outgoing().cloned();
         Source { nodes, credentials: Credentials::new(name, key), tls, roster }
     }

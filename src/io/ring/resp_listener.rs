@@ -128,8 +128,11 @@ impl RespListener {
         let version = reactor.cluster_version();
         // A new cluster begins with the first version, which its clients are not to meet. One that has holds refuses
         // them nothing, so its gateways go by the version in force.
-        let version =
-            if version.has_holds() { version } else { version.max(reactor.version_at_hand(now)) };
+        let version = if version.rules().has_holds() {
+            version
+        } else {
+            version.max(reactor.version_at_hand(now))
+        };
         gateway.see_version(version);
         match reactor.can_commit_across(now).filter(|_| self.wants_atomic) {
             Some(true) => gateway.commit_cross_group(),

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, Range};
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_store::collection::Kind;
 
@@ -110,7 +110,7 @@ pub(crate) fn pop_count(words: &[&[u8]]) -> Result<Option<usize>, Failure> {
 pub(crate) fn omits_values(
     word: &[u8],
     scanned: Option<Kind>,
-    rules: ClusterVersion,
+    rules: Rules,
 ) -> Result<bool, Failure> {
     let (kind, error) = match word {
         _ if !rules.has_newer_options() => return Ok(false),

@@ -83,7 +83,7 @@ impl Keyspace<'_> {
     #[inline]
     pub(crate) fn maybe_note_reads<'a, 'b>(&mut self, args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
         match args {
-            [READS, _, ..] if self.rules().has_rehearsals() => {
+            [READS, _, ..] if self.rules().reports_read_keys() => {
                 self.read_keys = Some(ReadKeys::default());
                 &args[1..]
             }

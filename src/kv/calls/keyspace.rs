@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Slot, sources};
+use sunstar_base::{GroupId, Rules, Slot, sources};
 use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
@@ -204,14 +204,13 @@ impl<'a> Keyspace<'a> {
     /// Whether the rules of the current entry know a command.
     #[inline]
     pub(crate) fn knows(&self, command: &Command) -> bool {
-        command.version <= self.tables().moment().rules
+        self.rules().knows_commands_of(command.version)
     }
 
     /// The scope and the command of a call. Before cluster version 3, a scope is an unknown command.
     #[inline]
     pub(crate) fn enter<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
-        let has_scopes = self.tables().moment().rules >= ClusterVersion::THIRD;
-        if has_scopes { self.scope.enter(args) } else { (self.scope, args) }
+        if self.rules().has_databases() { self.scope.enter(args) } else { (self.scope, args) }
     }
 
     /// Refuses a key that cannot be, or is out of scope.
@@ -290,9 +289,9 @@ impl<'a> Keyspace<'a> {
         work::begin(self.work_max(), work::terms_of(self.rules()));
     }
 
-    /// The cluster version by which the call goes.
+    /// The rules of the cluster version under which the call runs.
     #[inline]
-    pub(crate) fn rules(&self) -> ClusterVersion {
+    pub(crate) fn rules(&self) -> Rules {
         self.tables().moment().rules
     }
 
@@ -632,18 +631,13 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn is_amended(&self) -> bool {
         match &self.access {
             Access::Read(_) => true,
-            Access::Write(state) => state.tables.moment().rules >= ClusterVersion::SECOND,
+            Access::Write(state) => state.tables.moment().rules.corrects_first_replies(),
         }
     }
 
     /// Whether a limit ends the whole call. Under earlier rules it is an error of one command like any other.
     pub(crate) fn is_whole(&self) -> bool {
-        self.tables().moment().rules.undoes_calls()
-    }
-
-    /// Whether values, calls and replies may be longer than a frame.
-    pub(crate) fn has_long_values(&self) -> bool {
-        self.tables().moment().rules.has_long_values()
+        self.rules().undoes_calls()
     }
 
     /// Bytes of the call's reply, at most.
@@ -654,7 +648,7 @@ impl<'a> Keyspace<'a> {
     /// The instructions that the call may take.
     pub(crate) fn work_max(&self) -> u64 {
         match self.access {
-            _ if !self.is_whole() => u64::MAX,
+            _ if !self.rules().meters_calls() => u64::MAX,
             Access::Read(_) => self.limits.work_max / 2,
             Access::Write(_) => self.limits.work_max,
         }

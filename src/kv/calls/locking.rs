@@ -103,7 +103,7 @@ impl Keyspace<'_> {
         if !(self.scope.is_across && tables.has_all_slots()) || self.remote.is_some() {
             return Err(Failure::Elsewhere);
         }
-        match tables.has_holds() {
+        match tables.has_locked_slots() {
             _ if makes(Mistake::KeyspaceIgnoresHolds) => Ok(()),
             true => Err(self.meet(Conflict { key, owner: 0, since: 0 })),
             false => self.use_all(key),

@@ -23,14 +23,14 @@ const FREE_BYTES: usize = CALL_REPLY_MAX;
 
 impl Keyspace<'_> {
     #[inline]
-    pub(crate) fn counts_working_memory(&self) -> bool {
+    pub(crate) fn charges_working_memory(&self) -> bool {
         self.rules().counts_working_memory() || !self.is_in_entry()
     }
 
     /// The call's working memory, as far as it counts.
     #[inline]
     pub(crate) fn working_memory(&self) -> usize {
-        if !self.counts_working_memory() {
+        if !self.charges_working_memory() {
             return 0;
         }
         let remote = self.remote.as_ref().map_or(0, |remote| remote.memory());
@@ -60,7 +60,7 @@ impl Keyspace<'_> {
     /// The same of working memory, where that counts.
     pub(crate) fn check_working_memory(&self, bytes: usize) -> Outcome {
         let bytes = bytes.saturating_sub(FREE_BYTES);
-        let counts = self.counts_working_memory() && bytes + self.working_memory() > 0;
+        let counts = self.charges_working_memory() && bytes + self.working_memory() > 0;
         if counts { self.check_room(bytes) } else { Ok(()) }
     }
 
@@ -93,7 +93,7 @@ impl Keyspace<'_> {
 
     /// Between two elements of a collection that a command is making: whether it may go on.
     pub(crate) fn check_result(&self, result: &Collection<'_>) -> Outcome {
-        if !self.is_whole() {
+        if !self.rules().meters_calls() {
             return Ok(());
         }
         work::check(0)?;
@@ -104,12 +104,12 @@ impl Keyspace<'_> {
     /// room, because whoever reads it makes a copy.
     #[inline]
     pub(crate) fn inner_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::inner(buffer, self.reply_bound(self.has_long_values(), self.room_left() / 2))
+        Reply::inner(buffer, self.reply_bound(self.rules().has_long_values(), self.room_left() / 2))
     }
 
     /// The same for a waiter. What it pops only moves into its record, so that needs no room.
     pub(crate) fn waiter_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::inner(buffer, self.reply_bound(self.has_long_values(), usize::MAX))
+        Reply::inner(buffer, self.reply_bound(self.rules().has_long_values(), usize::MAX))
     }
 
     /// An empty reply for the call's client. It may always be as large as the state, or a full node could not give out its
@@ -131,7 +131,7 @@ impl Keyspace<'_> {
     #[inline]
     fn reply_bound(&self, may_be_long: bool, room: usize) -> Bound {
         let bound = Bound::of(may_be_long.then(|| self.state().data_bytes()));
-        if !self.counts_working_memory() {
+        if !self.charges_working_memory() {
             return bound;
         }
         bound.within(room.max(FREE_BYTES), self.room.exhausted())

@@ -3,7 +3,7 @@
 //! The meter ends a call only where the call asks. A command asks by [`check`], in each loop whose length neither its
 //! arguments nor its reply bound. The limits on elements and bytes bound the memory of results in the making.
 
-use sunstar_base::{ClusterVersion, glob};
+use sunstar_base::{Rules, glob};
 use sunstar_meter as meter;
 use sunstar_meter::Terms;
 use sunstar_store::collection::Collection;
@@ -35,10 +35,10 @@ const TERMS: Terms =
 
 /// The terms of a call under these rules.
 #[inline]
-pub(crate) const fn terms_of(rules: ClusterVersion) -> &'static Terms {
+pub(crate) const fn terms_of(rules: Rules) -> &'static Terms {
     if rules.meters_all_bytes() {
         &TERMS
-    } else if rules.undoes_calls() {
+    } else if rules.meters_calls() {
         &Terms { has_surcharges: false, ..TERMS }
     } else {
         &FIRST_TERMS

@@ -68,7 +68,7 @@ fn brings_data(space: &Keyspace<'_>, command: &Command) -> bool {
     match command.id {
         _ if command.has(Flags::DENYOOM) => !command.has(Flags::NO_NEW_DATA),
         Id::HEXPIRE | Id::HEXPIREAT | Id::HPEXPIRE | Id::HPEXPIREAT => {
-            !space.rules().separates_working_memory()
+            !space.rules().exempts_field_deadlines()
         }
         _ => false,
     }

@@ -2,7 +2,6 @@
 //!
 //! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
 
-use sunstar_base::ClusterVersion;
 use sunstar_store::collection::Form;
 use sunstar_store::indexes::{ORDER, Order};
 use sunstar_store::transfer::{Change, Piece, format_of};
@@ -24,11 +23,15 @@ pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
     // The words of the programs that know no later version: replies are part of the state.
     let unknown = match format_of(args[2]) {
-        Some(format @ (..2 | 4..)) if !space.has_long_values() => Some((format, "2 and 3")),
-        Some(format @ (..2 | 5..)) if !space.rules().has_consumer_groups() => {
+        Some(format @ (..2 | 4..)) if !space.rules().loads_piece_format_4() => {
+            Some((format, "2 and 3"))
+        }
+        Some(format @ (..2 | 5..)) if !space.rules().loads_piece_format_5() => {
             Some((format, "2 to 4"))
         }
-        Some(format @ (..2 | 6..)) if !space.rules().packs_streams() => Some((format, "2 to 5")),
+        Some(format @ (..2 | 6..)) if !space.rules().loads_piece_format_6() => {
+            Some((format, "2 to 5"))
+        }
         _ => None,
     };
     if let Some((format, known)) = unknown {
@@ -62,7 +65,7 @@ pub(super) fn hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Outcome {
-    if space.tables().moment().rules < ClusterVersion::THIRD {
+    if !space.rules().loads_slots() {
         return Err(unknown_command(args));
     }
     if args.len() == arity { Ok(()) } else { Err(wrong_arity(args[0])) }

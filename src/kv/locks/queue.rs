@@ -188,7 +188,7 @@ fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item 
         if behind != 0 {
             return None;
         }
-        if key.slot().map_or(tables.has_holds(), |slot| tables.is_held(slot)) {
+        if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_held(slot)) {
             return Some((key, !is_in_live_range(tables, key.slot().unwrap_or(place.keeper))));
         }
         (place.kind == LockKind::QueuedLock)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, sources};
+use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
 use sunstar_store::allocation::STEP_MAX;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{AHEAD, Intent, fetch_for_calls};
@@ -48,7 +48,7 @@ pub struct Batch<'a> {
     /// Whose log it is in.
     group: GroupId,
     /// By whose rules it goes.
-    version: ClusterVersion,
+    rules: Rules,
     grant: &'a mut Grant,
     limits: &'a Limits,
     /// What sessions and metadata counted for when it began.
@@ -103,10 +103,10 @@ impl Machine {
             sums,
             index,
             group,
-            version,
+            rules: version.rules(),
             safe_bytes,
             grant: &mut self.grant,
-            limits: if version.undoes_calls() { &self.limits } else { &Limits::STANDARD },
+            limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
             other_bytes,
             replied: 0,
             is_full: false,
@@ -124,7 +124,7 @@ impl Machine {
 impl<'a> Batch<'a> {
     /// From cluster version 5 on, a command that `follows` another is put off if that one cannot run here and now.
     pub fn set_chains(&mut self, follows: &'a dyn Fn(Place) -> bool) {
-        if self.version.stops_chains() && !makes(Mistake::ChainGoesOn) {
+        if self.rules.stops_chains() && !makes(Mistake::ChainGoesOn) {
             self.follows = follows;
         }
     }
@@ -141,7 +141,7 @@ impl<'a> Batch<'a> {
 
     /// Its calls may extend no string beyond so many bytes, from cluster version 4 on.
     pub fn limit_strings(&mut self, bytes: usize) {
-        if self.version.has_long_values() {
+        if self.rules.has_long_values() {
             self.string_max = bytes;
         }
     }
@@ -290,7 +290,7 @@ impl<'a> Batch<'a> {
         if let Some(changes) = self.state.tables.changes_mut() {
             changes.made_by((self.group, index, position), noted);
         }
-        if self.version > ClusterVersion::FIRST && !makes(Mistake::DueKeysPileUp) {
+        if self.rules.removes_due_keys_per_command() && !makes(Mistake::DueKeysPileUp) {
             self.state.tables.remove_due(DUE_PER_COMMAND);
         }
         let result = Remembered { number, index, position, status };
@@ -309,7 +309,7 @@ impl<'a> Batch<'a> {
     fn surely_fits(&self, call: &[u8]) -> bool {
         let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
         let fits_data = |limit: DataLimit| growth + 2 * STEP_MAX <= limit.growth_max(tables);
-        self.version.undoes_calls()
+        self.rules.undoes_calls()
             && self.limits.work_max >= lifetimes::WORK_MAX
             && tables.bytes() + self.replied as u64 + growth <= self.safe_bytes
             && self.grant.data_limit.is_none_or(fits_data)
@@ -328,7 +328,7 @@ impl<'a> Batch<'a> {
     #[cold]
     pub(super) fn wanted_by(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =
-            (&self.state.tables, commands.first().filter(|_| self.version.locks_keys())?);
+            (&self.state.tables, commands.first().filter(|_| self.rules.locks_keys())?);
         self.locked_slots.insert(first.operation.slot());
         let wanted = match first.operation {
             _ if !self.has_room() => return None,
@@ -368,8 +368,7 @@ impl<'a> Batch<'a> {
     pub(super) fn room(&self) -> Room {
         let held = (self.state.tables.bytes(), self.other_bytes + self.replied as u64);
         let mut room = Room::new(self.grant.allowance, self.limits, held);
-        room.is_last_chance =
-            self.grant.allowance.is_final && self.version.separates_working_memory();
+        room.is_last_chance = self.grant.allowance.is_final && self.rules.drains_when_full();
         if let Some(limit) = self.grant.data_limit {
             room.limit_data(limit, &self.state.tables);
         }

@@ -42,7 +42,7 @@ impl Machine {
 
     /// Bounds the data in the rest of the entry that was begun. Before cluster version 6 it has no effect.
     pub fn limit_data(&mut self, limit: DataLimit) {
-        if self.version().separates_working_memory() {
+        if self.rules().separates_working_memory() {
             let [all, served] = [self.tables().all_data(), self.data()];
             let moving = all.kept(limit.evictable) - served.kept(limit.evictable);
             let bytes_max = limit.bytes_max.saturating_add(moving);

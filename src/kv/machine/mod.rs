@@ -13,7 +13,7 @@ pub(crate) mod slices;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
 use sunstar_base::{
-    Bytes, ClusterVersion, GroupId, Index, SessionId, Slot, SlotSet, Term, WallTime,
+    Bytes, ClusterVersion, GroupId, Index, Rules, SessionId, Slot, SlotSet, Term, WallTime,
 };
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
@@ -142,7 +142,7 @@ impl Machine {
 
     /// Whether the group's rules know entries that are begun by [`pass_time`](Self::pass_time).
     pub const fn can_pass_time_alone(&self) -> bool {
-        self.applied.version.passes_time_alone()
+        self.rules().passes_time_alone()
     }
 
     /// Begins an entry that hides the keys which are due, and leaves their removal to a later one.
@@ -165,9 +165,15 @@ impl Machine {
         self.tell_moment();
     }
 
-    /// By whose rules the next entry goes.
+    /// The cluster version of the next entry, to be negotiated, stored or shown.
     pub const fn version(&self) -> ClusterVersion {
         self.applied.version
+    }
+
+    /// The rules under which the next entry is applied.
+    #[inline]
+    pub const fn rules(&self) -> Rules {
+        self.applied.version.rules()
     }
 
     /// The entries behind this one go by the rules of `version`, or of a later one that is in force.
@@ -189,7 +195,7 @@ impl Machine {
     /// So much is to be added to log time for the time of day from now on, µs. Keys that are to go at a date keep
     /// their expiries, which are log time. Returns whether the rules of the group know such a thing.
     pub fn set_date(&mut self, ahead: i64) -> bool {
-        let is_known = self.applied.version > ClusterVersion::FIRST;
+        let is_known = self.rules().has_dates();
         if is_known {
             self.applied.date_ahead = ahead;
             self.tell_moment();
@@ -265,7 +271,7 @@ impl Machine {
 
     /// Bounds the rest of the entry that was begun. Before cluster version 4 it has no effect.
     pub const fn allow(&mut self, allowance: Allowance) {
-        if self.version().has_allowances() {
+        if self.rules().has_allowances() {
             self.grant.allowance = allowance;
         }
     }
@@ -609,7 +615,7 @@ impl Machine {
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
         let counts = [self.tables().keys(), self.sessions() as u64];
         let mut seed = content_hash::of_words(content_hash::of_words(0, &place), &counts);
-        if version > ClusterVersion::FIRST {
+        if self.rules().stores_cluster_version() {
             seed = content_hash::of_words(seed, &[version.0.into(), date_ahead.cast_unsigned()]);
         }
         content_hash::of_words(seed, &parts)

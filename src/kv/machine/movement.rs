@@ -5,7 +5,7 @@
 //! whether its predecessor's call is in the log makes it once more. States and names: `ownership`;
 //! pieces: `export`.
 
-use sunstar_base::{ClusterVersion, Index, Slot, SlotSet, WallTime};
+use sunstar_base::{Index, Slot, SlotSet, WallTime};
 use sunstar_store::indexes::Offsets;
 use sunstar_store::slots::{Arrival, SlotCounts, SlotState, SlotTables};
 use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
@@ -49,7 +49,7 @@ impl Machine {
         };
         let table = self.tables().share_table(slot);
         let export = SlotExport::new(slot, table, (is_final, self.time_of(slot, self.clock())));
-        Ok(export.counted_by(self.version()))
+        Ok(export.counted_by(self.rules()))
     }
 
     /// Has a piece of `slot` say that it is sent at log time `now`, however long ago it was read out.
@@ -116,7 +116,7 @@ impl Machine {
         }
         self.check_place(&header, &arrival)?;
         // Its source goes by that version, so every node knows it.
-        if piece.version() > ClusterVersion::FIRST {
+        if piece.version() > self.version() {
             self.raise(piece.version());
         }
         for change in piece.changes() {
@@ -276,7 +276,7 @@ impl Machine {
 
     /// The time of a piece's slot is no earlier from now on than the piece says: what had expired stays so.
     fn take_time(&mut self, &Header { slot, number, time, .. }: &Header) {
-        if self.version() == ClusterVersion::FIRST || makes(Mistake::SlotSetsClock) {
+        if !self.rules().has_slot_times() || makes(Mistake::SlotSetsClock) {
             return self.advance_clock(time);
         }
         let offset = Offsets::between(time.0 / 1_000, self.clock().0 / 1_000);

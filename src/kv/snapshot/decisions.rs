@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Slot, SlotSet};
+use sunstar_base::{GroupId, Index, Rules, Slot, SlotSet};
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::Moment;
 use sunstar_store::table::records::{DECISION, HOLD, LOCK, decision_name};
@@ -73,7 +73,7 @@ impl Decisions {
             return;
         }
         let mut state = State::new(&SlotSet::full());
-        state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
+        state.tables.set_moment(Moment { rules: Rules::NEWEST, ..Moment::default() });
         for entry in content.table().entries() {
             state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }

@@ -194,7 +194,9 @@ impl Restore {
             kind::RESULT => begun && self.slot.is_none() && self.sessions.len() > 0,
             kind::REPLY => begun && self.slot.is_none() && self.result.is_some(),
             kind::SLOT | kind::END => begun,
-            kind::SOURCE => begun && self.applied.is_some_and(|it| it.version.keeps_scripts()),
+            kind::SOURCE => {
+                begun && self.applied.is_some_and(|it| it.version.rules().keeps_scripts())
+            }
             kind::ENTRY => begun && self.slot.is_some(),
             _ => return Err(RestoreError::UnknownRecord(kind)),
         };

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
-use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, Term, WallTime};
+use sunstar_base::{GroupId, Index, Sequence, Slot, Term, WallTime};
 use sunstar_store::collection::{Form, Progress};
 use sunstar_store::indexes::{Offsets, hash_of_offset};
 use sunstar_store::slots::{
@@ -208,7 +208,7 @@ impl Snapshot {
     fn write_header(&self, out: &mut Vec<u8>) -> Next {
         out.push(kind::HEADER);
         let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
-        let is_first = version == ClusterVersion::FIRST;
+        let is_first = !version.rules().stores_cluster_version();
         let format = if is_first { FIRST_FORMAT } else { FORMAT };
         out.extend_from_slice(&format.to_le_bytes());
         out.extend_from_slice(&self.group.0.to_le_bytes());

@@ -38,8 +38,8 @@ impl Applied {
     /// What it is to the keys that are changed now. From the cluster's second version on they get a version that no
     /// other group gives: a key that still has it has not changed, wherever its slot has been.
     pub(crate) fn moment(self, group: GroupId) -> Moment {
-        let has_marks = self.version > ClusterVersion::FIRST;
-        let is_named = has_marks && !makes(Mistake::VersionsOfOneLog);
+        let rules = self.version.rules();
+        let is_named = rules.names_groups_in_key_versions() && !makes(Mistake::VersionsOfOneLog);
         let group = if is_named { (u64::from(group.0) + 1) << INDEX_BITS } else { 0 };
         let version = group.wrapping_add(self.index.0) & (VERSION_END - 1);
         let date_ahead_ms = self.date_ahead / 1_000;
@@ -47,7 +47,7 @@ impl Applied {
             version,
             now_ms: self.clock.0 / 1_000,
             date_ahead_ms,
-            rules: self.version,
+            rules,
             leadership: group ^ self.term.0,
         }
     }

@@ -62,6 +62,6 @@ fn keys_apart(Facts { node, report, minute, .. }: &Facts<'_>) -> Option<String> 
 fn fits_in_one(report: &NodeReport) -> bool {
     let slots: u64 = report.replicas().map(|it| u64::from(it.slots)).sum();
     let all = (report.sum(|it| it.status.state_bytes) * u64::from(SLOT_COUNT)).checked_div(slots);
-    report.cluster_version().is_some_and(|it| ClusterVersion(it).amends_placements())
+    report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().gathers_in_one_group())
         && all.is_some_and(|bytes| bytes < report.sum(|it| it.status.memory_max) / 2)
 }

@@ -301,7 +301,8 @@ impl Replica<'_> {
 
 fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
     // Until the shard master has answered, the policy may be any.
-    let has_policy = report.cluster_version().is_some_and(|it| ClusterVersion(it).has_policy());
+    let has_policy =
+        report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
     let wanted = report
         .outlook
         .as_ref()

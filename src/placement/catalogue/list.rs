@@ -103,14 +103,14 @@ impl Catalogue {
         now_ms: u64,
         version: ClusterVersion,
     ) -> bool {
-        if version.guards_backups() && !self.admits(change) {
+        if version.rules().guards_backups() && !self.admits(change) {
             return false;
         }
         let before = self.clone();
         match change {
             CatalogueChange::Schedule(schedule) => {
                 let goes_on = |it: &&Schedule| {
-                    version.guards_backups()
+                    version.rules().guards_backups()
                         && schedule.as_ref().is_some_and(|new| new.root() == it.root())
                 };
                 let continued = self.schedule.as_ref().filter(goes_on);

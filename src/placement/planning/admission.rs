@@ -34,7 +34,7 @@ pub(super) struct Fitted {
 
 /// The best that the cluster's version can make of a command. The command itself if the log is going to refuse it.
 pub(super) fn fit(facts: &Facts, seat: Seat<'_>, command: Command, author: Author) -> Fitted {
-    let (master, amends) = (seat.master, seat.version.amends_placements());
+    let (master, amends) = (seat.master, seat.version.rules().amends_placements());
     let fitted = |command: Command, after: Draft| {
         let verdict = check(facts, master, &after, author);
         Fitted { command, after, verdict }

@@ -47,7 +47,7 @@ pub(super) fn even_out(situation: &Situation<'_>) -> Option<Proposal> {
 /// `first` together with the steps that would follow it, if the cluster's version can log them as one.
 pub(super) fn at_once(situation: &Situation<'_>, first: &Proposal) -> Option<Command> {
     let Situation { map, facts, seat: Seat { master, version, .. }, .. } = *situation;
-    if !version.amends_placements() || map.layout == Layout::Manual {
+    if !version.rules().amends_placements() || map.layout == Layout::Manual {
         return None;
     }
     let mut draft = master.draft();

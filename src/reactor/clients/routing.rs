@@ -97,7 +97,7 @@ fn is_too_much(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 
 /// Whether full memory keeps a group's frames out of its log. With allowances each command has its own fate there.
 fn admits_by_memory(host: &Host, group: GroupId) -> bool {
-    let has_allowances = |i: usize| host.replicas[i].machine.version().has_allowances();
+    let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
     !host.position(group).is_some_and(has_allowances) || makes(Mistake::FullMemoryRefusesFrames)
 }
 
@@ -160,12 +160,12 @@ fn admit_write(
 #[inline]
 fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
     let version = replica.machine.version();
-    if version.stops_chains() {
+    if version.rules().stops_chains() {
         return false;
     }
     let is_new = |it: Operation<'_>| {
         let names_script = it.kind == OperationKind::Call && sources::split(it.value).is_some();
-        it.flags & FOLLOWS != 0 || names_script && !version.keeps_scripts()
+        it.flags & FOLLOWS != 0 || names_script && !version.rules().keeps_scripts()
     };
     match parse_request(frame) {
         Ok(Request::Write(batch)) => batch.operations().any(is_new),

@@ -8,7 +8,7 @@
 //! A replica of any group says the same while it applies its log after a start. Its leader sees only that its log is
 //! complete, and would hand over to one that cannot answer for a long time.
 
-use sunstar_base::{ClusterVersion, NodeId, Time};
+use sunstar_base::{NodeId, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
@@ -40,7 +40,7 @@ impl Replica {
 /// Tells the other members of each group if this replica is unfit to lead it. Returns whether any is.
 pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
     // Programs that know only the first version say nothing, and would pass for well connected.
-    let all_tell = host.core.cluster_version() > ClusterVersion::FIRST;
+    let all_tell = host.core.cluster_version().rules().reports_broken_links();
     let watches_lanes =
         !host.core.map.lanes.is_empty() && all_tell && !makes(Mistake::LanesStayApart);
     let (core, mut any) = (&mut host.core, false);

@@ -228,7 +228,7 @@ fn busy() -> GroupRefusal {
 
 fn objected(objection: &Objection, version: ClusterVersion) -> GroupRefusal {
     let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
-    let first = if version.amends_placements() { "" } else { upgrade };
+    let first = if version.rules().amends_placements() { "" } else { upgrade };
     let remedy = format!("{first}{}; --force overrules this check", objection.remedy());
     GroupRefusal { remedy, ..refusal(GroupReason::Refused, objection.to_string()) }
 }

@@ -32,15 +32,15 @@ impl Placement {
     fn would_gather(&self, core: &Core) -> bool {
         let knows = core.peers.versions.knows;
         // Even one group gets the layout, so that its slots stay together when nodes join.
-        let changes = knows.amends_placements() && core.map.is_untouched()
+        let changes = knows.rules().gathers_in_one_group() && core.map.is_untouched()
             || Layout::New.owners_after(&core.map).is_some();
-        self.gathers && knows.has_layouts() && changes
+        self.gathers && knows.rules().has_layouts() && changes
     }
 
     /// Whether the first map is about to be replaced by one that gathers the slots.
     pub(crate) fn awaits_gathering(&self, host: &Host) -> bool {
         let core = &host.core;
-        if core.map.epoch > FIRST_EPOCH || !known_by_all(core, &core.map).has_layouts() {
+        if core.map.epoch > FIRST_EPOCH || !known_by_all(core, &core.map).rules().has_layouts() {
             return false;
         }
         let state = host.position(META).map(|i| &host.replicas[i].shard_master);
@@ -100,7 +100,7 @@ impl Placement {
 fn may_propose(host: &Host, i: usize) -> bool {
     let replica = &host.replicas[i];
     replica.governs()
-        && replica.machine.version().has_layouts()
+        && replica.machine.rules().has_layouts()
         && replica.applied_index() == replica.raft.last_index()
         && !replica.is_fenced(&host.core)
 }

@@ -140,7 +140,7 @@ impl Placement {
         let leads = self.leader.leads == Some(replica.raft.term()) && replica.governs();
         let is_current = replica.has_applied_own_term();
         let master = replica.shard_master.master.as_deref();
-        master.filter(|_| leads && is_current && replica.machine.version().reconciles())
+        master.filter(|_| leads && is_current && replica.machine.rules().reconciles())
     }
 
     fn begin_census(&mut self, host: &mut Host, now: Time, i: usize) {

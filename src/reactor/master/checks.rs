@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ClusterVersion, GroupId, Incarnation, NodeId, WallTime};
+use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
 
 use crate::config::ReactorConfig;
@@ -33,7 +33,7 @@ impl Checks<'_> {
         let master = self.replica.shard_master.master.as_ref().expect("checked above");
         let mut command =
             command_of(operation, &incarnations(master.latest(), self.config, self.peers))?;
-        if !self.replica.machine.version().has_policy() {
+        if !self.replica.machine.rules().has_policy() {
             command = command.map(for_older_version).transpose()?;
         }
         command.iter().try_for_each(|command| self.check_remembered(command))?;
@@ -75,7 +75,7 @@ impl Checks<'_> {
     /// Before version 6 replicas take any note. The leader then stands in for them, with the list that the note will meet.
     fn check_listed(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
         let (catalogue, is_guarded) =
-            (master.catalogue(), self.replica.machine.version().guards_backups());
+            (master.catalogue(), self.replica.machine.rules().guards_backups());
         match change {
             CatalogueChange::Schedule(Some(schedule)) => catalogue
                 .check_apart(schedule)
@@ -92,7 +92,7 @@ impl Checks<'_> {
     }
 
     fn check_has_layouts(&self) -> Result<(), GroupRefusal> {
-        if self.replica.machine.version().has_layouts() {
+        if self.replica.machine.rules().has_layouts() {
             return Ok(());
         }
         let message = "gathering and spreading need version 5 of the cluster".to_owned();
@@ -175,7 +175,7 @@ impl Checks<'_> {
     /// That a command pushes no epoch out of the history which a group still has to ask for, as they do in version 1.
     fn check_remembered(&self, command: &Command) -> Result<(), GroupRefusal> {
         let replica = self.replica;
-        let is_first = replica.machine.version() == ClusterVersion::FIRST;
+        let is_first = !replica.machine.rules().skips_epochs();
         let Some(master) = replica.shard_master.master.as_deref().filter(|_| is_first) else {
             return Ok(());
         };

@@ -1,6 +1,6 @@
 //! What the leader of group 0 does: it proposes requests, answers them, and announces each new map.
 
-use sunstar_base::{AlignedBuf, ClusterVersion, Term, Time};
+use sunstar_base::{AlignedBuf, Term, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
@@ -32,7 +32,7 @@ impl Placement {
         request: MasterRequest,
     ) {
         let leader = host.position(META).filter(|&i| host.replicas[i].governs());
-        let is_older = host.core.cluster_version() < ClusterVersion::THIRD;
+        let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
         let only_reads =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_question());
         let question =
@@ -158,7 +158,8 @@ impl Placement {
         }
         let map = encode_map(&self.founding_map(&host.core));
         // A cluster that is held at an older version has to be told, like any other that is upgraded.
-        let balances = self.balances.filter(|_| host.core.peers.versions.knows.has_policy());
+        let balances =
+            self.balances.filter(|_| host.core.peers.versions.knows.rules().has_policy());
         if host.propose_order(now, i, &Order::FoundMaster { map: &map, balances }).is_ok() {
             self.leader.founded_in = Some(term);
         }

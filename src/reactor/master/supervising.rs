@@ -20,7 +20,7 @@ impl Placement {
     ) -> Option<Outlook> {
         let replica = &host.replicas[i];
         let is_ready =
-            replica.machine.version().has_policy() && replica.shard_master.founding.is_none();
+            replica.machine.rules().has_policy() && replica.shard_master.founding.is_none();
         let master = replica.shard_master.master.as_deref().filter(|_| is_ready)?;
         self.leader.supervisor.report(now, master.latest(), node, state);
         self.supervise(host, now);
@@ -58,7 +58,7 @@ impl Leader {
     /// What the supervisor makes of things now, for an operator.
     pub(super) fn outlook(&self, host: &Host, time: (Time, WallTime), i: usize) -> Option<Outlook> {
         let replica = &host.replicas[i];
-        let has_policy = replica.machine.version().has_policy();
+        let has_policy = replica.machine.rules().has_policy();
         let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
         let (version, settled) = (replica.machine.version(), &self.settled(master.latest()));
         Some(

@@ -153,8 +153,8 @@ pub(crate) fn review_trust(host: &mut Host) {
     }
     let is_current = |it: &Replica| it.raft.leader().is_some() && it.has_applied_own_term();
     let version = host.core.cluster_version();
-    if version.has_holds()
-        || !host.core.peers.version_max().has_holds()
+    if version.rules().has_holds()
+        || !host.core.peers.version_max().rules().has_holds()
         || host.replicas.iter().any(|it| it.is_here() && is_current(it))
     {
         host.core.peers.trusts_version = true;

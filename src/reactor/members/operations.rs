@@ -32,7 +32,9 @@ pub(crate) fn operate(
             hand_over(host, now, i, *node)?;
             // Else it would go back before long to whom the map prefers.
             let command = Command::SetLeader { group, leader: *node };
-            if !command.chooses_lane_leader() || host.core.cluster_version().keeps_lane_leaders() {
+            if !command.chooses_lane_leader()
+                || host.core.cluster_version().rules().keeps_lane_leaders()
+            {
                 movement.tell_done_by_hand(host, now, group, &command);
             }
         }

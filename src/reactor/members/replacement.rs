@@ -34,7 +34,7 @@ pub(super) fn uncounted_member(
     members: &Configuration,
 ) -> Option<(NodeId, Incarnation)> {
     // Older programs do not check with whom they speak, and may lead next.
-    if !core.cluster_version().undoes_replacements() {
+    if !core.cluster_version().rules().undoes_replacements() {
         return None;
     }
     members.voters.iter().chain(&members.learners).find_map(|&node| {

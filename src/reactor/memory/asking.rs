@@ -46,8 +46,8 @@ impl Replica {
     /// Whether entries that are proposed now may be applied by rules with allowances. By earlier rules one does no harm:
     /// once the version is in force, all programs know the frame.
     fn writes_allowances(&self, core: &Core) -> bool {
-        core.peers.versions.in_force.has_allowances()
-            || self.machine.version().has_allowances()
+        core.peers.versions.in_force.rules().has_allowances()
+            || self.machine.rules().has_allowances()
             || self.room.expects_allowances
     }
 
@@ -186,7 +186,7 @@ impl Replica {
         let wanted = base.saturating_add(wish.headroom).saturating_add(wish.for_slots);
         let spares_keys = for_command.is_some()
             && !asking.is_worth_evicting(size)
-            && core.peers.versions.in_force.separates_working_memory();
+            && core.peers.versions.in_force.rules().can_forbid_eviction();
         let number = core.next_number();
         asking.ask = RoomAsk { number, size, least, needed, wanted, fence, spares_keys };
         asking.ceiling = size + wish.headroom.max(for_command.map_or(0, |(_, needed)| needed));

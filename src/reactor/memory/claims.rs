@@ -43,7 +43,7 @@ impl Replica {
                 break;
             }
             if let Some(version) = Order::raises(&entry.payload) {
-                self.room.expects_allowances = version.has_allowances();
+                self.room.expects_allowances = version.rules().has_allowances();
                 break;
             }
         }

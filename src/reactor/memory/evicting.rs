@@ -181,7 +181,7 @@ impl Core {
             let shortfall = Shortfall { bytes: lacks, data: self.node_data() };
             self.tell(now, BANK, Word::Shortfall(shortfall));
         }
-        let is_known = self.peers.versions.in_force.separates_working_memory();
+        let is_known = self.peers.versions.in_force.rules().surveys_leaders_for_eviction();
         Some(if is_known { Verdict::Evicting } else { Verdict::Exhausted })
     }
 }
@@ -212,7 +212,7 @@ impl Replica {
         let pressure = &mut core.memory.pressure;
         let staying = self.machine.data().bytes.saturating_sub(self.evicting_bytes());
         let bytes = quota.bytes.min(staying.saturating_sub(quota.data));
-        let may_evict = self.machine.version().has_settings() && pressure.rule.is_some();
+        let may_evict = self.machine.rules().evicts_keys() && pressure.rule.is_some();
         if bytes > 0 && may_evict && self.governs() {
             let earlier = self.room.evicting.quota.unwrap_or(Quota { bytes: 0, ..quota });
             self.room.evicting.quota = Some(Quota {
@@ -237,7 +237,7 @@ impl Replica {
         let (kept, evictable) = (self.counted.data - self.counted.evictable, pressure.evictable());
         let bytes_max =
             pressure.maxmemory.map(|it| it.saturating_add(kept).saturating_sub(core.node_kept()));
-        if self.machine.version().separates_working_memory() {
+        if self.machine.rules().separates_working_memory() {
             let bound = bytes_max.map(|bytes_max| DataBound {
                 bytes_max,
                 counts_lasting: evictable != Evictable::All,

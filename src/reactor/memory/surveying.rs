@@ -129,7 +129,7 @@ impl Replica {
         let is_there = |&node: &NodeId| node == core.config.node || core.peers.is_up(node);
         let report = match self.raft.leader().filter(is_there).filter(|_| self.is_here()) {
             None => Some(self.unconfirmed_report()),
-            Some(_) if !core.peers.versions.in_force.separates_working_memory() => {
+            Some(_) if !core.peers.versions.in_force.rules().surveys_leaders_for_eviction() => {
                 Some(self.report_as_in_version_5(core, now))
             }
             Some(leader) => {
@@ -192,7 +192,7 @@ impl Replica {
     fn pass_quota_on(&mut self, core: &mut Core, now: Time, quota: Quota) {
         let Some(leader) = self.raft.leader() else { return };
         let Quota { bytes, data, rank_min, .. } = quota;
-        let message = if core.peers.versions.in_force.separates_working_memory() {
+        let message = if core.peers.versions.in_force.rules().surveys_leaders_for_eviction() {
             RoomMessage::Evict { bytes, data, rank_min }
         } else {
             RoomMessage::Shrink {

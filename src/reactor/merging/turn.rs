@@ -1,6 +1,6 @@
 //! Merging's part of a turn: passes requests to lanes, and applies their entries in the merged order.
 
-use sunstar_base::{ClusterVersion, GroupId, Index, Time, WallTime};
+use sunstar_base::{GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
@@ -268,7 +268,7 @@ impl Merging {
     fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
         // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
         // so would lose the outage from its life.
-        let lacks_time = !own.time.has_counted() && own.machine.version() > ClusterVersion::FIRST;
+        let lacks_time = !own.time.has_counted() && own.machine.rules().counts_outages();
         if own.is_leader() || lacks_time {
             return None;
         }

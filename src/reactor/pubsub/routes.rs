@@ -1,6 +1,6 @@
 //! Connects the broker with its gateway, the other cores and the other nodes.
 
-use sunstar_base::{ClusterVersion, CoreId, NodeId, PeerCore, Time};
+use sunstar_base::{CoreId, NodeId, PeerCore, Time};
 use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
 use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway};
@@ -60,7 +60,7 @@ impl Broker {
 
     fn send_all(&mut self, peers: &mut Peers, map: &ShardMap, now: Time, effects: &mut Effects) {
         let understands =
-            |node| peers.known_by(node).max(peers.versions.in_force) >= ClusterVersion::THIRD;
+            |node| peers.known_by(node).max(peers.versions.in_force).rules().has_pubsub();
         self.flush(now, |node| match map.node(node) {
             Some(_) if peers.is_up(node) && understands(node) => Contact::Up,
             Some(_) => Contact::Down,
@@ -109,7 +109,7 @@ impl Broker {
 impl Nodes<'_> {
     fn are_too_old_for(self, batch: &Batch, now: Time) -> bool {
         if batch.long_message().is_some() {
-            return !self.peers.versions.in_force.has_long_values();
+            return !self.peers.versions.in_force.rules().has_long_messages();
         }
         self.is_upgrade_pending(now)
             && matches!(batch.requests().next(), Some(Request::Publish(..)))
@@ -118,7 +118,7 @@ impl Nodes<'_> {
     /// Whether the cluster stays at a version without Pub/Sub. A new cluster has one too, but only for a moment.
     fn is_upgrade_pending(self, now: Time) -> bool {
         let last_came = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
-        self.peers.versions.in_force < ClusterVersion::THIRD
+        !self.peers.versions.in_force.rules().has_pubsub()
             && last_came().is_some_and(|at| now.since(at) >= RETENTION)
     }
 }

@@ -52,8 +52,8 @@ pub struct Survivor {
 
 impl Survivor {
     /// Whether its group is reconciled with the others before it serves again.
-    pub fn reconciles(&self) -> bool {
-        self.version.reconciles()
+    pub fn will_be_reconciled(&self) -> bool {
+        self.version.rules().reconciles()
     }
 }
 

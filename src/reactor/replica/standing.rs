@@ -62,7 +62,7 @@ impl Replica {
     /// Whether its log has to say again that it was recovered: it went by rules that know no census then, but the
     /// cluster does by now.
     pub(crate) fn owes_recovery(&self, in_force: ClusterVersion) -> bool {
-        self.slots.early_recovery().is_some() && in_force.reconciles()
+        self.slots.early_recovery().is_some() && in_force.rules().reconciles()
     }
 
     /// Whether committed entries wait for memory.

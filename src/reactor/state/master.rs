@@ -49,7 +49,7 @@ impl MasterState {
 
     /// The shard master takes a table of users, or refuses.
     pub(crate) fn set_users(&mut self, machine: &mut Machine, version: u64, table: &[u8]) {
-        let is_valid = machine.version() >= ClusterVersion::THIRD && table.len() <= USER_TABLE_MAX;
+        let is_valid = machine.rules().has_users() && table.len() <= USER_TABLE_MAX;
         let Some(master) = self.master.as_mut().filter(|_| is_valid) else { return };
         let result = master.set_users(UserTable { version, bytes: table.to_vec() });
         self.decide(machine, result.map(Some));
@@ -75,23 +75,22 @@ impl MasterState {
     pub(crate) fn obey(&mut self, machine: &mut Machine, command: &[u8]) {
         let Some(master) = self.master.as_mut() else { return };
         let (index, _, at) = machine.applied();
-        let author =
-            author_of_command(command).filter(|_| machine.version() >= ClusterVersion::THIRD);
+        let author = author_of_command(command).filter(|_| machine.rules().records_authors());
         let result = if command.is_empty() {
             Ok(None)
         } else {
             // Older programs do not see an amendment.
-            let amends = machine.version().amends_placements();
+            let amends = machine.rules().amends_placements();
             match decode_command(command).map(|it| if amends { it } else { it.plain().clone() }) {
                 Ok(command) if exceeds_version(master, &command, machine.version()) => {
                     Err(Refusal::TooManyNodes)
                 }
                 // Older programs cannot read it, and pass it over.
-                Ok(command) if command.needs_version_5() && !machine.version().has_policy() => {
+                Ok(command) if command.needs_version_5() && !machine.rules().has_policy() => {
                     return;
                 }
                 Ok(command @ Command::SetLeader { group, .. })
-                    if command.chooses_lane_leader() && !machine.version().keeps_lane_leaders() =>
+                    if command.chooses_lane_leader() && !machine.rules().keeps_lane_leaders() =>
                 {
                     Err(Refusal::UnknownGroup(group))
                 }
@@ -154,7 +153,7 @@ impl MasterState {
 /// Whether a command adds a node that older programs have no room for.
 fn exceeds_version(master: &Master, command: &Command, version: ClusterVersion) -> bool {
     let map = master.latest();
-    let is_full = version == ClusterVersion::FIRST && map.nodes.len() >= FIRST_NODES_MAX;
+    let is_full = !version.rules().allows_many_nodes() && map.nodes.len() >= FIRST_NODES_MAX;
     is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
 }
 

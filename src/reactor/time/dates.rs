@@ -7,7 +7,7 @@
 //!
 //! By the rules of the cluster's first version dates are log time.
 
-use sunstar_base::{ClusterVersion, Micros, NodeId, Time, WallTime};
+use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
@@ -27,8 +27,7 @@ impl Alarms {
     /// the date, since clocks may have changed while that entry was on its way.
     pub(crate) fn note_dates(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        let version = replica.machine.version();
-        if replica.is_leader() && version > ClusterVersion::FIRST {
+        if replica.is_leader() && replica.machine.rules().has_dates() {
             let leads = Some((replica.raft.term(), replica.machine.date_ahead()));
             if std::mem::replace(&mut replica.time.dated, leads) != leads {
                 self.dates_at = Some(now);
@@ -44,7 +43,7 @@ impl Alarms {
         self.dates_at = None;
         for i in 0..host.replicas.len() {
             let replica = &host.replicas[i];
-            let has_dates = replica.machine.version() > ClusterVersion::FIRST;
+            let has_dates = replica.machine.rules().has_dates();
             if !has_dates
                 || !replica.governs()
                 || !replica.is_here()

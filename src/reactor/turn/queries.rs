@@ -254,7 +254,8 @@ impl Reactor {
     /// Whether the cluster's version lets work across groups be atomic; `None` while that is not known. In doubt a
     /// gateway splits nothing: work that waits for the version fails with an error, and splitting would be silent.
     pub fn can_commit_across(&self, now: Time) -> Option<bool> {
-        let has_holds = self.cluster_version().has_holds() || self.version_at_hand(now).has_holds();
+        let has_holds = self.cluster_version().rules().has_holds()
+            || self.version_at_hand(now).rules().has_holds();
         (has_holds || self.host.core.peers.trusts_version).then_some(has_holds)
     }
 

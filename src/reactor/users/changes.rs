@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::USER_TABLE_MAX;
 use sunstar_base::settings::ClusterSettings;
-use sunstar_base::{ClusterVersion, Micros, Time, UserTable};
+use sunstar_base::{Micros, Time, UserTable};
 use sunstar_wire::movement::Order;
 
 use super::spreading::{configurations, is_majority};
@@ -33,7 +33,7 @@ impl Users {
     ) -> Result<(), GroupRefusal> {
         let version = host.replicas[i].machine.version();
         let has_settings = !ClusterSettings::in_table(&table.bytes).is_empty();
-        if version < ClusterVersion::THIRD || has_settings && !version.has_settings() {
+        if !version.rules().has_users() || has_settings && !version.rules().has_settings() {
             return Err(refusal(
                 GroupReason::NotReady,
                 "the shard master is still recovering".to_owned(),

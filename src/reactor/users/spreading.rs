@@ -1,7 +1,7 @@
 //! Every node's part: it notices a newer table, fetches it, stores it and says so.
 
 use sunstar_base::settings::ClusterSettings;
-use sunstar_base::{ClusterVersion, CoreId, Micros, NodeId, Term, Time, UserTable};
+use sunstar_base::{CoreId, Micros, NodeId, Term, Time, UserTable};
 use sunstar_placement::META;
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
@@ -45,7 +45,7 @@ impl Users {
     /// What a lost node has said may be outdated by the time it is back. Before version 3 there are no changes to
     /// miss, and an older program would not answer the question.
     pub(crate) fn contact_lost(&mut self, core: &Core, node: NodeId) {
-        if core.cluster_version() >= ClusterVersion::THIRD {
+        if core.cluster_version().rules().has_users() {
             self.nodes.remove(&node);
         }
         self.review_soon();

@@ -40,7 +40,7 @@ impl Rehearsal {
         }
         let slot = content.slot();
         // It would be loaded, but no client could name it.
-        if !self.machine.version().has_long_values() && has_empty_key(content) {
+        if !self.machine.rules().has_long_values() && has_empty_key(content) {
             return Err(self.refusal(slot, "a key is empty"));
         }
         for (call, _) in calls(export, date_ahead) {
@@ -79,11 +79,11 @@ impl Rehearsal {
     }
 
     fn refusal(&self, slot: Slot, cause: &str) -> Failure {
-        let remedy = if self.machine.version().packs_streams() {
+        let remedy = if self.machine.rules().loads_piece_format_6() {
             "try an earlier cut"
-        } else if self.machine.version().has_consumer_groups() {
+        } else if self.machine.rules().loads_piece_format_5() {
             "format 6 needs cluster version 6: upgrade all nodes, and raise --cluster-version-max; otherwise try an earlier cut"
-        } else if self.machine.version().has_long_values() {
+        } else if self.machine.rules().loads_piece_format_4() {
             "format 5 needs cluster version 5, and format 6 version 6: upgrade all nodes, and raise --cluster-version-max"
         } else {
             "long values, and long or empty keys, need cluster version 4: upgrade all nodes, and raise --cluster-version-max"

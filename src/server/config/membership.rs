@@ -167,7 +167,7 @@ fn fit_lanes(
     if found.is_none() && policy.replicas.is_some_and(|replicas| u16::from(replicas) < count) {
         return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
     }
-    if found.is_none() && count > 1 && !version_max.draws_identity() {
+    if found.is_none() && count > 1 && !version_max.rules().founds_with_lanes() {
         return Err("earlier releases refuse the identity of such a cluster: drop this or --cluster-version-max".to_owned());
     }
     Ok((count, founders))

@@ -70,14 +70,14 @@ impl Selection {
             }
             (None, Value::Collection(stream))
                 if !stream.stream_state().groups.is_empty()
-                    && !self.sizes.version.has_consumer_groups() =>
+                    && !self.sizes.version.rules().has_consumer_groups() =>
             {
                 Reason::Type(Kind(
                     "stream with consumer groups (needs cluster version 5)".to_owned(),
                 ))
             }
             (None, Value::Collection(hash))
-                if hash.has_deadlines() && !self.sizes.version.has_expiring_fields() =>
+                if hash.has_deadlines() && !self.sizes.version.rules().has_expiring_fields() =>
             {
                 Reason::Type(Kind("hash with expiring fields (needs cluster version 5)".to_owned()))
             }

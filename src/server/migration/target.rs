@@ -99,8 +99,8 @@ impl Target {
     pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
         let Some(client) = &mut self.client else { return Ok(Sizes::LONG) };
         Ok(match version::of_data(client)? {
-            version if version.has_long_values() => Sizes { version, ..Sizes::LONG },
-            version => Sizes { has_types: version >= ClusterVersion::THIRD, ..Sizes::SHORT },
+            version if version.rules().has_long_values() => Sizes { version, ..Sizes::LONG },
+            version => Sizes { has_types: version.rules().has_collections(), ..Sizes::SHORT },
         })
     }
 

@@ -182,8 +182,10 @@ impl Asking<'_> {
         let NodeInfo { id, client_address, peer_address } = self.joining.node.clone();
         let zone = self.joining.zone.clone();
         let status = status::ask(&self.joining.through, false).map_err(Unanswered::Silent)?;
-        let memory =
-            status.version().is_none_or(ClusterVersion::amends_placements).then_some(self.memory);
+        let memory = status
+            .version()
+            .is_none_or(|it| it.rules().takes_memory_of_new_nodes())
+            .then_some(self.memory);
         let operation =
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");

@@ -123,7 +123,7 @@ fn tell_consequences(survivors: &[Survivor], map: &ShardMap) {
         let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
         println!("{group}: slots that may have lost data: {slots}");
     }
-    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.reconciles());
+    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.will_be_reconciled());
     if !newer.is_empty() {
         println!(
             "Slots that moved without this node's knowledge may have lost data too. Recovered groups \

@@ -387,13 +387,13 @@ impl RedisClient {
     }
 }
 
-/// Whether the group that owns `slot` has left the first cluster version.
+/// Whether the group that owns `slot` marks watched keys that are absent.
 fn is_upgraded(slot: Slot, world: &World) -> bool {
     let owner = world.map().group_of(slot);
     let processes = world.nodes.values().filter_map(|node| node.process.as_ref());
     let mut groups =
         processes.flat_map(Process::cores).flat_map(|core| core.reactor.status(false).groups);
-    groups.any(|it| it.group == owner && ClusterVersion(it.version) > ClusterVersion::FIRST)
+    groups.any(|it| it.group == owner && ClusterVersion(it.version).rules().marks_absent_keys())
 }
 
 fn record(command: Begun, outcome: Outcome, now: Time) -> Record {

@@ -51,7 +51,7 @@ impl Run<'_, '_> {
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
     pub(super) fn fill_memory(&mut self) -> Result<(), Failure> {
         let values = self.plan.shape.ballast_values();
-        if values == 0 || !self.undoes_calls() {
+        if values == 0 || !self.all_groups_undo_calls() {
             return Ok(());
         }
         let tags = self.tag_of_each_group();

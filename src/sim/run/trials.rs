@@ -64,7 +64,7 @@ impl Run<'_, '_> {
         if !self.busy || tester.has_stopped || tester.random.u64(..rounds) >= VOLLEYS {
             return Ok(());
         }
-        self.tester.is_upgraded = self.tester.is_upgraded || self.undoes_calls();
+        self.tester.is_upgraded = self.tester.is_upgraded || self.all_groups_undo_calls();
         if !self.tester.is_upgraded {
             return Ok(());
         }
@@ -148,13 +148,13 @@ impl Run<'_, '_> {
     }
 
     /// Whether every group has a replica that has reached the version whose calls are whole.
-    pub(super) fn undoes_calls(&self) -> bool {
+    pub(super) fn all_groups_undo_calls(&self) -> bool {
         let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
         let cores = processes.flat_map(Process::cores);
         let replicas: Vec<_> = cores.flat_map(|core| core.reactor.status(false).groups).collect();
         self.world.map().groups.iter().all(|group| {
             let mut own = replicas.iter().filter(|replica| replica.group == group.id);
-            own.any(|replica| ClusterVersion(replica.version).undoes_calls())
+            own.any(|replica| ClusterVersion(replica.version).rules().undoes_calls())
         })
     }
 

@@ -1,6 +1,6 @@
 //! Collections as Redis' serialization has them.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::call::arguments_of;
 use sunstar_rdb as rdb;
 use sunstar_rdb::{StreamId, Type};
@@ -62,7 +62,7 @@ impl Collection<'_> {
     /// The first error of `check`.
     pub fn from_rdb<E>(
         source: &rdb::Collection,
-        rules: ClusterVersion,
+        rules: Rules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<Option<Self>, E> {
         let mut own = Self::new(match source.kind() {

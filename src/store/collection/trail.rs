@@ -6,7 +6,7 @@
 //! A short command can overwrite one long item any number of times: `HEXPIRE` that repeats a field. Undoing needs only the
 //! oldest value, so a call that has recorded much remembers which items it has a copy of, and copies those no more.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::collections::Set;
 use sunstar_meter as meter;
 
@@ -36,7 +36,7 @@ pub(crate) struct Trail<C> {
     earlier_bytes: u64,
     copied: Copied,
     /// Those of the entry that it is part of.
-    rules: ClusterVersion,
+    rules: Rules,
 }
 
 /// The keys of items that a trail of the current call puts back, whatever becomes of them later.
@@ -66,7 +66,7 @@ impl Copied {
 
 impl<C> Trail<C> {
     /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
-    pub(crate) const fn after(earlier_bytes: u64, copied: Copied, rules: ClusterVersion) -> Self {
+    pub(crate) const fn after(earlier_bytes: u64, copied: Copied, rules: Rules) -> Self {
         Self { first: None, further: Vec::new(), bytes: 0, earlier_bytes, copied, rules }
     }
 

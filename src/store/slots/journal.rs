@@ -15,7 +15,7 @@
 use std::mem;
 
 use sunstar_base::collections::{Map, Set};
-use sunstar_base::{ClusterVersion, Slot};
+use sunstar_base::{Rules, Slot};
 
 use super::breakdown::Parts;
 use crate::allocation::Bytes;
@@ -43,7 +43,7 @@ pub(super) struct Journal {
     /// The memory that the records hold, by content alone.
     pub(super) bytes: u64,
     /// Those of the current call, which say how memory is counted.
-    pub(super) rules: ClusterVersion,
+    pub(super) rules: Rules,
 }
 
 /// What the tables came to when the call began.

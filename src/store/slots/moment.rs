@@ -1,6 +1,6 @@
 //! The place and time in the log by which keys are stamped and expire.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 
 /// When it is, in the log.
@@ -14,16 +14,16 @@ pub struct Moment {
     /// So much is to be added to that for the time of day, in milliseconds.
     pub date_ahead_ms: i64,
     /// By whose rules that entry goes.
-    pub rules: ClusterVersion,
+    pub rules: Rules,
     /// Names the group and the term of that entry.
     pub leadership: u64,
 }
 
 impl Moment {
-    /// Whether keys that are not there may have marks, and versions name their groups.
+    /// Whether keys that are not there may have marks.
     #[inline]
-    pub fn has_marks(self) -> bool {
-        self.rules > ClusterVersion::FIRST
+    pub const fn has_marks(self) -> bool {
+        self.rules.marks_absent_keys()
     }
 
     /// Bytes of a key, at most.

@@ -13,7 +13,7 @@ impl SlotTables {
     /// Whether a transaction holds the slot, or a pipeline has claimed it.
     #[inline]
     pub fn is_held(&self, slot: Slot) -> bool {
-        self.has_holds() && self.keeps_away(slot)
+        self.has_locked_slots() && self.keeps_away(slot)
     }
 
     /// The commands of a claim also pass the hold of a range, which is then waiting for that claim to end.
@@ -24,7 +24,7 @@ impl SlotTables {
 
     /// Whether any slot may be held or claimed.
     #[inline]
-    pub const fn has_holds(&self) -> bool {
+    pub const fn has_locked_slots(&self) -> bool {
         self.prepared.has_any() || self.claims.has_any()
     }
 

@@ -19,7 +19,7 @@
 //! While an export is held, the writes beside it copy what they touch; where it is let go, the memory
 //! that it alone still held is freed at once.
 
-use sunstar_base::{ClusterVersion, Index, Slot, WallTime};
+use sunstar_base::{Index, Rules, Slot, WallTime};
 
 use super::piece::{Change, Header, mark_last};
 use crate::collection::Progress;
@@ -36,18 +36,18 @@ pub struct SlotExport {
     /// The slot's time then: what was gone by it must not come back where it is earlier.
     time: WallTime,
     /// Those by which its bytes are counted.
-    rules: ClusterVersion,
+    rules: Rules,
 }
 
 impl SlotExport {
     /// `is_final`: whether the slot is frozen. `time`: the slot's own.
     pub const fn new(slot: Slot, table: Table, (is_final, time): (bool, WallTime)) -> Self {
-        Self { slot, table, is_final, time, rules: ClusterVersion::NEWEST }
+        Self { slot, table, is_final, time, rules: Rules::NEWEST }
     }
 
     /// The same with its bytes counted as a group of these rules counts them.
     #[must_use]
-    pub fn counted_by(self, rules: ClusterVersion) -> Self {
+    pub fn counted_by(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_store::string::{LongString, Text};
@@ -41,7 +41,7 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     sources.iter().try_for_each(|key| space.look_up_value(key).map(drop))?;
     let lengths = sources.iter().flat_map(|key| space.length(key));
     let longest = lengths.max().unwrap_or(0);
-    if longest * sources.len() > OPERANDS_MAX && !space.tables().moment().rules.has_long_values() {
+    if longest * sources.len() > OPERANDS_MAX && !space.rules().meters_calls() {
         return Err(fixed_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
     }
     space.check_room(longest)?;
@@ -65,7 +65,7 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 impl Operator {
-    fn read(name: &[u8], sources: usize, rules: ClusterVersion) -> Result<Self, Failure> {
+    fn read(name: &[u8], sources: usize, rules: Rules) -> Result<Self, Failure> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
             b"AND" => Self::Fold(0xff, AND),

@@ -59,7 +59,7 @@ const GROWTH_MAX: u64 = 64 << 20;
 /// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…`.
 pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (step, id, command) = (args[1], args[2], &args[3..]);
-    let may_return = space.tables().moment().rules.returns_elements();
+    let may_return = space.rules().returns_elements();
     if step == b"PUSH" && may_return {
         return returns::push(space, command, reply);
     }
@@ -119,7 +119,7 @@ fn start(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]], reply: &mut R
         return Ok(());
     };
     let call = call_of(command);
-    if call.len() > FIRST_COMMAND_MAX && !space.has_long_values() {
+    if call.len() > FIRST_COMMAND_MAX && !space.rules().has_long_values() {
         return Err(fixed("ERR the keys to wait for exceed 64 KiB"));
     }
     if call.len() > COMMAND_MAX {
@@ -166,7 +166,8 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
     let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().nominal_bytes() + COPIES_MAX;
     while (kind != Kind::Stream || space.tables().nominal_bytes() < bytes_max)
-        && (space.tables().bytes() <= before + GROWTH_MAX || !space.counts_working_memory())
+        && (space.tables().bytes() <= before + GROWTH_MAX
+            || !space.rules().bounds_serving_waiters())
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && !reservations::is_taken(space, key)
         && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
@@ -222,7 +223,7 @@ fn maybe_serve(
     waiter.reply = reply.into_bytes();
     space.put_record(name, &waiter.encode(), now + KEPT_MS);
     let token = token_of(name);
-    if space.has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
+    if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
         // No frame can bring it, so the client is to renew at once.
         waiter.reply = Notice { token, pause_ms: 0 }.encode();
     }

@@ -186,7 +186,7 @@ pub(super) fn source_of(
     (key, line): (&[u8], u64),
     serial: u32,
 ) -> Option<Source> {
-    let returns = space.tables().moment().rules.returns_elements();
+    let returns = space.rules().returns_elements();
     returns.then(|| Source { line, expiry: space.expiry(key), stamp: stamp_of(space, serial) })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_commands::Id;
 use sunstar_store::collection::Kind::{self, Set, SortedSet};
 use sunstar_store::collection::{Collection, Element};
@@ -141,7 +141,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    fn read_options(&mut self, words: &[&[u8]], rules: ClusterVersion) -> Outcome {
+    fn read_options(&mut self, words: &[&[u8]], rules: Rules) -> Outcome {
         let weighs = self.operator != Operator::Difference && self.output != Output::Count;
         let mut words = words.iter();
         while let Some(word) = words.next() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
@@ -171,7 +171,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-fn cursor_of(text: &[u8], rules: ClusterVersion) -> Result<u64, Failure> {
+fn cursor_of(text: &[u8], rules: Rules) -> Result<u64, Failure> {
     work::charge_parsing(text);
     let read = if rules.follows_redis_7_4() { cursor::read } else { cursor::read_loosely };
     read(text).ok_or(fixed("ERR invalid cursor"))
@@ -184,7 +184,7 @@ struct ScanOptions<'a> {
 }
 
 impl<'a> ScanOptions<'a> {
-    fn read(mut words: &[&'a [u8]], kind: Kind, rules: ClusterVersion) -> Result<Self, Failure> {
+    fn read(mut words: &[&'a [u8]], kind: Kind, rules: Rules) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut names_only) = (10, None, kind == Kind::Set);
         while let Some(word) = words.split_off_first() {
             if omits_values(word, Some(kind), rules)? {

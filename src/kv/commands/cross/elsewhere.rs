@@ -197,7 +197,7 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 /// Adds an element that has left another key. That brings no data, so a full node does it too.
 fn carry(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
     // A rehearsal marks the request itself, by the version that its gateway knows.
-    if !space.rules().separates_working_memory() || space.rehearsal.is_some() {
+    if !space.rules().carries_elements() || space.rehearsal.is_some() {
         return ask(space, &[name, key, element]).map(drop);
     }
     if Slot::of_key(key) != space.slot {
@@ -238,7 +238,7 @@ fn pop_first<const FIRST: usize>(
 
 /// Whether a pop is to go to this key. A client that has waited passes over a value of another type.
 fn is_source(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
-    if !space.rules().locks_keys() {
+    if !space.rules().skips_keys_of_other_types() {
         return Ok(ask(space, &[b"EXISTS", key])?.is_some_and(|told| number_in(&told) > 0));
     }
     let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };

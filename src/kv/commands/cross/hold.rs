@@ -150,7 +150,7 @@ impl Hold {
             let own = record.and_then(|text| Self::decode(&text.bytes(), None));
             return Ok(own.map(|own| Self { keys: Some(lock.keys.clone()), ..own }));
         }
-        if !space.tables().has_holds() {
+        if !space.tables().has_locked_slots() {
             return Ok(None);
         }
         let single = Self::named(space, transaction, None);

@@ -201,7 +201,7 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
 /// Runs the calls of several clients, one after another. A limit undoes all of them.
 fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
-    let mut owed = Owed::new(space.rules().locks_keys());
+    let mut owed = Owed::new(space.rules().serves_waiters_between_calls());
     for call in calls {
         let start = reply.len();
         let args = arguments_of(call).ok_or(MALFORMED)?;

@@ -35,7 +35,7 @@ impl Proposal {
         let transaction = Transaction::take(&mut bytes)?;
         Some(Self {
             transaction,
-            terms: Terms::take(&mut bytes).filter(|_| space.rules().locks_keys()),
+            terms: Terms::take(&mut bytes).filter(|_| space.rules().has_transaction_terms()),
         })
     }
 

@@ -87,9 +87,9 @@ fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome
 fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     keyspace::is_flush(call)
         && call.scope.is_across
-        && space.rules().commits_without_limits()
+        && space.rules().meters_flushes()
         && space.tables().has_all_slots()
-        && !space.tables().has_holds()
+        && !space.tables().has_locked_slots()
         && !space.tables().has_locks()
 }
 
@@ -98,7 +98,7 @@ fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
 fn outwaits_holds(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
     // A read is in no log, so it needs no version.
-    (space.may_queue() || space.is_read() && tables.has_all_slots() && tables.has_holds())
+    (space.may_queue() || space.is_read() && tables.has_all_slots() && tables.has_locked_slots())
         && tables.entered_slot().is_none()
 }
 

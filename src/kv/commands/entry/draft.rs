@@ -4,7 +4,7 @@
 //! itself, and compares.
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_base::{GroupId, Rules, Slot};
 use sunstar_meter as meter;
 use sunstar_store::slots::{Moment, SlotTables};
 use sunstar_txn::rehearsal::Bodies;
@@ -27,7 +27,7 @@ const SLOT: Slot = Slot::new(0x3fff).expect("below the count");
 /// What a call without scripts would ask of each slot, in the order of their first use. `None` if only its home can tell.
 pub fn draft(call: &[u8]) -> Option<Bodies> {
     let (args, mut state) = (arguments_of(call)?, State::of(SlotTables::scratch()));
-    state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
+    state.tables.set_moment(Moment { rules: Rules::NEWEST, ..Moment::default() });
     let origin = Origin { group: GroupId(0), place: Place::default() };
     let room = Room::new(ALLOWANCE, &LIMITS, (0, 0));
     let mut space = Keyspace::write(&mut state, run_command, SLOT, (origin, &LIMITS, room));

@@ -6,9 +6,9 @@ mod lock_calls;
 mod stage;
 mod staged_rights;
 
+use sunstar_base::Slot;
 use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
-use sunstar_base::{ClusterVersion, Slot};
 use sunstar_txn::locks::LOCKS;
 use sunstar_txn::{CROSS, Step};
 
@@ -157,8 +157,7 @@ fn step_of<'a, 'b>(
     args: &'a [&'b [u8]],
 ) -> Result<(Option<Step>, &'a [&'b [u8]]), Failure> {
     match args {
-        [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => match steps::read(rest)?
-        {
+        [CROSS, rest @ ..] if space.rules().has_holds() => match steps::read(rest)? {
             (step @ (Step::Local | Step::Peek | Step::Stamp | Step::Age | Step::Past), call) => {
                 Ok((Some(step), call))
             }
@@ -171,7 +170,7 @@ fn step_of<'a, 'b>(
 /// The reply for a client that takes long ones if it names their `owner`, and the rules know them.
 #[inline]
 fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
-    space.owner = owner.filter(|_| space.has_long_values());
+    space.owner = owner.filter(|_| space.rules().has_long_values());
     space.outer_reply(buffer)
 }
 
@@ -180,20 +179,20 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
     let args = pipelines::enter(space, args)?;
     // These have no rows, so that no other call can contain them.
     let outcome = match args {
-        [STAGE, ..] if space.has_long_values() => stage::step(space, args, carry_out, reply),
+        [STAGE, ..] if space.rules().has_long_values() => {
+            stage::step(space, args, carry_out, reply)
+        }
         [CROSS, b"PREPARE", rest @ ..] if space.rules().has_rehearsals() => {
             prepare::prepare(space, rest, reply)
         }
         [CROSS, b"COMMIT", rest @ ..] if space.rules().has_rehearsals() => {
             prepare::commit(space, rest, reply)
         }
-        [CROSS, rest @ ..] if space.tables().moment().rules.has_holds() => {
-            steps::step(space, rest, reply)
-        }
+        [CROSS, rest @ ..] if space.rules().has_holds() => steps::step(space, rest, reply),
         [LOCKS, rest @ ..] if space.rules().locks_keys() => lock_calls::run(space, rest, reply),
         _ if space.tables().is_held(space.slot) => Err(space.meet(Conflict::with_hold(space.slot))),
-        [OPERATIONS, ..] if space.has_long_values() => operations::run(space, args, reply),
-        [b"BLOCK", _, _, _, ..] if space.tables().moment().rules >= ClusterVersion::THIRD => {
+        [OPERATIONS, ..] if space.rules().has_long_values() => operations::run(space, args, reply),
+        [b"BLOCK", _, _, _, ..] if space.rules().has_blocking_commands() => {
             let outcome = blocking::block(space, args, reply);
             // Blocking commands only move elements, and one that is given back must not be refused.
             space.brings_data = false;

@@ -1,6 +1,6 @@
 //! The arguments of a search, checked in the order in which Redis reports their errors.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::Collection;
 
@@ -27,7 +27,7 @@ pub(super) struct Query<'a> {
     pub(super) target: Option<&'a [u8]>,
     pub(super) stores_distances: bool,
     is_from_member: bool,
-    rules: ClusterVersion,
+    rules: Rules,
 }
 
 /// What is returned beside each name.
@@ -48,7 +48,7 @@ impl<'a> Query<'a> {
     pub(super) fn read(
         args: Args<'a>,
         index: &Collection<'_>,
-        rules: ClusterVersion,
+        rules: Rules,
     ) -> Result<Self, Failure> {
         let mut query = Self { rules, ..Self::default() };
         let mut options = &args.all[query.read_positional(args, index)?..];

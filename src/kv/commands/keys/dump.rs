@@ -91,7 +91,7 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
     /// Bytes that a compressed payload may expand to before cluster version 4.
     const DECODED_MAX: usize = 32 << 20;
     const BAD_FORMAT: Failure = fixed("ERR Bad data format");
-    let rules = space.tables().moment().rules;
+    let rules = space.rules();
     let newest = if rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
     space.check_room(bytes.len())?;
     let size_max = space.room_left().min(LONG_CALL_MAX);

@@ -4,7 +4,6 @@ mod dump;
 pub(super) mod lifetimes;
 pub(super) mod sort;
 
-use sunstar_base::ClusterVersion;
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
 use sunstar_store::slots::Use;
@@ -128,7 +127,7 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     while let Some(word) = words.next() {
         match &word.to_ascii_uppercase()[..] {
             b"REPLACE" => replaces = true,
-            b"DB" if space.tables().moment().rules >= ClusterVersion::THIRD => {
+            b"DB" if space.rules().has_databases() => {
                 database = database_of(words.next().ok_or(SYNTAX)?).map_err(fixed)?;
             }
             b"DB" => {
@@ -226,7 +225,11 @@ pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     }
     let rules = space.rules();
     let cost = |entry: &Entry| {
-        if rules.has_allowances() { cost_of(entry).by(rules) } else { nominal_cost_of(entry) }
+        if rules.reports_allocated_sizes() {
+            cost_of(entry).by(rules)
+        } else {
+            nominal_cost_of(entry)
+        }
     };
     match space.entry(args[2]).map(cost) {
         Some(bytes) => reply.integer(bytes.cast_signed()),

@@ -144,7 +144,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     if let Some(changes) = space.tables_mut().changes_mut() {
         changes.add_any();
     }
-    if !space.rules().commits_without_limits() || makes(Mistake::CommitMeetsLimit) {
+    if !space.rules().meters_flushes() || makes(Mistake::CommitMeetsLimit) {
         return flush_as_before_version_5(space, args, reply);
     }
     let own = space.scope.database;

@@ -2,7 +2,7 @@
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
-use sunstar_base::{ClusterVersion, Slot};
+use sunstar_base::{Rules, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
@@ -29,7 +29,7 @@ pub(crate) struct Search<'a> {
 
 impl<'a> Search<'a> {
     /// `[COUNT n] [MATCH pattern] [TYPE type]`.
-    pub(crate) fn read(words: &[&'a [u8]], rules: ClusterVersion) -> Result<Self, Failure> {
+    pub(crate) fn read(words: &[&'a [u8]], rules: Rules) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {

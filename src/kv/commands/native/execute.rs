@@ -180,20 +180,17 @@ impl Change<'_> {
 #[cfg(test)]
 mod tests {
     use sunstar_base::limits::VALUE_MAX;
-    use sunstar_base::{ClusterVersion, Slot, SlotSet};
+    use sunstar_base::{ClusterVersion, Rules, Slot, SlotSet};
     use sunstar_store::slots::{Moment, Ownership};
 
     use super::*;
 
     /// Runs operations on one key in turn and gives each outcome, then the value.
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
-        run_by(ClusterVersion::NEWEST, operations)
+        run_by(Rules::NEWEST, operations)
     }
 
-    fn run_by(
-        rules: ClusterVersion,
-        operations: &[Operation<'_>],
-    ) -> (Vec<Outcome>, Option<Vec<u8>>) {
+    fn run_by(rules: Rules, operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
         tables.set_moment(Moment { rules, ..Moment::default() });
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
@@ -211,7 +208,7 @@ mod tests {
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
         let (outcomes, held) = run_by(
-            ClusterVersion::THIRD,
+            ClusterVersion::THIRD.rules(),
             &[
                 Operation::Put { key, value: &value },
                 Operation::CompareAndSet { key, expected: None, value: &value },

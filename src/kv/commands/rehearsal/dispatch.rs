@@ -90,7 +90,7 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     if let Some(handler) = apart {
         // Only the commands that move an element have a push or `SADD` among their parts.
         on_stage(space, |Stage { run, .. }, _| {
-            run.is_carrying = run.groups.setting.version.separates_working_memory();
+            run.is_carrying = run.groups.setting.version.rules().carries_elements();
         });
         let outcome = handler(space, args, reply);
         on_stage(space, |stage, _| stage.run.is_carrying = false);

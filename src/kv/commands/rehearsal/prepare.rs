@@ -159,7 +159,7 @@ fn stage(
         return Ok(false);
     }
     // A value that cannot fit is refused at its first part, before keys are evicted for each of the others.
-    if let Some(cost) = take_word(&mut head).filter(|_| space.rules().separates_working_memory()) {
+    if let Some(cost) = take_word(&mut head).filter(|_| space.rules().announces_staged_cost()) {
         space.room.check(space.tables().bytes() + cost.min(ANNOUNCED_MAX), false)?;
     }
     let meta = Meta { version: space.tables().moment().version, expiry: 0 };

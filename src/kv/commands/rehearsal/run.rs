@@ -9,7 +9,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{ClusterVersion, GroupId, Slot};
+use sunstar_base::{GroupId, Rules, Slot};
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::Form;
@@ -84,12 +84,12 @@ struct Known {
 /// Empty tables that go by the newest rules.
 pub(super) fn empty_state() -> State {
     let mut state = State::of(SlotTables::scratch());
-    state.tables.set_moment(Moment { rules: ClusterVersion::NEWEST, ..Moment::default() });
+    state.tables.set_moment(Moment { rules: Rules::NEWEST, ..Moment::default() });
     state
 }
 
 /// Empty tables for the copies of keys. Their values may go to a group as they are, so they need forms that it knows.
-fn empty_copies(rules: ClusterVersion) -> State {
+fn empty_copies(rules: Rules) -> State {
     let mut state = empty_state();
     state.tables.set_moment(Moment { rules, ..Moment::default() });
     state
@@ -117,7 +117,7 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
         let (keys, key_bytes, databases, growth, reads) = Default::default();
-        let copies = empty_copies(groups.setting.version);
+        let copies = empty_copies(groups.setting.version.rules());
         Self { groups, keys, key_bytes, copies, databases, growth, reads, is_carrying: false }
     }
 
@@ -169,7 +169,7 @@ impl Run {
     pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
             (self.keys, self.key_bytes, self.copies) =
-                (BTreeMap::new(), 0, empty_copies(self.groups.setting.version));
+                (BTreeMap::new(), 0, empty_copies(self.groups.setting.version.rules()));
         }
     }
 

@@ -264,7 +264,7 @@ impl Asking<'_> {
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);
-            if space.rules().separates_working_memory() {
+            if space.rules().announces_staged_cost() {
                 bytes.extend(cost.to_le_bytes());
             }
             self.scratch.export = next;

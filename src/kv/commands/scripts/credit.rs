@@ -43,7 +43,7 @@ impl Account {
         let earnable = (STATE_COPIES_MAX * state.data_bytes()).min(MEMORY_MAX);
         // Between two collections a script may have twice its limit.
         let room =
-            if space.counts_working_memory() { space.room_left() as u64 / 2 } else { earnable };
+            if space.charges_working_memory() { space.room_left() as u64 / 2 } else { earnable };
         Self {
             due: Credit::default(),
             memory_left: earnable.min(room),

@@ -81,11 +81,15 @@ impl sunstar_lua::Host for Host<'_, '_> {
             account.note_command(self.space, out.len());
         }
         let grown = u64::try_from(self.space.tables().nominal_bytes() - held).unwrap_or(0);
-        if is_whole { 0 } else { work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION }
+        if self.space.rules().meters_calls() {
+            0
+        } else {
+            work + (grown + out.len() as u64) / BYTES_PER_INSTRUCTION
+        }
     }
 
     fn meters_all_bytes(&self) -> bool {
-        self.space.tables().moment().rules.meters_all_bytes()
+        self.space.rules().meters_all_bytes()
     }
 
     fn follows_redis_7_4(&self) -> bool {
@@ -129,7 +133,7 @@ impl Host<'_, '_> {
             return Err(fixed("ERR Write commands are not allowed from read-only scripts."));
         }
         let bytes: usize = args.iter().map(|argument| argument.len()).sum();
-        if self.space.tables().moment().rules.has_long_values() {
+        if self.space.rules().has_long_values() {
             args.iter().try_for_each(|argument| self.space.check_length(argument.len()))?;
             if bytes > LONG_CALL_MAX {
                 return Err(Failure::TooLarge);
@@ -137,7 +141,7 @@ impl Host<'_, '_> {
         } else {
             check_first_sizes(args, bytes)?;
         }
-        if !self.space.is_whole() {
+        if !self.space.rules().meters_calls() {
             *work += bytes as u64 / BYTES_PER_INSTRUCTION + self.work_of(args);
         }
         if let Some(keys) = &mut self.space.read_keys
@@ -164,7 +168,7 @@ impl Host<'_, '_> {
         let named = named.map(|command| command.narrowed(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))
-                if command.id == Id::SWAPDB && !rules.has_holds()
+                if command.id == Id::SWAPDB && !rules.swaps_databases_in_scripts()
                     || matches!(command.id, Id::INFO | Id::WAIT) && !rules.follows_redis_7_4() =>
             {
                 return Err(Uncallable::NotAllowed);

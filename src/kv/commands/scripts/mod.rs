@@ -62,8 +62,8 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     };
     meter::charge(RUN_WORK + 30 * rest.len() as u64);
     let (is_whole, brought_data) = (space.is_whole(), space.brings_data);
-    let work_max = usize::try_from(space.work_max()).ok().filter(|_| is_whole);
-    let collects_garbage = space.tables().moment().rules.collects_garbage();
+    let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
+    let collects_garbage = space.rules().collects_garbage();
     let invocation = Invocation {
         source,
         function: (!function.is_empty()).then_some(function),
@@ -78,7 +78,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     space.scope.is_across = true;
     let (grants_bytes, grants) = (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
     space.is_scripted = true;
-    let account = collects_garbage.then(|| Account::new(space));
+    let account = space.rules().credits_scripts().then(|| Account::new(space));
     let has_words = space.rules().observes_scripts();
     let words = || flags.split(|&byte| byte == b' ' && has_words);
     let client = words().find_map(|word| word.strip_prefix(CLIENT)).unwrap_or_default();

@@ -17,7 +17,7 @@ const NOT_KEPT: Failure =
 #[inline]
 pub(crate) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool {
     sources::split(call).is_some_and(|(list, _)| {
-        space.tables().moment().rules.keeps_scripts()
+        space.rules().keeps_scripts()
             && sources::read(list).any(|(name, it)| it.is_empty() && find(space, name).is_none())
     })
 }
@@ -31,8 +31,7 @@ pub(crate) fn enter<'a, 'b>(
     match args {
         // A staged call may have a list, so the reverse would let calls nest without end.
         [SOURCES, list, call @ ..]
-            if call.first().is_some_and(|name| *name != STAGE)
-                && space.tables().moment().rules.keeps_scripts() =>
+            if call.first().is_some_and(|name| *name != STAGE) && space.rules().keeps_scripts() =>
         {
             take(space, list).map(|()| call)
         }

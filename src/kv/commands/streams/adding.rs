@@ -24,20 +24,20 @@ pub(super) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     }
     space.check_length(EntryFields::plain_size_of(fields.iter().copied()))?;
     let (date, rules) = (date_ms(space), space.rules());
-    let has_groups = rules.has_consumer_groups();
+    let trims_like_redis = rules.trims_like_redis();
     let added = space.edit(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {
             return Ok::<_, Failure>(None);
         }
         let header = stream.header();
         let last = id.after(header.last, date)?;
-        if !has_groups {
+        if !trims_like_redis {
             // Version 3 cannot undo the entry.
             trimming::checked_first_excess(stream, &options)?;
         }
         stream.set_header(Header { last, ..header });
         stream.add_entry(last, fields, rules);
-        if has_groups {
+        if trims_like_redis {
             trimming::apply(stream, &options, rules)?;
         } else {
             stream.remove_range(trimming::first_excess(stream, &options));
@@ -68,7 +68,7 @@ pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             _ => return Err(SYNTAX),
         }
     }
-    let counts = space.rules().has_consumer_groups();
+    let counts = space.rules().counts_removed_entries();
     space.edit(args[1], Stream, |stream| {
         let header = stream.header();
         if stream.is_empty() {

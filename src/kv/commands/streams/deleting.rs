@@ -21,7 +21,7 @@ const STILL_NEEDED: i64 = 2;
 
 /// `XDEL key id …`.
 pub(super) fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let counts = space.rules().has_consumer_groups();
+    let counts = space.rules().counts_removed_entries();
     space.edit(args[1], Stream, |stream| {
         let mut ids = ids::read_all(if stream.is_empty() { &[] } else { &args[2..] })?;
         ids.retain(|&id| stream.remove_entry(id));

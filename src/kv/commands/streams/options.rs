@@ -1,6 +1,6 @@
 //! The options of the commands that remove entries.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 
@@ -51,7 +51,7 @@ impl Policy {
 
 impl Options {
     /// Also returns what follows the ID.
-    pub(super) fn read(args: Args<'_>, rules: ClusterVersion) -> Result<(Self, &[&[u8]]), Failure> {
+    pub(super) fn read(args: Args<'_>, rules: Rules) -> Result<(Self, &[&[u8]]), Failure> {
         let (mut options, mut rest, adds) =
             (Self::default(), &args.all[2..], args.id() == Id::XADD);
         while options.id.is_none()
@@ -64,7 +64,7 @@ impl Options {
             {
                 options.limit = Some(natural(limit, "ERR The LIMIT argument must be >= 0.")?);
             } else if options.policy.is_none()
-                && rules.has_consumer_groups()
+                && rules.trims_like_redis()
                 && let Some(policy) = Policy::named(word)
             {
                 options.policy = Some(policy);

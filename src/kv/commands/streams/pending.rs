@@ -1,6 +1,6 @@
 //! `XPENDING`.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::decimal::Decimal;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
@@ -53,12 +53,7 @@ pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     reply.check()
 }
 
-fn summarise(
-    stream: &Collection<'_>,
-    group: &Group,
-    rules: ClusterVersion,
-    reply: &mut Reply,
-) -> Outcome {
+fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut Reply) -> Outcome {
     reply.array(4);
     replies::number(group.pending_count(stream), reply);
     let first = group.pending_from(stream, StreamId::ZERO).next();

@@ -48,7 +48,7 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 /// `XREAD`. Its caller goes on from the last ID that it got, so a reply may be cut short rather than refused.
 pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let query = Query::read(space, args)?;
-    let is_short = !space.rules().has_consumer_groups() || reply.room() <= CALL_REPLY_MAX;
+    let is_short = !space.rules().reads_streams_like_redis() || reply.room() <= CALL_REPLY_MAX;
     let (mut positions, mut found, mut streams) = (Vec::new(), space.inner_reply(Vec::new()), 0);
     for (at, key) in query.keys.iter().enumerate() {
         let (stream, position) = source(space, &query, at)?;
@@ -103,7 +103,7 @@ fn source<'s>(
     let stream = space.look_up_collection(query.keys[at], Stream)?;
     let position = match query.ids[at] {
         b"$" => Ok(stream.header().last),
-        b"+" if space.rules().has_consumer_groups() => {
+        b"+" if space.rules().reads_streams_like_redis() => {
             let newest = stream.ids_in(stream.entries(), true).next();
             Ok(newest.map_or(StreamId::ZERO, |it| StreamId(it.0 - 1)))
         }

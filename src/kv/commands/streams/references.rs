@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Counters, Group};
@@ -40,13 +40,13 @@ impl References {
         &self,
         stream: &mut Collection<'_>,
         (end, count): (usize, usize),
-        rules: ClusterVersion,
+        rules: Rules,
     ) -> Result<Vec<StreamId>, Failure> {
         let read = self.protecting.iter().map(|it| it.last).min().unwrap_or(StreamId::MAX);
         let (start, unread) = (stream.entries().start, stream.rank_above(read));
         let Counters { first, header, .. } = stream.counters();
         let mut found = Vec::new();
-        if !rules.searches_pending_entries() || self.protecting.is_empty() {
+        if !rules.keeps_trim_frontier() || self.protecting.is_empty() {
             self.walk(stream, (start..end.min(unread), first), count, &mut found)?;
             return Ok(found);
         }

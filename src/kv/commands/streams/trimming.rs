@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, EntryFields, Header};
 
@@ -34,7 +34,7 @@ pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let rules = space.rules();
     let (options, _) = Options::read(args, rules)?;
     let count = space.edit(args[1], Stream, |stream| {
-        if rules.has_consumer_groups() {
+        if rules.trims_like_redis() {
             return apply(stream, &options, rules);
         }
         let excess = checked_first_excess(stream, &options)?;
@@ -52,7 +52,7 @@ pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 pub(super) fn apply(
     stream: &mut Collection<'_>,
     options: &Options,
-    rules: ClusterVersion,
+    rules: Rules,
 ) -> Result<usize, Failure> {
     let Some(keep) = options.keep else { return Ok(0) };
     let all = stream.entries();

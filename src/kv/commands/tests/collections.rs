@@ -72,7 +72,7 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
             }
             assert_eq!(
                 (taker.content_hash(), taker.bytes()),
-                (later.content_hash(), later.clone().counted_by(taker.version()).bytes()),
+                (later.content_hash(), later.clone().counted_by(taker.rules()).bytes()),
                 "seed {seed}"
             );
             earlier = later;

@@ -22,7 +22,11 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
         ] {
             host.say(command);
             let is_charged = sunstar_meter::used() >= LENGTH as u64 / 16;
-            assert_eq!(is_charged, version.meters_all_bytes(), "{command} in version {version}");
+            assert_eq!(
+                is_charged,
+                version.rules().meters_all_bytes(),
+                "{command} in version {version}"
+            );
         }
     }
 }

@@ -110,7 +110,7 @@ impl World {
     /// As the leader and the replicas of the shard master do together.
     fn apply(&mut self, change: &CatalogueChange) {
         self.now_ms += 1;
-        if self.version.guards_backups() || self.catalogue.admits(change) {
+        if self.version.rules().guards_backups() || self.catalogue.admits(change) {
             self.catalogue.apply(change, self.now_ms, self.version);
         }
         for entry in &self.catalogue.backups {

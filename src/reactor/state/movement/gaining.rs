@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::{VecMap, VecSet};
-use sunstar_base::{ClusterVersion, GroupId, Index, Slot, Time};
+use sunstar_base::{GroupId, Index, Slot, Time};
 use sunstar_kv::{Arrival, PiecePlace, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
@@ -47,7 +47,7 @@ pub(crate) struct Gaining {
 impl View<'_> {
     /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
     pub(super) fn skips_epochs(self) -> bool {
-        self.machine.version() > ClusterVersion::FIRST && !makes(Mistake::EpochsOneByOne)
+        self.machine.rules().skips_epochs() && !makes(Mistake::EpochsOneByOne)
     }
 
     /// Those of these slots whose freeze of that number has this verdict.

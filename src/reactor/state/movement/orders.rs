@@ -80,7 +80,7 @@ impl Hosted<'_> {
             _ if self.slots.halt().is_some() && moves_slots(&order) => Err(Unfit::Halted),
             Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, &gained, &lost),
             Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
-                if self.machine.version() == ClusterVersion::FIRST || self.group == META =>
+                if !self.machine.rules().skips_epochs() || self.group == META =>
             {
                 Err(Unfit::Unknown)
             }
@@ -163,7 +163,7 @@ impl Hosted<'_> {
                     Err(Unfit::Unknown)
                 }
             }
-            Order::Evict { victims } if self.machine.version().has_settings() => {
+            Order::Evict { victims } if self.machine.rules().evicts_keys() => {
                 self.machine.evict(victims);
                 Ok(())
             }
@@ -177,7 +177,7 @@ impl Hosted<'_> {
 
     fn apply_to_census(&mut self, order: Order<'_>) -> Result<(), Unfit> {
         let (since, is_meta) = (self.machine.applied().0, self.group == META);
-        let is_known = self.machine.version().reconciles();
+        let is_known = self.machine.rules().reconciles();
         match order {
             Order::Recovered { .. } if makes(Mistake::RecoveryKeepsOwners) => {}
             Order::Recovered { abandoned } if !is_known => {

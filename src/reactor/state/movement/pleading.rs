@@ -27,7 +27,7 @@ impl Pleading {
         self.0 = Some((name, now));
         doings.wake(now + REPORT_EVERY);
         match view.slots.early_recovery() {
-            Some(_) if view.in_flight || !view.machine.version().reconciles() => {}
+            Some(_) if view.in_flight || !view.machine.rules().reconciles() => {}
             Some(groups) => doings.order_if(&Order::Recovered { abandoned: groups.to_vec() }, true),
             None => doings.say_again(META, &view.census_return(), last.is_some()),
         }
@@ -37,7 +37,7 @@ impl Pleading {
 impl View<'_> {
     /// The leader of group 0 takes a census.
     pub(super) fn counted(self, round: u64, doings: &mut Doings) {
-        if !self.machine.version().reconciles() || self.slots.early_recovery().is_some() {
+        if !self.machine.rules().reconciles() || self.slots.early_recovery().is_some() {
             return;
         }
         if round == 0 || self.slots.halt().is_some_and(|halt| halt.round == round) {

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
@@ -113,7 +113,7 @@ impl Collection<'_> {
     }
 
     /// Adds an entry behind all others. `texts` are its names and values in turn. The header is left to the caller.
-    pub fn add_entry(&mut self, id: StreamId, texts: &[&[u8]], rules: ClusterVersion) {
+    pub fn add_entry(&mut self, id: StreamId, texts: &[&[u8]], rules: Rules) {
         // A transaction can bring a packed stream to a group that is about to take version 6 up.
         let is_wanted = rules.packs_streams() || self.ends_packed();
         let Some(short) = ShortKey::of(id).filter(|_| is_wanted) else {
@@ -151,11 +151,11 @@ impl Collection<'_> {
     }
 
     /// Removes the entries of these ranks. The header is left to the caller.
-    pub fn remove_entries(&mut self, ranks: Range<usize>, rules: ClusterVersion) {
+    pub fn remove_entries(&mut self, ranks: Range<usize>, rules: Rules) {
         match ranks.len() {
             0 => return,
             // The alternative copies what stays, and that includes all pending entries.
-            count @ CUT_MIN.. if rules.packs_streams() && count < self.len() => {
+            count @ CUT_MIN.. if rules.cuts_stream_nodes() && count < self.len() => {
                 self.is_changed = true;
                 self.enlarge().cut(ranks.clone());
             }

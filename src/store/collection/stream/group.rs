@@ -3,7 +3,7 @@
 //! Both are found by name, and are known by a number everywhere else: a name is stored once or twice, however many
 //! entries are pending.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_rdb::StreamId;
 
 use super::records::{GROUPS, Section, TOPIC_AT, Topic, group_of, numbers_in};
@@ -83,7 +83,7 @@ impl Collection<'_> {
         &mut self,
         name: &[u8],
         (last, entries_read): (StreamId, Option<u64>),
-        rules: ClusterVersion,
+        rules: Rules,
     ) -> Group {
         let number = group_of(self.at(self.len() - 1)).saturating_add(1);
         let layout =

@@ -1,6 +1,6 @@
 //! A stream's counters and groups as Redis' serialization has them.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_rdb::{self as rdb, ConsumerGroup, PendingEntry, StreamId, StreamState};
 
 use super::entries::Header;
@@ -42,7 +42,7 @@ impl Collection<'_> {
     pub(crate) fn add_state<E>(
         &mut self,
         state: &StreamState,
-        rules: ClusterVersion,
+        rules: Rules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
         self.set_header(Header { deleted: state.deleted, removed: state.removed, ..self.header() });
@@ -52,7 +52,7 @@ impl Collection<'_> {
         })
     }
 
-    fn import(&mut self, source: &ConsumerGroup, rules: ClusterVersion) {
+    fn import(&mut self, source: &ConsumerGroup, rules: Rules) {
         let mut group = self.add_group(&source.name, (source.last, source.entries_read), rules);
         let mut owners = Vec::new();
         for &rdb::Consumer { ref name, seen_ms, active_ms } in &source.consumers {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use sunstar_base::ClusterVersion;
+use sunstar_base::{ClusterVersion, Rules};
 use sunstar_rdb::StreamId;
 
 use super::keys::{PACKED_END_MS, ShortKey};
@@ -12,10 +12,10 @@ use super::{ConsumerId, Delivery, Group, Header, Update};
 use crate::collection::{Collection, Form, Kind, Progress};
 use crate::tree::Item;
 
-const FIFTH: ClusterVersion = ClusterVersion::FIFTH;
-const SIXTH: ClusterVersion = ClusterVersion::SIXTH;
+const FIFTH: Rules = ClusterVersion::FIFTH.rules();
+const SIXTH: Rules = ClusterVersion::SIXTH.rules();
 
-fn stream_with_group(rules: ClusterVersion) -> (Collection<'static>, Group) {
+fn stream_with_group(rules: Rules) -> (Collection<'static>, Group) {
     let mut stream = Collection::new(Kind::Stream);
     stream.set_header(Header::default());
     let group = stream.add_group(b"g", (StreamId(1), None), rules);

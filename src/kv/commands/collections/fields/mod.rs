@@ -2,7 +2,7 @@
 
 mod options;
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::Kind::Hash;
@@ -144,7 +144,7 @@ fn change(
 }
 
 /// Gives a field a lifetime, and returns the reply for it.
-fn give(hash: &mut Collection<'_>, name: &[u8], lifetime: Lifetime, rules: ClusterVersion) -> i64 {
+fn give(hash: &mut Collection<'_>, name: &[u8], lifetime: Lifetime, rules: Rules) -> i64 {
     let Some(field) = hash.field(name) else { return NO_FIELD };
     // Setting a deadline copies the value. A deadline that is there is set only so that watchers and listeners see a write.
     let skips_repeats = hash.is_changed() && rules.bounds_repeated_arguments();
