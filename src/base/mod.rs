@@ -38,6 +38,8 @@ pub mod runs;
 pub mod scope;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod settings;
+#[cfg_attr(not(clippy), doc(hidden))]
+pub mod signal;
 pub mod slot;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod slot_runs;

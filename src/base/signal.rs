@@ -1,0 +1,181 @@
+//! The errors in a group's replies that other code acts on.
+//!
+//! Sessions store replies and state hashes cover them, so these errors can never get a code or a status of their own. Their
+//! texts are part of the protocol. They are made here, and only [`Signal::read`] looks at them.
+
+use std::fmt::Display;
+
+use crate::scope::SLOT_ELSEWHERE;
+use crate::stage::ABORTED;
+
+/// The error for a blocking command whose group has lost its record. The command may have popped an element.
+pub const WAIT_FORGOTTEN: &str = "UNCERTAIN the wait was interrupted, and its outcome is forgotten";
+
+/// The error for a `ONCE` whose sequence is below those that are remembered.
+pub const SEQUENCE_FORGOTTEN: &str = "UNCERTAIN the result of this sequence is not remembered any more; it was not executed this time";
+
+/// The whole reply that `ONCE` remembers in place of one that is too long.
+pub const REPLY_FORGOTTEN: &[u8] =
+    b"-UNCERTAIN it was executed once, but its reply was too long to be remembered\r\n";
+
+/// The error for a command on a key of another type.
+pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+
+/// The error for a staged call that its user may not run.
+pub const DENIED: &str = "NOPERM No permissions to run this command, or to access one of its keys";
+
+const UNKNOWN_COMMAND: &str = "ERR unknown command";
+const NO_GROUP: &str = "NOGROUP";
+
+/// Entries of cluster version 3 replay by this text, so it stays however Sunstar words its own errors.
+const SCRIPT_EXCEEDED: &str = "ERR Script exceeded";
+
+/// What an error in a group's reply means to the code that receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal<'a> {
+    /// The group lacks one of the call's slots. Nothing was executed.
+    SlotElsewhere {
+        /// If this ends a wait for streams: the ID after which it has waited in each, separated by spaces. Otherwise empty.
+        stream_ids: &'a [u8],
+    },
+    /// The group's cluster version does not know the command. Nothing was executed.
+    UnknownCommand {
+        /// The command's name, cut to about 128 bytes.
+        name: &'a [u8],
+    },
+    /// See [`WAIT_FORGOTTEN`].
+    WaitForgotten,
+    /// `ONCE` may have executed the command earlier, and no longer has its reply.
+    ResultForgotten,
+    /// One of the native operations in a call has failed, and all were undone.
+    BatchAborted {
+        /// The failed operation's position in the call.
+        position: usize,
+        /// The number of its status.
+        status: u8,
+    },
+    /// A key holds another type than the command needs.
+    WrongType,
+    /// A stream or its consumer group does not exist.
+    NoConsumerGroup,
+    /// The user may not run the call.
+    Denied,
+    /// A script has exceeded a limit, or has returned an error that says so.
+    ScriptExceeded,
+}
+
+impl<'a> Signal<'a> {
+    /// The signal that a whole RESP reply carries, if any.
+    #[inline]
+    pub fn in_reply(reply: &'a [u8]) -> Option<Self> {
+        let error = reply.strip_prefix(b"-")?;
+        Self::read(error.strip_suffix(b"\r\n").unwrap_or(error))
+    }
+
+    /// The signal that an error's text carries, if any.
+    #[cold]
+    pub fn read(error: &'a [u8]) -> Option<Self> {
+        let after = |prefix: &str| error.strip_prefix(prefix.as_bytes());
+        let has_code_of = |text: &str| text.split(' ').next().and_then(after).is_some();
+        if let Some(ids) = after(SLOT_ELSEWHERE) {
+            Some(Self::SlotElsewhere { stream_ids: ids.trim_ascii() })
+        } else if let Some(rest) = after(UNKNOWN_COMMAND) {
+            let name = rest.split(|&byte| byte == b'\'').nth(1).unwrap_or_default();
+            Some(Self::UnknownCommand { name })
+        } else if let Some(numbers) = after(ABORTED) {
+            let (position, status) = str::from_utf8(numbers).ok()?.trim().split_once(' ')?;
+            Some(Self::BatchAborted {
+                position: position.parse().ok()?,
+                status: status.parse().ok()?,
+            })
+        } else if after(WAIT_FORGOTTEN).is_some() {
+            Some(Self::WaitForgotten)
+        } else if after(SCRIPT_EXCEEDED).is_some() {
+            Some(Self::ScriptExceeded)
+        } else {
+            let by_code = [
+                (SEQUENCE_FORGOTTEN, Self::ResultForgotten),
+                (WRONG_TYPE, Self::WrongType),
+                (NO_GROUP, Self::NoConsumerGroup),
+                (DENIED, Self::Denied),
+            ];
+            by_code.into_iter().find(|(text, _)| has_code_of(text)).map(|(_, signal)| signal)
+        }
+    }
+}
+
+/// The text of [`Signal::SlotElsewhere`].
+pub fn slot_elsewhere(stream_ids: &[impl Display]) -> String {
+    stream_ids.iter().fold(SLOT_ELSEWHERE.to_owned(), |text, id| text + " " + &id.to_string())
+}
+
+/// The text of [`Signal::UnknownCommand`].
+pub fn unknown_command(name: &str, arguments: &str) -> String {
+    format!("{UNKNOWN_COMMAND} '{name}', with args beginning with: {arguments}")
+}
+
+/// The text of [`Signal::BatchAborted`].
+pub fn batch_aborted(position: usize, status: u8) -> String {
+    format!("{ABORTED} {position} {status}")
+}
+
+/// The text of [`Signal::NoConsumerGroup`].
+pub fn no_consumer_group(details: impl Display) -> String {
+    format!("{NO_GROUP} {details}")
+}
+
+/// Redis' error for a transaction of which nothing was executed. It quotes `cause` without the generic code `ERR`.
+pub fn transaction_discarded(cause: &str) -> String {
+    let cause = cause.strip_prefix("ERR ").unwrap_or(cause);
+    format!("EXECABORT Transaction discarded because of: {cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signals_come_back_from_their_stored_texts() {
+        let elsewhere = "TRYAGAIN Multiple keys request during rehashing of slot";
+        let with_ids = format!("{elsewhere} 1-0 2-5");
+        let cases = [
+            (slot_elsewhere(&[0; 0]), elsewhere, Signal::SlotElsewhere { stream_ids: b"" }),
+            (
+                slot_elsewhere(&["1-0", "2-5"]),
+                &with_ids[..],
+                Signal::SlotElsewhere { stream_ids: b"1-0 2-5" },
+            ),
+            (
+                unknown_command("CROSS", "'TRY' "),
+                "ERR unknown command 'CROSS', with args beginning with: 'TRY' ",
+                Signal::UnknownCommand { name: b"CROSS" },
+            ),
+            (batch_aborted(3, 2), "ABORTED 3 2", Signal::BatchAborted { position: 3, status: 2 }),
+            (no_consumer_group("No such key"), "NOGROUP No such key", Signal::NoConsumerGroup),
+        ];
+        for (made, stored, signal) in cases {
+            assert_eq!(made, stored);
+            assert_eq!(Signal::in_reply(format!("-{made}\r\n").as_bytes()), Some(signal));
+        }
+        let fixed = [
+            (WAIT_FORGOTTEN, Signal::WaitForgotten),
+            (SEQUENCE_FORGOTTEN, Signal::ResultForgotten),
+            (WRONG_TYPE, Signal::WrongType),
+            (DENIED, Signal::Denied),
+            ("ERR Script exceeded its memory", Signal::ScriptExceeded),
+        ];
+        for (text, signal) in fixed {
+            assert_eq!(Signal::read(text.as_bytes()), Some(signal), "{text}");
+        }
+        assert_eq!(Signal::in_reply(REPLY_FORGOTTEN), Some(Signal::ResultForgotten));
+    }
+
+    #[test]
+    fn other_replies_carry_no_signal() {
+        for reply in
+            ["-ERR syntax error\r\n", "-TRYAGAIN later\r\n", "-ABORTED x y\r\n", "+NOPERM\r\n", ""]
+        {
+            assert_eq!(Signal::in_reply(reply.as_bytes()), None, "{reply}");
+        }
+    }
+}
