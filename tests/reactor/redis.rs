@@ -30,6 +30,7 @@ mod rivals;
 mod settings;
 mod sizes;
 mod tools;
+mod traces;
 mod working_memory;
 
 use super::front_door::Door;

@@ -1,0 +1,160 @@
+//! Golden traces: the calls that the gateway sends for each kind of work, in each kind of cluster.
+//!
+//! Replies can stay right while a command takes another route, more rounds, or other bytes in the log. Only these traces
+//! show that. `a`, `b` and `c` lie in three groups, and `{a}x` in the slot of `a`.
+
+use std::fmt::Write as _;
+
+use expect_test::expect_file;
+use sunstar::base::call::arguments_of;
+use sunstar::base::{AlignedBuf, ClusterVersion, ConnectionId, GroupId, NodeId, Slot};
+use sunstar::reactor::PlacementOperation;
+use sunstar::wire::client::{FOLLOWS, Operation, OperationKind, Request, parse_request};
+use sunstar::wire::frame::{FrameKind, trusted_frames};
+
+use crate::front_door::Door;
+
+/// A line of a case is one pipeline, with `;` between its commands. Lines that begin with `~` prepare, and leave no trace.
+const CASES: &str = include_str!("traces/cases.txt");
+
+type Setup = (&'static str, fn() -> Door);
+
+const SETUPS: [Setup; 8] = [
+    ("cluster-mode", || Door::new(1, false)),
+    ("one-group", || Door::atomic_of(1, ClusterVersion::NEWEST)),
+    ("three-groups", || Door::atomic(1)),
+    ("stale-map", with_stale_map),
+    ("unordered", || {
+        let mut door = Door::atomic(1);
+        door.gateway.unorder_pipelines();
+        door
+    }),
+    ("split", || Door::new(1, true)),
+    ("refuse", || {
+        let mut door = Door::new(1, true);
+        door.gateway.refuse_cross_group();
+        door
+    }),
+    ("version-4", || Door::atomic_of(3, ClusterVersion::FOURTH)),
+];
+
+#[test]
+fn each_kind_of_work_sends_the_recorded_calls() {
+    let mut doors = SETUPS.map(|(name, make)| (name, make()));
+    let mut traces = String::new();
+    for (case, number) in CASES.split("\n\n").zip(1..) {
+        let mut alike = Vec::<(String, Vec<&str>)>::new();
+        for (name, door) in &mut doors {
+            let trace = trace_of(door, number, case);
+            match alike.iter_mut().find(|(other, _)| *other == trace) {
+                Some((_, names)) => names.push(name),
+                None => alike.push((trace, vec![name])),
+            }
+        }
+        writeln!(traces, "{}", case.lines().next().expect("a title")).expect("a string");
+        for (trace, names) in alike {
+            writeln!(traces, "## {}\n{trace}", names.join(", ")).expect("a string");
+        }
+    }
+    expect_file!["traces/calls.txt"].assert_eq(&traces);
+}
+
+/// The gateway believes that the group of `a` has the slot of `b`, which has moved back to its own.
+fn with_stale_map() -> Door {
+    let mut door = Door::atomic(1);
+    let [a, b] = [b"a", b"b"].map(|key| door.cluster.map().group_of(Slot::of_key(key)));
+    move_slot_of_b(&mut door, a);
+    door.update_view();
+    move_slot_of_b(&mut door, b);
+    door
+}
+
+fn move_slot_of_b(door: &mut Door, to: GroupId) {
+    let slot = Slot::of_key(b"b");
+    let slots = vec![(slot.number(), slot.number())];
+    door.cluster.governed(NodeId(1), &PlacementOperation::Move { slots, to });
+    door.cluster.run_until(20_000, |cluster| {
+        cluster.reactor(NodeId(1)).served_slots(to).is_some_and(|slots| slots.contains(slot))
+    });
+}
+
+fn trace_of(door: &mut Door, number: u64, case: &str) -> String {
+    let (client, mut trace) = (door.connect(number), String::new());
+    let session = door.say(client, "FLUSHALL\r\nSESSION OPEN");
+    let token = session.rsplit(' ').next().expect("a token");
+    for line in case.lines().skip(1) {
+        let commands = line.trim_start_matches("~ ").replace("; ", "\r\n").replace("TOKEN", token);
+        if line.starts_with('~') {
+            door.say(client, &commands);
+        } else {
+            writeln!(trace, "> {line}").expect("a string");
+            follow(door, client, &commands, &mut trace);
+        }
+    }
+    door.gateway.closed(client);
+    door.settle();
+    trace
+}
+
+/// Writes a line for each frame, with the number of its round, and then the replies.
+fn follow(door: &mut Door, client: ConnectionId, commands: &str, trace: &mut String) {
+    door.frames.clear();
+    door.ask(client, commands);
+    door.pass(0);
+    let mut round = 0;
+    for _ in 0..5_000 {
+        let frames = frames_in(&std::mem::take(&mut door.frames));
+        round += usize::from(!frames.is_empty());
+        for frame in frames {
+            writeln!(trace, "  {round} {frame}").expect("a string");
+        }
+        if !door.gateway.is_busy() {
+            return writeln!(trace, "< {}", door.heard(client)).expect("a string");
+        }
+        door.pass(1);
+    }
+    panic!("{commands} has no end");
+}
+
+fn frames_in(bytes: &[u8]) -> Vec<String> {
+    let bytes = AlignedBuf::copy_of(bytes);
+    let requests = trusted_frames(&bytes).filter(|frame| frame.kind != FrameKind::ClientHello);
+    let shown = requests.filter_map(|frame| {
+        let (way, group, operations) = match parse_request(&frame).expect("a request") {
+            Request::Write(batch) => ("write", batch.group, batch.operations()),
+            Request::Read(batch) => ("read", batch.group, batch.operations()),
+            _ => return None,
+        };
+        let operations: Vec<_> = operations.map(|it| show_operation(&it)).collect();
+        Some(format!("{way} {group}: {}", operations.join("; ")))
+    });
+    shown.collect()
+}
+
+fn show_operation(operation: &Operation<'_>) -> String {
+    let chained = if operation.flags & FOLLOWS == 0 { "" } else { "then " };
+    match operation.kind {
+        OperationKind::Call => format!("{chained}{}", show_call(operation.value)),
+        kind => format!("{chained}{kind:?} {}", show_word(operation.key)),
+    }
+}
+
+fn show_call(call: &[u8]) -> String {
+    let words = arguments_of(call).expect("a call");
+    words.into_iter().map(show_word).collect::<Vec<_>>().join(" ")
+}
+
+/// Nonces, dates, signs and the names of waits depend on all that went before, and are shown as `_`.
+fn show_word(word: &[u8]) -> String {
+    let is_text = |word: &[u8]| word.iter().all(|byte| (b' '..=b'~').contains(byte));
+    match arguments_of(word) {
+        _ if word.is_empty() => "''".to_owned(),
+        Some(inner) if !inner[0].is_empty() && is_text(inner[0]) => {
+            format!("({})", show_call(word))
+        }
+        _ if is_text(word) && (word.len() < 3 || !word[0].is_ascii_digit()) => {
+            String::from_utf8_lossy(word).chars().take(12).collect()
+        }
+        _ => "_".to_owned(),
+    }
+}
