@@ -24,7 +24,7 @@ use crate::connection::{
 };
 use crate::context::Context;
 use crate::plan::Way;
-use crate::protocol::{Rope, STOPPING, Verdict, refusal, write_encoded};
+use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
 use crate::tracking::Tracker;
 
 /// Puts a blocking command in flight, alone. `call` is that command, perhaps inside `ONCE`.
@@ -170,7 +170,7 @@ impl Blocking {
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
             (Progress::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
-                Some(refusal(rejection))
+                Some(Failure::Rejected(rejection).to_string())
             }
             (Progress::Rejected(_), _) if has_waited => {
                 return self.break_off_wait(cx, state, pending, popped);

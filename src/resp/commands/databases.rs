@@ -9,7 +9,7 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Args, CROSS_SLOT, UNREADABLE, Verdict};
+use crate::protocol::{Args, CROSS_SLOT, Failure, Progress, UNREADABLE, Verdict, write_failure};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -45,29 +45,28 @@ pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 #[derive(Debug)]
 struct Swap {
     call: Vec<u8>,
-    error: Option<String>,
+    error: Option<Failure>,
 }
 
 impl MultiStep for Swap {
-    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         match outcome {
             Ok(Reply::Integer(next)) => {
                 if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
                     steps.send(Step { slot, ..step }, self.call.clone(), false);
                 }
             }
-            Ok(_) => self.error = Some(UNREADABLE.to_owned()),
+            Ok(_) => self.error = Some(UNREADABLE),
             Err(error) if step.slot == Slot::default() => self.error = Some(error),
             Err(error) => {
-                self.error =
-                    Some(format!("UNCERTAIN swapped below slot {}, then: {error}", step.slot));
+                self.error = Some(Failure::in_part(Progress::SwappedBelow(step.slot), error));
             }
         }
     }
 
     fn answer(&self, writer: &mut Writer<'_>) {
         match &self.error {
-            Some(error) => writer.error(error),
+            Some(error) => write_failure(error, writer),
             None => writer.ok(),
         }
     }

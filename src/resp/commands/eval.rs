@@ -167,7 +167,8 @@ pub(crate) fn write_queued_script<'a>(
     match write_script_call(gateway, state, database, command, args) {
         Ok(script) => Some((script, args.within(2))),
         Err(Unresolved::Wait) => None,
-        Err(Unresolved::Error(error)) => {
+        Err(Unresolved::Failed(failure)) => {
+            let error = failure.to_string();
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);

@@ -14,8 +14,8 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Unresolved, Verdict, patterns, too_many};
-use crate::routing::{READ, TOO_OLD, WRITE};
+use crate::protocol::{Args, Failure, Refusal, Unresolved, Verdict, patterns, too_many};
+use crate::routing::{READ, WRITE};
 use crate::scripts::{Described, KnownLibraries, Libraries, Program};
 
 pub(super) fn function_by_name(
@@ -47,10 +47,9 @@ fn current_libraries(
         )
     };
     match outcome {
-        Ok(None) => {}
+        Ok(None) | Err(Unresolved::Failed(Failure::Refused(Refusal::NoRegistry))) => {}
         Ok(Some(record)) => known.libraries = adopt_libraries(gateway, state, &record)?,
-        Err(Unresolved::Error(error)) if error == TOO_OLD => {}
-        Err(Unresolved::Error(error)) => return Err(error.into()),
+        Err(Unresolved::Failed(failure)) => return Err(failure.into()),
         Err(Unresolved::Wait) => {
             state.libraries = Some(KnownLibraries { are_current: was_idle, ..known });
             return Err(Unresolved::Wait);

@@ -20,8 +20,8 @@ use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Way};
 use crate::protocol::{
-    Args, NO_ROOM, NOT_AN_INTEGER, Rope, Shared, UNREADABLE, Verdict, is_unknown_call, write_array,
-    write_reply,
+    Answered, Args, Failure, NOT_AN_INTEGER, Progress, Refusal, Rope, Shared, UNREADABLE, Verdict,
+    write_array, write_failure, write_reply,
 };
 use crate::routing::{self, MultiStep};
 
@@ -37,18 +37,18 @@ const CROWDED_KEYS_MAX: usize = 1 << 20;
 const SCAN_CALLS_MAX: u32 = 16;
 
 /// What `SCANSLOTS` tells: where to go on, and keys.
-fn scanned(reply: Reply) -> Result<(u16, i64, Vec<Reply>), String> {
-    let Reply::Array(parts) = reply else { return Err(UNREADABLE.to_owned()) };
+fn scanned(reply: Reply) -> Result<(u16, i64, Vec<Reply>), Failure> {
+    let Reply::Array(parts) = reply else { return Err(UNREADABLE) };
     match <[Reply; 3]>::try_from(parts) {
         Ok([Reply::Integer(slot), Reply::Integer(cursor), Reply::Array(keys)]) => {
             Ok((u16::try_from(slot).unwrap_or(SLOT_COUNT), cursor, keys))
         }
-        _ => Err(UNREADABLE.to_owned()),
+        _ => Err(UNREADABLE),
     }
 }
 
 /// What `COUNTSLOTS` tells: the slot behind, how many keys, and slots that have some.
-fn counted(reply: Reply) -> Result<(u16, i64, Vec<Slot>), String> {
+fn counted(reply: Reply) -> Result<(u16, i64, Vec<Slot>), Failure> {
     let (next, keys, slots) = scanned(reply)?;
     let slot = |reply: Reply| match reply {
         Reply::Integer(number) => Slot::new(u16::try_from(number).ok()?),
@@ -107,11 +107,11 @@ struct Scan {
     calls_left: u32,
     /// Where to go on; 0: nowhere.
     cursor: i64,
-    keys: Result<Vec<Reply>, String>,
+    keys: Result<Vec<Reply>, Failure>,
 }
 
 impl MultiStep for Scan {
-    fn take(&mut self, _: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         match (outcome.and_then(scanned), &mut self.keys) {
             (Ok((slot, cursor, more)), Ok(keys)) => {
                 keys.extend(more);
@@ -135,7 +135,7 @@ impl MultiStep for Scan {
                 writer.text(&self.cursor.to_string());
                 write_array(keys, writer);
             }
-            Err(error) => writer.error(error),
+            Err(error) => write_failure(error, writer),
         }
     }
 }
@@ -156,11 +156,11 @@ struct Matches {
     words: [Vec<u8>; 4],
     count: usize,
     /// The keys as the groups have encoded them.
-    found: Result<Rope, String>,
+    found: Result<Rope, Failure>,
 }
 
 impl routing::EncodedMultiStep for Matches {
-    fn take(&mut self, _: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) {
         if let Err(error) = outcome.and_then(|reply| self.add(&reply, steps)) {
             self.found = Err(error);
         }
@@ -182,7 +182,7 @@ impl routing::EncodedMultiStep for Matches {
 
 impl Matches {
     /// Takes a reply to `SCANSLOTS`, and asks for the next.
-    fn add(&mut self, reply: &Shared, steps: &mut Steps<'_>) -> Result<(), String> {
+    fn add(&mut self, reply: &Shared, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let mut reader = Reader::new(reply);
         let [
             Ok(Token::Array(3)),
@@ -191,11 +191,11 @@ impl Matches {
             Ok(Token::Array(count)),
         ] = [(); 4].map(|()| reader.token())
         else {
-            return Err(UNREADABLE.to_owned());
+            return Err(UNREADABLE);
         };
         let keys = self.found.as_mut().expect("no step follows an error");
         if steps.room == 0 && keys.len() > CROWDED_KEYS_MAX {
-            return Err(NO_ROOM.to_owned());
+            return Err(Refusal::NoRoom.into());
         }
         keys.push(reply.slice(reader.position()..reply.len()));
         self.count += count;
@@ -214,10 +214,10 @@ pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 /// Keys so far.
 #[derive(Debug)]
-struct Size(Result<i64, String>);
+struct Size(Result<i64, Failure>);
 
 impl MultiStep for Size {
-    fn take(&mut self, _: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         self.0 = outcome.and_then(counted).and_then(|(next, keys, _)| {
             steps.count_from(next, 0);
             self.0.clone().map(|before| before + keys)
@@ -227,7 +227,7 @@ impl MultiStep for Size {
     fn answer(&self, writer: &mut Writer<'_>) {
         match &self.0 {
             Ok(keys) => writer.integer(*keys),
-            Err(error) => writer.error(error),
+            Err(error) => write_failure(error, writer),
         }
     }
 }
@@ -253,7 +253,7 @@ struct Random {
     number: u32,
     /// It has gone on from the last slot to the first.
     has_turned: bool,
-    key: Result<Reply, String>,
+    key: Result<Reply, Failure>,
 }
 
 impl Random {
@@ -269,7 +269,7 @@ impl Random {
 }
 
 impl MultiStep for Random {
-    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         match outcome {
             Err(error) => self.key = Err(error),
             Ok(Reply::Null) => self.proceed(step.slot.number() + 1, steps),
@@ -290,7 +290,7 @@ impl MultiStep for Random {
     fn answer(&self, writer: &mut Writer<'_>) {
         match &self.key {
             Ok(key) => write_reply(key, writer),
-            Err(error) => writer.error(error),
+            Err(error) => write_failure(error, writer),
         }
     }
 }
@@ -321,15 +321,15 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 struct Flush {
     /// Whether a slot was flushed.
     is_begun: bool,
-    error: Option<String>,
+    error: Option<Failure>,
 }
 
 impl MultiStep for Flush {
-    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         steps.database = u8::try_from(step.part).expect("each part is a database");
         match outcome {
             // Before cluster version 3 there is only database 0.
-            Err(error) if is_unknown_call(&error) => {}
+            Err(error) if error.is_unknown_call() => {}
             // How many keys are left there.
             Ok(Reply::Integer(left)) => {
                 self.is_begun = true;
@@ -353,9 +353,9 @@ impl MultiStep for Flush {
         match &self.error {
             None => writer.ok(),
             Some(error) if self.is_begun => {
-                writer.error(&format!("UNCERTAIN some keys were removed, others not: {error}"));
+                write_failure(&Failure::in_part(Progress::SomeFlushed, error.clone()), writer);
             }
-            Some(error) => writer.error(error),
+            Some(error) => write_failure(error, writer),
         }
     }
 }

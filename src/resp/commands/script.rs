@@ -12,11 +12,11 @@ use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
 use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Args, Unresolved, Verdict};
-use crate::routing::{MultiStep, READ, TOO_OLD, WRITE};
+use crate::protocol::{Args, Failure, Refusal, Unresolved, Verdict};
+use crate::routing::{MultiStep, READ, WRITE};
 use crate::scripts::Program;
 
-const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+const NO_SCRIPT: Failure = Failure::Refused(Refusal::NoScript);
 
 pub(super) fn script_by_sha(
     gateway: &mut Gateway,
@@ -52,7 +52,7 @@ pub(super) fn script_by_source(
         return Ok(gateway.scripts.cache.insert(source)?);
     }
     match gateway.router.consult_registry(&mut gateway.cx, state, &words) {
-        Err(Unresolved::Error(error)) if error != TOO_OLD => {}
+        Err(Unresolved::Failed(failure)) if failure != Refusal::NoRegistry.into() => {}
         outcome => _ = outcome?,
     }
     Ok(gateway.scripts.cache.insert(source)?)
@@ -75,7 +75,7 @@ pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'
 pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match script_by_sha(gateway, state, args.at(2)) {
         Ok(program) => state.reply(|writer| writer.bulk(&program.source.text)),
-        Err(Unresolved::Error(error)) if error == NO_SCRIPT => {
+        Err(Unresolved::Failed(Failure::Refused(Refusal::NoScript))) => {
             state.fail("NOSCRIPT No matching script.")
         }
         Err(unresolved) => state.give_up(unresolved),
@@ -114,7 +114,7 @@ struct Kill {
 }
 
 impl MultiStep for Kill {
-    fn take(&mut self, _: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         let waited_ms = (steps.now.since(self.began).0 / 1_000).cast_signed();
         self.is_stopped |= matches!(outcome, Ok(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
     }

@@ -17,7 +17,7 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{Step, Steps, WATCHED_MAX, Watched, Watchlist, Way};
-use crate::protocol::{Args, NO_ROOM, UNREADABLE, Unfit, Verdict, keys};
+use crate::protocol::{Args, Failure, NO_ROOM, UNREADABLE, Unfit, Verdict, keys, write_failure};
 use crate::routing::MultiStep;
 
 /// Bytes of watched keys that do not count against the budget, at most.
@@ -88,11 +88,11 @@ type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 #[derive(Debug)]
 struct Watching {
     signs: BTreeMap<Slot, Signs>,
-    error: Option<String>,
+    error: Option<Failure>,
 }
 
 impl MultiStep for Watching {
-    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
         let told = match outcome {
             Ok(Reply::Array(told)) => told,
             Ok(_) => Vec::new(),
@@ -114,7 +114,7 @@ impl MultiStep for Watching {
             return;
         }
         if step.part == MARK {
-            return self.error = Some(UNREADABLE.to_owned());
+            return self.error = Some(UNREADABLE);
         }
         steps.write(Step { part: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
     }
@@ -130,7 +130,7 @@ impl MultiStep for Watching {
 
     fn answer(&self, writer: &mut Writer<'_>) {
         match &self.error {
-            Some(error) => writer.error(error),
+            Some(error) => write_failure(error, writer),
             None => writer.ok(),
         }
     }

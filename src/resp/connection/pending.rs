@@ -8,7 +8,7 @@ use sunstar_wire::resp::Writer;
 
 use crate::plan::{Reach, Step, Way};
 use crate::planted::{Mistake, makes};
-use crate::protocol::{UNCERTAIN, refusal, write_encoded};
+use crate::protocol::{Failure, UNANSWERED, write_encoded, write_failure};
 
 /// A command in flight.
 #[derive(Clone, Copy, Debug)]
@@ -92,11 +92,11 @@ impl Pending {
     pub(crate) fn answer(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
         match outcome {
             Outcome::Applied(applied) => self.success(applied, writer),
-            Outcome::Rejected(rejection) => writer.error(&refusal(*rejection)),
+            Outcome::Rejected(rejection) => write_failure(&Failure::Rejected(*rejection), writer),
             Outcome::Unknown(_) if makes(Mistake::UncertainInvitesRetry) => {
-                writer.error(&refusal(Rejection::TimedOut));
+                write_failure(&Failure::Rejected(Rejection::TimedOut), writer);
             }
-            Outcome::Unknown(_) => writer.error(UNCERTAIN),
+            Outcome::Unknown(_) => write_failure(&UNANSWERED, writer),
         }
     }
 

@@ -1,11 +1,12 @@
 //! What a command fetches before it can be executed.
 
 use super::popped::Popped;
+use crate::protocol::Failure;
 
 /// A command may begin steps and still return [`Verdict::Wait`]. It is then looked at again, and finds this.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetch {
-    pub(crate) outcome: Option<Result<Vec<u8>, String>>,
+    pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
     /// A step has written the command's reply.
     pub(crate) is_answered: bool,
     /// A blocking pop that is in flight as a transaction. Its reply stays empty if the outcome is unknown.

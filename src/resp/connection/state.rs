@@ -20,7 +20,7 @@ use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::node::Mode;
 use crate::plan::{Calls, ExecReply, Multi, Reach, Way};
-use crate::protocol::{Args, Rope, Unresolved, Verdict, write_encoded};
+use crate::protocol::{Args, Failure, Rope, Unresolved, Verdict, write_encoded, write_failure};
 use crate::scripts::KnownLibraries;
 
 /// Bytes held for a connection that are worth mentioning.
@@ -233,7 +233,7 @@ impl Connection {
     pub(crate) fn give_up(&mut self, unresolved: Unresolved) -> Verdict {
         match unresolved {
             Unresolved::Wait => Verdict::Wait,
-            Unresolved::Error(error) => self.fail(&error),
+            Unresolved::Failed(failure) => self.fail(&failure.to_string()),
         }
     }
 
@@ -320,7 +320,7 @@ impl Connection {
                 ExecReply::Count(count) => writer.array(count),
                 ExecReply::Reply(reply) => reply.with_flat(|reply| write_encoded(reply, writer)),
                 ExecReply::Nothing => writer.null_array(),
-                ExecReply::Error(error) => writer.error(&error),
+                ExecReply::Error(failure) => write_failure(&failure, writer),
             }),
         }
     }
@@ -343,7 +343,7 @@ impl Connection {
     /// The call of a transaction has its outcome.
     pub(crate) fn learn_replies(
         &mut self,
-        outcome: Result<Option<Vec<Rope>>, String>,
+        outcome: Result<Option<Vec<Rope>>, Failure>,
     ) -> ExecReply {
         // A client that has left waits for nothing.
         let Some(script) = &mut self.multi.exec else { return ExecReply::Nothing };

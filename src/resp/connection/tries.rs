@@ -5,21 +5,21 @@ use sunstar_commands::Id;
 use super::state::Connection;
 use super::wait_across::WaitPhase;
 use crate::plan::ABORTED;
-use crate::protocol::{Shared, UNCERTAIN, is_outage};
+use crate::protocol::{Answered, UNANSWERED};
 
 /// The reply of a command that has timed out.
 pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
 
 impl Connection {
     /// Notes the outcome of work that `is_try`. Returns whether that is the command's reply.
-    pub(crate) fn ends_wait(&mut self, outcome: Option<&Result<Shared, String>>) -> bool {
+    pub(crate) fn ends_wait(&mut self, outcome: Option<&Answered>) -> bool {
         let (called, phase) = (self.called(), self.waiting.across.as_ref().map(|it| it.phase));
         let prefetch = self.prefetch.get_or_insert_default();
         if let Some(popped) = &mut prefetch.popped {
             match outcome {
                 Some(Ok(reply)) if **reply == *ABORTED => popped.reply = NOTHING.to_vec().into(),
                 Some(Ok(reply)) => popped.reply = reply.clone(),
-                Some(Err(error)) if error == UNCERTAIN => {}
+                Some(Err(failure)) if *failure == UNANSWERED => {}
                 _ => prefetch.popped = None,
             }
         }
@@ -37,7 +37,7 @@ impl Connection {
             }
             // What may have been executed is for the client to repeat.
             Some(Err(error))
-                if is_outage(error) || error == UNCERTAIN && (is_read || called.reads()) =>
+                if error.is_outage() || *error == UNANSWERED && (is_read || called.reads()) =>
             {
                 Some(Err(error.clone()))
             }

@@ -3,6 +3,7 @@
 use sunstar_base::{Slot, Time, WallTime};
 
 use super::blocked::Ending;
+use crate::protocol::Failure;
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitAcross {
@@ -58,7 +59,7 @@ pub(crate) struct Watcher {
     pub(crate) command: Vec<u8>,
     /// That of its call, until the group has something to tell or it is to be renewed.
     pub(crate) ticket: Option<usize>,
-    pub(crate) outcome: Option<Result<Vec<u8>, String>>,
+    pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
     /// That call was sent after the timeout, so it sees every write that came before.
     pub(crate) is_last: bool,
 }

@@ -10,7 +10,7 @@ use crate::connection::{
 use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Way};
-use crate::protocol::{NO_ROOM, Shared, elements_in, reply_of};
+use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
 use crate::routing::{note_watcher, outage_of};
 use crate::tracking::{note_carried_out, note_write};
 
@@ -90,7 +90,7 @@ impl Gateway {
                 && !pending.is_blocking()
             {
                 current = None;
-                self.tell(pending, Err(NO_ROOM.to_owned()));
+                self.tell(pending, Err(Refusal::NoRoom.into()));
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
@@ -154,7 +154,7 @@ impl Gateway {
         let fetching = self.cx.calls.core.fetching();
         self.cx.calls.fetched = self.cx.budget.charge(fetching);
         let reply = if is_read && !self.cx.budget.admits(buffer.len()) {
-            Err(NO_ROOM.to_owned())
+            Err(Refusal::NoRoom.into())
         } else {
             Ok(Shared::charged(buffer, &self.cx.budget).slice(range))
         };
@@ -180,7 +180,7 @@ impl Gateway {
     }
 
     /// Passes on a reply that has a buffer of its own.
-    fn tell(&mut self, pending: Pending, reply: Result<Shared, String>) {
+    fn tell(&mut self, pending: Pending, reply: Answered) {
         match pending.shape {
             Shape::Step { number, step } => {
                 return self.router.advance(&mut self.cx, (number, step), reply, pending);

@@ -9,7 +9,9 @@ use crate::connection::{BURST_MAX, Connection, ReplyMode};
 use crate::context::Pause;
 use crate::gateway::Gateway;
 use crate::plan::Watchlist;
-use crate::protocol::{Args, STOPPING, TOLD_MAX, Verdict, keys, told, unknown, wrong_arity};
+use crate::protocol::{
+    Args, STOPPING, TOLD_MAX, Verdict, arity_of, keys, told, unknown, wrong_arity,
+};
 use crate::routing::end_wait_across;
 
 /// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
@@ -44,7 +46,7 @@ impl Gateway {
             if command.id == Id::EXEC {
                 // Whoever says `EXEC` has nothing to add to it.
                 (state.multi.queued, state.multi.watched) = (None, Watchlist::default());
-                error = error.replace("ERR", "EXECABORT Transaction discarded because of:");
+                error = format!("EXECABORT Transaction discarded because of: {}", arity_of("exec"));
             }
             let verdict = self.cx.reject(state, command, &error);
             return self.answered(state, Some(command), args, verdict);

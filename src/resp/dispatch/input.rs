@@ -143,11 +143,15 @@ impl Gateway {
 
     /// What came is no command, and where the next one begins nobody can say.
     fn break_off(&mut self, state: &mut Connection, error: ProtocolError) {
-        let text = format!("ERR {error}");
-        state.replies.error(&if state.auth.login.is_some() {
-            text
-        } else {
-            text.replace("invalid", "unauthenticated")
+        let is_stranger = state.auth.login.is_none();
+        state.replies.error(&match error {
+            ProtocolError::Count if is_stranger => {
+                "ERR Protocol error: unauthenticated multibulk length".to_owned()
+            }
+            ProtocolError::Length if is_stranger => {
+                "ERR Protocol error: unauthenticated bulk length".to_owned()
+            }
+            _ => format!("ERR {error}"),
         });
         self.cx.stats.take_failure(state);
         state.is_closing = true;

@@ -11,7 +11,7 @@ use crate::context::write_head;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{Calls, Exec, Way};
-use crate::protocol::{Args, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
+use crate::protocol::{Args, Code, Failure, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
 use crate::routing::{Router, has_patterns, keyspace_head};
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
@@ -149,7 +149,7 @@ impl Gateway {
         }
         match &mut script.calls {
             Calls::Awaited => return Verdict::Wait,
-            Calls::Failed(error) => state.replies.error(error),
+            Calls::Failed(failure) => state.replies.error(&failure.to_string()),
             Calls::Answered(replies) => {
                 state.reply_stored(replies.next().unwrap_or_default());
             }
@@ -163,7 +163,8 @@ impl Gateway {
                 let verdict =
                     self.router.send_calls(&mut self.cx, state, command, route, Shape::Queued);
                 if verdict != Verdict::Begun {
-                    script.calls = Calls::Failed(NOT_SENT.to_owned());
+                    script.calls =
+                        Calls::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));
                     script.place += 1;
                 }
                 return verdict;

@@ -1,6 +1,6 @@
 //! The reply to a transaction, or to its first part.
 
-use crate::protocol::Rope;
+use crate::protocol::{Failure, Rope};
 
 /// What `EXEC` is answered when the outcome of its call is known, or the first command of that call.
 #[derive(Debug)]
@@ -10,5 +10,5 @@ pub(crate) enum ExecReply {
     Reply(Rope),
     /// Nothing was done: a watched key had changed.
     Nothing,
-    Error(String),
+    Error(Failure),
 }

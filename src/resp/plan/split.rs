@@ -19,7 +19,9 @@ use super::reach::Way;
 use super::sources::{Source, Sources};
 use super::steps::{Step, Steps};
 use super::watch::{Watched, exec_call};
-use crate::protocol::{Charge, NO_ROOM, Rope, Shared, UNREADABLE};
+use crate::protocol::{
+    Answered, Charge, Code, Failure, Progress, Refusal, Rope, Shared, UNREADABLE,
+};
 
 /// Bytes of parts that are in flight together if the work is paced, about. Each part has the usual time for its outcome.
 const WINDOW: usize = 2 << 20;
@@ -85,7 +87,7 @@ pub(crate) struct Split {
     /// Whether a part was executed.
     is_begun: bool,
     /// Of the parts that were not, or not certainly.
-    error: Option<String>,
+    error: Option<Failure>,
 }
 
 #[derive(Debug, Default)]
@@ -321,9 +323,9 @@ impl Split {
     pub(crate) fn take(
         &mut self,
         step: Step,
-        outcome: Result<Shared, String>,
+        outcome: Answered,
         steps: &Steps<'_>,
-    ) -> Option<Result<Shared, String>> {
+    ) -> Option<Answered> {
         if self.guard.take().is_some() && !outcome.as_ref().is_ok_and(|reply| **reply != *ABORTED) {
             return Some(outcome);
         }
@@ -331,7 +333,7 @@ impl Split {
         self.in_flight -= part.size;
         match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
             // What may have happened outweighs what has not.
-            Err(error) if self.error.is_none() || error.starts_with("UNCERTAIN") => {
+            Err(error) if self.error.is_none() || error.code() == Code::Uncertain => {
                 self.error = Some(error);
                 // The reply is an error in any case, and each further window could take until its deadline.
                 self.unsent.clear();
@@ -346,10 +348,10 @@ impl Split {
         part: &Part,
         reply: &Shared,
         steps: &Steps<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         self.replied += reply.len();
         if self.reads && steps.room == 0 && self.replied > WINDOW {
-            return Err(NO_ROOM.to_owned());
+            return Err(Refusal::NoRoom.into());
         }
         let replies = if self.is_transaction { elements_of(reply) } else { Some(vec![&reply[..]]) };
         for ((command, positions), own) in part.shares.iter().zip(replies.ok_or(UNREADABLE)?) {
@@ -360,10 +362,10 @@ impl Split {
     }
 
     /// The reply to each command, once every part has its outcome.
-    pub(crate) fn join(self) -> Result<Vec<Rope>, String> {
+    pub(crate) fn join(self) -> Result<Vec<Rope>, Failure> {
         match self.error {
             Some(error) if self.is_begun && !self.reads => {
-                Err(format!("UNCERTAIN carried out for some of the keys only: {error}"))
+                Err(Failure::in_part(Progress::SomeKeys, error))
             }
             Some(error) => Err(error),
             None => Ok(self.sums.into_iter().map(Sum::into_reply).collect()),

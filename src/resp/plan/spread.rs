@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::reach::Reach;
 use super::reply::ExecReply;
 use super::split::{Split, Work};
-use crate::protocol::Shared;
+use crate::protocol::Answered;
 
 /// Work on several slots.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(crate) struct Spread {
     pub(crate) is_paced: bool,
     pub(crate) split: Option<Split>,
     /// Of the whole, or of the part with the watched keys, if that ends it.
-    pub(crate) outcome: Option<Result<Shared, String>>,
+    pub(crate) outcome: Option<Answered>,
     /// The reply, from when every step has its outcome until it is told.
     pub(crate) reply: Option<ExecReply>,
 }

@@ -9,7 +9,7 @@ use sunstar_txn::coordinator::Method;
 
 use super::sources::{Source, Sources};
 use crate::node::{Mode, Outages, View};
-use crate::protocol::{NO_ROOM, Rope, Shared};
+use crate::protocol::{Answered, Refusal, Rope, Shared};
 
 /// Bytes of replies that one command collects although the budget is used up, at most.
 const CROWDED_MAX: usize = 4 << 20;
@@ -105,9 +105,13 @@ impl<'a> Steps<'a> {
     }
 
     /// Adds a reply that is to be kept to the bytes that its command has `collected`, unless there is no room for it.
-    pub(crate) fn collect(&self, reply: Shared, collected: &mut usize) -> Result<Shared, String> {
+    pub(crate) fn collect(&self, reply: Shared, collected: &mut usize) -> Answered {
         *collected += reply.len();
-        if self.room == 0 && *collected > CROWDED_MAX { Err(NO_ROOM.to_owned()) } else { Ok(reply) }
+        if self.room == 0 && *collected > CROWDED_MAX {
+            Err(Refusal::NoRoom.into())
+        } else {
+            Ok(reply)
+        }
     }
 
     /// Lets no later command of the connection begin. Returns false if that is too late.

@@ -27,7 +27,7 @@ use super::sources::Source;
 use super::split::Work;
 use super::spread::Spread;
 use super::watch::Watchlist;
-use crate::protocol::{Args, Rope};
+use crate::protocol::{Args, Failure, Rope};
 
 /// What a connection has of transactions.
 #[derive(Debug, Default)]
@@ -158,7 +158,7 @@ pub(crate) enum Calls {
     /// Replies that are not told yet.
     Answered(std::vec::IntoIter<Rope>),
     /// All of them are answered with this.
-    Failed(String),
+    Failed(Failure),
 }
 
 /// How that call reaches its keys.

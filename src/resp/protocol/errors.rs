@@ -50,7 +50,11 @@ pub(crate) fn too_many(args: Args<'_>) -> String {
 }
 
 pub(crate) fn wrong_arity(name: &str) -> String {
-    format!("ERR wrong number of arguments for '{name}' command")
+    format!("ERR {}", arity_of(name))
+}
+
+pub(crate) fn arity_of(name: &str) -> String {
+    format!("wrong number of arguments for '{name}' command")
 }
 
 /// At most `length` bytes of `bytes`, up to a zero byte, as a text.
@@ -58,9 +62,4 @@ pub(crate) fn told(bytes: &[u8], length: usize) -> String {
     let bytes = &bytes[..bytes.len().min(length)];
     let bytes = bytes.split(|&byte| byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(bytes).into_owned()
-}
-
-/// Whether an error says that nothing was executed for want of a group or a key, for now.
-pub(crate) fn is_outage(error: &str) -> bool {
-    error.starts_with("CLUSTERDOWN") || error.starts_with("TRYAGAIN")
 }

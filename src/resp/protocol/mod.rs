@@ -3,6 +3,7 @@
 mod args;
 mod budget;
 mod errors;
+mod failure;
 pub(crate) mod keys;
 pub(crate) mod patterns;
 mod replies;
@@ -13,12 +14,14 @@ pub(crate) use args::{Args, ENVELOPE_MAX, INNER, LIMITS};
 pub(crate) use budget::{Budget, Charge};
 pub(crate) use errors::{
     DISABLED, NO_MAJORITY, NO_ROOM, NOT_AN_INTEGER, STOPPING, SYNTAX, TOLD_MAX, VALUE_TOO_LARGE,
-    is_outage, told, too_many, unknown, wrong_arity,
+    arity_of, told, too_many, unknown, wrong_arity,
+};
+pub(crate) use failure::{
+    Answered, Code, Failure, Progress, Refusal, UNANSWERED, UNREADABLE, reply_of,
 };
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
 pub(crate) use replies::{
-    UNCERTAIN, UNREADABLE, elements_in, is_unknown_call, refusal, reply_of, write_array,
-    write_encoded, write_names, write_reply,
+    elements_in, write_array, write_encoded, write_failure, write_names, write_reply,
 };
 pub(crate) use rope::{Rope, Shared};
 pub(crate) use verdict::{Unresolved, Verdict};

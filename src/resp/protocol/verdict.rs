@@ -1,5 +1,7 @@
 //! What becomes of a command when the gateway looks at it.
 
+use super::failure::{Code, Failure};
+
 /// What became of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -18,11 +20,23 @@ pub(crate) enum Verdict {
 pub(crate) enum Unresolved {
     /// It is to be looked at again.
     Wait,
-    Error(String),
+    Failed(Failure),
 }
 
-impl<T: Into<String>> From<T> for Unresolved {
-    fn from(error: T) -> Self {
-        Self::Error(error.into())
+impl From<Failure> for Unresolved {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<String> for Unresolved {
+    fn from(error: String) -> Self {
+        Self::Failed(Failure::Redis(Code::Other, error))
+    }
+}
+
+impl From<&str> for Unresolved {
+    fn from(error: &str) -> Self {
+        error.to_owned().into()
     }
 }

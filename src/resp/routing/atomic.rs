@@ -17,14 +17,12 @@ use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
 
 use super::coordination::Coordination;
-use super::crossing::{Crossing, Told, Whose};
-use super::merger::APART;
-
+use super::crossing::{Crossing, Whose};
 use super::state::EncodedMultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Merged, Split, Spread, Step, Steps, Way, Work, named_head_of};
 use crate::planted::{Mistake, makes};
-use crate::protocol::{Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
+use crate::protocol::{Answered, Failure, Refusal, Rope, Shared, UNANSWERED, UNREADABLE};
 
 /// Reads are repeated so often before their slots are held.
 const PEEKS_MAX: u32 = 3;
@@ -32,9 +30,6 @@ const PEEKS_MAX: u32 = 3;
 /// Bytes of keys in one of these reads, and in all that are in flight, about. Each has the usual time for its outcome.
 const PART_BYTES: usize = 512 << 10;
 const WINDOW: usize = 4 << 20;
-
-const OVERTAKEN: &str = "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have \
-                         begun. Nothing was executed";
 
 /// A command or a transaction in flight.
 #[derive(Debug)]
@@ -72,7 +67,7 @@ struct Peek {
     validity: Validity,
     /// A group lacks one of its slots.
     is_foreign: bool,
-    error: Option<String>,
+    error: Option<Failure>,
     tries: u32,
 }
 
@@ -105,7 +100,7 @@ impl Atomic {
     }
 
     /// What its client is to be told, from when that is known until it is finished.
-    pub(super) const fn outcome(&self) -> Option<&Told> {
+    pub(super) const fn outcome(&self) -> Option<&Answered> {
         self.spread.outcome.as_ref()
     }
 
@@ -157,18 +152,18 @@ impl Atomic {
         true
     }
 
-    fn take_local(&mut self, outcome: Told, steps: &mut Steps<'_>) -> Option<Told> {
+    fn take_local(&mut self, outcome: Answered, steps: &mut Steps<'_>) -> Option<Answered> {
         match outcome.as_ref().map(|bytes| (bytes, Answer::read(bytes))) {
             Ok((bytes, Some(Answer::Committed(_, reply)))) => return Some(Ok(bytes.share(reply))),
             Ok((_, Some(Answer::Foreign))) => self.has_strayed = steps.is_followed,
-            Ok(_) => return Some(Err(UNREADABLE.to_owned())),
+            Ok(_) => return Some(Err(UNREADABLE)),
             // The group is about to take up the cluster's version, for which a transaction waits.
-            Err(error) if is_unknown_call(error) => {}
+            Err(error) if error.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
         // No write shares a burst with a read of unnamed slots.
         if self.spread.reach.way == Way::Write && !self.spread.stops_chain && !steps.keep_alone() {
-            return Some(Err(OVERTAKEN.to_owned()));
+            return Some(Err(Refusal::Overtaken.into()));
         }
         self.cross(steps);
         None
@@ -188,7 +183,7 @@ impl Atomic {
         }
     }
 
-    fn take_peeked(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take_peeked(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         let (Phase::Peeking(peek), Some(split)) = (&mut self.phase, &mut self.spread.split) else {
             unreachable!("the caller has looked")
         };
@@ -250,11 +245,11 @@ impl Peek {
     }
 
     /// Returns the reply in an outcome of the first round.
-    fn take(&mut self, slot: Slot, outcome: Told) -> Option<Shared> {
+    fn take(&mut self, slot: Slot, outcome: Answered) -> Option<Shared> {
         self.in_flight -= self.parts[&slot].0.len();
-        let fail = |error: String| {
-            self.is_foreign |= is_unknown_call(&error);
-            self.error = self.error.take().or(Some(error).filter(|it| !is_unknown_call(it)));
+        let fail = |error: Failure| {
+            self.is_foreign |= error.is_unknown_call();
+            self.error = self.error.take().or(Some(error).filter(|it| !it.is_unknown_call()));
         };
         let bytes = outcome.map_err(fail).ok()?;
         let (_, known) = self.parts.get_mut(&slot).expect("it was sent");
@@ -268,7 +263,7 @@ impl Peek {
                 return Some(bytes.share(reply));
             }
             Some(Answer::Foreign) => self.is_foreign = true,
-            _ => self.error = Some(UNREADABLE.to_owned()),
+            _ => self.error = Some(UNREADABLE),
         }
         None
     }
@@ -292,11 +287,11 @@ fn parts_of(work: &Work, steps: &Steps<'_>) -> Vec<Slot> {
 }
 
 impl EncodedMultiStep for Atomic {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         let told = match &mut self.phase {
             Phase::Local => self.take_local(outcome, steps),
             Phase::Peeking(_) => return self.take_peeked(step, outcome, steps),
-            Phase::Merged if outcome.as_ref().is_err_and(|it| it == APART) => {
+            Phase::Merged if matches!(outcome, Err(Failure::Refused(Refusal::Unshared))) => {
                 return self.cross(steps);
             }
             Phase::Merged => Some(outcome),
@@ -305,8 +300,8 @@ impl EncodedMultiStep for Atomic {
         // A read is never uncertain.
         let told = told.map(|told| {
             told.map_err(|it| {
-                if self.spread.work.reads && it == UNCERTAIN {
-                    refusal(Rejection::TimedOut)
+                if self.spread.work.reads && it == UNANSWERED {
+                    Failure::Rejected(Rejection::TimedOut)
                 } else {
                     it
                 }

@@ -20,15 +20,13 @@ use sunstar_wire::resp::{Reader, Token, Writer};
 
 use super::atomic::Atomic;
 use super::coordination::Coordination;
-use super::crossing::Told;
-
 use super::spread::work_everywhere;
 use super::state::{EncodedMultiStep, Router};
 use super::survey::Survey;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::plan::{ExecReply, Spread, Step, Steps, Way, Work};
-use crate::protocol::{Args, UNREADABLE, Verdict, is_outage, is_unknown_call};
+use crate::protocol::{Answered, Args, Failure, UNREADABLE, Verdict};
 
 /// Bytes of a reply that is made again, at most. It would pass through the logs while all other clients wait.
 const REPEATED_MAX: usize = 16 << 20;
@@ -52,7 +50,7 @@ enum Phase {
     Surveying,
     After,
     Repeating(Box<Atomic>),
-    Failed(String),
+    Failed(Failure),
 }
 
 impl Router {
@@ -93,11 +91,11 @@ impl Router {
 }
 
 impl<J: EncodedMultiStep> Census<J> {
-    fn take_stamp(&mut self, outcome: Told, steps: &mut Steps<'_>) {
-        let (stamp, next) = match outcome.and_then(|it| stamped(&it).ok_or_else(unreadable)) {
+    fn take_stamp(&mut self, outcome: Answered, steps: &mut Steps<'_>) {
+        let (stamp, next) = match outcome.and_then(|it| stamped(&it).ok_or(UNREADABLE)) {
             Ok(found) => found,
             // A group of an earlier cluster version takes part in no transaction.
-            Err(error) if is_unknown_call(&error) => {
+            Err(error) if error.is_unknown_call() => {
                 self.whole = None;
                 (0, None)
             }
@@ -117,7 +115,7 @@ impl<J: EncodedMultiStep> Census<J> {
         }
     }
 
-    fn take_surveyed(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take_surveyed(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         let (is_first, has_failed) = (self.bytes == 0, outcome.is_err());
         self.bytes += outcome.as_ref().map_or(0, |reply| reply.len());
         self.survey.take(step, outcome, steps);
@@ -131,7 +129,7 @@ impl<J: EncodedMultiStep> Census<J> {
 }
 
 impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         match &mut self.phase {
             Phase::Before | Phase::After => self.take_stamp(outcome, steps),
             Phase::Surveying => self.take_surveyed(step, outcome, steps),
@@ -163,7 +161,7 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
         match outcome {
             Some(Ok(reply)) => Some(ExecReply::Reply(reply.into())),
 
-            Some(Err(error)) if is_outage(&error) => Some(ExecReply::Error(error)),
+            Some(Err(error)) if error.is_outage() => Some(ExecReply::Error(error)),
             _ => self.survey.take_reply(),
         }
     }
@@ -187,8 +185,4 @@ fn stamped(answer: &[u8]) -> Option<(u64, Option<Slot>)> {
         return None;
     };
     Some((stamp, Slot::new(u16::try_from(next).ok()?)))
-}
-
-fn unreadable() -> String {
-    UNREADABLE.to_owned()
 }

@@ -5,34 +5,22 @@ use std::rc::Rc;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
 use sunstar_kv::{Rehearsal, Setting, Situation};
-use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure, Host, Method, Start};
+use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
 use sunstar_txn::rehearsal::{Bodies, Cue};
 use sunstar_txn::{Answer, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::Coordination;
 use super::fourth_version::Probes;
 use crate::plan::{Step, Steps};
-use crate::protocol::{Charge, Rope, Shared, UNCERTAIN, UNREADABLE, is_unknown_call, refusal};
-
-const ENDLESS: &str = "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same \
-                       {tag}. Nothing was executed";
-
-const HELD: &str = "TRYAGAIN another transaction holds one of the keys. Nothing was executed";
-
-/// A node splits work as soon as it learns that the version is too low, so the next try has another outcome.
-const TOO_OLD: &str = "TRYAGAIN atomic work across groups needs cluster version 4, which a group lacks. Nothing was executed";
-
-/// What a group of cluster version 4 says of a later step.
-const UNKNOWN_STEP: &str = "ERR Protocol error: malformed call";
-
-/// What its client is told.
-pub(super) type Told = Result<Shared, String>;
+use crate::protocol::{
+    Answered, Charge, Code, Failure, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
+};
 
 /// A transaction, from its first attempt until its last slot is released.
 #[derive(Debug)]
 pub(super) struct Crossing {
     shared: Rc<Coordination>,
-    machine: Coordinator<Rope, String>,
+    machine: Coordinator<Rope, Failure>,
     /// Of this attempt, with the memory that it holds.
     rehearsal: Option<(Rehearsal, Charge)>,
     /// Once it needs runs in a cluster whose commits have limits.
@@ -93,9 +81,9 @@ impl Crossing {
     pub(super) fn take(
         &mut self,
         slot: Slot,
-        mut outcome: Told,
+        mut outcome: Answered,
         steps: &mut Steps<'_>,
-    ) -> Option<Told> {
+    ) -> Option<Answered> {
         let is_receipt =
             matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
         // A rehearsal keeps no receipt, and counts what it does keep.
@@ -110,11 +98,13 @@ impl Crossing {
             self.probes = Some(Probes::default());
         }
         let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
-        let told = self.machine.take(slot, outcome.map_err(failure_of), &mut leader)?;
+        let told = self.machine.take(slot, outcome.map_err(cause_of), &mut leader)?;
         let rehearsal = self.rehearsal.take().filter(|_| told.is_ok());
         let own = rehearsal.and_then(|(it, _)| it.into_reply(&mut steps.script_notes));
         Some(
-            told.map_err(words_of).and_then(|told| own.map_or(Ok(told), |own| own.map(Into::into))),
+            own.map_or(told.map_err(failure_of), |own| {
+                own.map(Into::into).map_err(Failure::of_error)
+            }),
         )
     }
 
@@ -155,24 +145,24 @@ impl Crossing {
     }
 }
 
-fn failure_of(error: String) -> Failure<String> {
-    if error == UNCERTAIN {
-        Failure::Uncertain(error)
-    } else if is_unknown_call(&error) || error == UNKNOWN_STEP {
-        Failure::TooOld
+fn cause_of(failure: Failure) -> Cause<Failure> {
+    if failure == UNANSWERED {
+        Cause::Uncertain(failure)
+    } else if failure.is_unknown_call() || failure.code() == Code::Malformed {
+        Cause::TooOld
     } else {
-        Failure::Refused(error)
+        Cause::Refused(failure)
     }
 }
 
-fn words_of(failure: Failure<String>) -> String {
-    match failure {
-        Failure::Refused(error) | Failure::Uncertain(error) => error,
-        Failure::TooOld => TOO_OLD.to_owned(),
-        Failure::Unreadable => UNREADABLE.to_owned(),
-        Failure::Held => HELD.to_owned(),
-        Failure::Endless => ENDLESS.to_owned(),
-        Failure::TimedOut => refusal(Rejection::TimedOut),
+fn failure_of(cause: Cause<Failure>) -> Failure {
+    match cause {
+        Cause::Refused(failure) | Cause::Uncertain(failure) => failure,
+        Cause::TooOld => Refusal::NoCommit.into(),
+        Cause::Unreadable => UNREADABLE,
+        Cause::Held => Refusal::Locked.into(),
+        Cause::Endless => Refusal::Endless.into(),
+        Cause::TimedOut => Failure::Rejected(Rejection::TimedOut),
     }
 }
 

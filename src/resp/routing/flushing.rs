@@ -3,14 +3,12 @@
 use sunstar_wire::resp::Writer;
 
 use super::atomic::Atomic;
-use super::crossing::Told;
-use super::fourth_version::TOO_LARGE;
 use super::spread::work_everywhere;
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::plan::{ExecReply, Request, Step, Steps, Way};
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Answered, Args, Failure, Refusal, Verdict};
 
 #[derive(Debug)]
 struct Flushing<J> {
@@ -47,7 +45,7 @@ impl Router {
 }
 
 impl<J: EncodedMultiStep> EncodedMultiStep for Flushing<J> {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         let Some(atomic) = &mut self.atomic else {
             return self.stepwise.take(step, outcome, steps);
         };
@@ -87,5 +85,5 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Flushing<J> {
 }
 
 fn is_too_large(atomic: &Atomic) -> bool {
-    matches!(atomic.outcome(), Some(Err(error)) if error == TOO_LARGE)
+    matches!(atomic.outcome(), Some(Err(Failure::Refused(Refusal::TooLargeToCommit))))
 }

@@ -14,11 +14,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
 
-use crate::protocol::Shared;
-
-pub(super) const TOO_LARGE: &str = "ERR before cluster version 5, a transaction or script on the whole keyspace cannot flush over \
-    400000 keys of a group, or move, trim or combine over 500000 elements or 128 MiB: send that command by itself, or finish the \
-    upgrade of all nodes. Nothing was executed";
+use crate::protocol::{Answered, Refusal, Shared};
 
 /// The lower limits.
 const ELEMENTS_MAX: i64 = 500_000;
@@ -57,7 +53,7 @@ struct Requests {
 
 impl Probes {
     /// Turns the answer to a step into the one that the transaction is to see.
-    pub(super) fn take(&mut self, slot: Slot, answer: Shared) -> Result<Shared, String> {
+    pub(super) fn take(&mut self, slot: Slot, answer: Shared) -> Answered {
         match (Answer::read(&answer), self.0.get(&slot)) {
             (Some(Answer::Needs(fence, needs)), _) => {
                 let probed: Vec<_> = needs.iter().map(|it| (it.0, Requests::of(it.1))).collect();
@@ -67,7 +63,7 @@ impl Probes {
                 Ok(answer.into())
             }
             (Some(Answer::Receipt(receipt)), Some(roles)) => {
-                Ok(without_probes(receipt, roles).ok_or(TOO_LARGE)?.into())
+                Ok(without_probes(receipt, roles).ok_or(Refusal::TooLargeToCommit)?.into())
             }
             _ => Ok(answer),
         }

@@ -24,11 +24,11 @@ use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
-use super::crossing::{Told, Whose};
+use super::crossing::Whose;
 use crate::connection::Pending;
 use crate::plan::{Merged, Request, Sources, Step, Work};
 use crate::planted::{Mistake, makes};
-use crate::protocol::{Rope, UNCERTAIN, is_outage};
+use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
 
 /// Bytes of a call that is merged, at most, and of all that go together.
 const CALL_MAX: usize = 64 << 10;
@@ -40,11 +40,6 @@ const SCRIPT_WEIGHT: usize = 4;
 
 /// Batches that are rehearsed at a time, at most. Each has a stack, and may have an interpreter.
 const REHEARSED_MAX: usize = 256;
-
-const LATE: &str = "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed";
-
-/// The outcome of work that has not been executed, perhaps through the fault of another's. No client is told this.
-pub(super) const APART: &str = "APART";
 
 #[derive(Debug, Default)]
 pub(crate) struct Merger {
@@ -74,7 +69,7 @@ pub(super) enum Need {
 /// What batches in flight leave for the merger.
 #[derive(Debug, Default)]
 pub(super) struct News {
-    pub(super) decided: RefCell<Vec<(Batch, Told)>>,
+    pub(super) decided: RefCell<Vec<(Batch, Answered)>>,
     /// Those that have a single member, and wait for a group that seems down.
     pub(super) stalled: RefCell<Vec<SharedBatch>>,
     /// What one of them has needed until its last lock went.
@@ -188,7 +183,12 @@ impl Merger {
     /// and the next holds follow them on the same channels. Reads do not, so a rehearsal waits until they are answered.
     ///
     /// If it has waited in vain, so would those behind it. They fail too, unless they came after `late`.
-    pub(super) fn end(&mut self, batch: Batch, told: Told, late: Time) -> Vec<(Member, Told)> {
+    pub(super) fn end(
+        &mut self,
+        batch: Batch,
+        told: Answered,
+        late: Time,
+    ) -> Vec<(Member, Answered)> {
         let aside = batch.is_aside.then(|| batch.members[0].pending.connection);
         if let Some(connection) = aside {
             let count = self.aside.remove(&connection).expect("it was set aside");
@@ -201,7 +201,7 @@ impl Merger {
             *self.releasing.entry(need).or_default() += 1;
         }
         let mut doomed = Vec::new();
-        if told.as_ref().is_err_and(|it| is_outage(it) || it == UNCERTAIN) {
+        if told.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED) {
             let stuck: Set<_> = batch.needs().collect();
             let is_doomed = |it: &mut Member| {
                 let is_behind = aside == Some(it.pending.connection)
@@ -209,13 +209,13 @@ impl Merger {
                 it.since <= late && is_behind
             };
             doomed.extend(
-                self.waiting.extract_if(.., is_doomed).map(|it| (it, Err(LATE.to_owned()))),
+                self.waiting.extract_if(.., is_doomed).map(|it| (it, Err(Refusal::Late.into()))),
             );
         }
         let mut outcomes = batch.outcomes(told);
         outcomes.rotate_left(usize::from(makes(Mistake::MergedRepliesSwapped)));
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
-        if members[0].1.as_ref().is_err_and(|it| it == APART) {
+        if matches!(members[0].1, Err(Failure::Refused(Refusal::Unshared))) {
             self.take_back_pipelines(&mut members);
         }
         members.extend(doomed);
@@ -224,7 +224,7 @@ impl Merger {
 
     /// Those that are to try again stay here if they have an order to keep. They go in batches of 1, 1, 2, 4 and so on, so
     /// one that must be alone does not cost each of the others a transaction.
-    fn take_back_pipelines(&mut self, members: &mut Vec<(Member, Told)>) {
+    fn take_back_pipelines(&mut self, members: &mut Vec<(Member, Answered)>) {
         let mut counts = Map::<_, usize>::default();
         for member in members.iter().map(|it| &it.0).chain(&self.waiting) {
             *counts.entry(member.pending.connection).or_default() += 1;
@@ -357,17 +357,17 @@ impl Batch {
     }
 
     /// The outcome of each member.
-    fn outcomes(&self, told: Told) -> Vec<Told> {
+    fn outcomes(&self, told: Answered) -> Vec<Answered> {
         let count = self.members.len();
         let error = match told {
             told if count == 1 => return vec![told],
             Ok(bytes) => match elements_of(&bytes).filter(|replies| replies.len() == count) {
                 Some(replies) => return replies.iter().map(|it| Ok(bytes.share(it))).collect(),
-                None => UNCERTAIN,
+                None => UNANSWERED,
             },
-            Err(error) if error.starts_with("UNCERTAIN") => UNCERTAIN,
-            Err(_) => APART,
+            Err(error) if error.code() == Code::Uncertain => UNANSWERED,
+            Err(_) => Refusal::Unshared.into(),
         };
-        vec![Err(error.to_owned()); count]
+        vec![Err(error); count]
     }
 }

@@ -4,13 +4,14 @@ use std::rc::Rc;
 
 use sunstar_base::{Micros, Time};
 
-use super::crossing::{Crossing, Told, Whose};
-use super::merger::{APART, Entry, Need, News, SharedBatch};
+use super::crossing::{Crossing, Whose};
+use super::merger::{Entry, Need, News, SharedBatch};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Step, Steps};
+use crate::protocol::{Answered, Refusal};
 
 /// A core's decisions are removed together, so often. Each by itself would cost its group a disk write.
 const FORGET_PERIOD: Micros = Micros::from_millis(20);
@@ -70,7 +71,7 @@ impl Router {
 
 impl Flight {
     /// Hands the members over with the transaction's outcome, unless they have left it.
-    fn decide(&mut self, told: Told) {
+    fn decide(&mut self, told: Answered) {
         if !std::mem::replace(&mut self.is_decided, true) {
             let batch = self.batch.take();
             self.needs.extend(batch.needs());
@@ -91,7 +92,7 @@ impl Flight {
         if is_stalled && self.batch.borrow().whose() == Whose::Several {
             // Some of the members may not need the group that is down.
             self.crossing.give_up();
-            self.decide(Err(APART.to_owned()));
+            self.decide(Err(Refusal::Unshared.into()));
         } else if is_stalled && !self.batch.borrow().is_aside {
             self.news.stalled.borrow_mut().push(self.batch.clone());
         }
@@ -105,7 +106,7 @@ impl Flight {
 }
 
 impl EncodedMultiStep for Flight {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         self.take_members();
         if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
             self.decide(told);

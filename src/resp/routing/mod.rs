@@ -25,7 +25,7 @@ mod transaction;
 mod waiting;
 
 pub(crate) use keyed::{call_subcommand, has_patterns};
-pub(crate) use registry::{READ, TOO_OLD, WRITE};
+pub(crate) use registry::{READ, WRITE};
 pub(crate) use sequencer::outage_of;
 pub(crate) use spread::keyspace_head;
 pub(crate) use state::{EncodedMultiStep, MultiStep, Router};

@@ -14,7 +14,7 @@ use crate::connection::{Connection, Pending, Popped, Shape};
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Reach, Request, Step, Steps, Way};
-use crate::protocol::{Shared, Verdict};
+use crate::protocol::{Answered, Failure, Refusal, Verdict};
 
 impl Router {
     /// Begins a multi-step command, whose first steps `ask` asks for.
@@ -91,7 +91,7 @@ impl Router {
         &mut self,
         cx: &mut Context,
         (number, step): (u64, Step),
-        outcome: Result<Shared, String>,
+        outcome: Answered,
         pending: Pending,
     ) {
         let in_flight = self.multi_steps.remove(&number);
@@ -197,12 +197,17 @@ fn note_rest(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
     }
 }
 
-fn submit(cx: &mut Context, number: u64, request: Request, pending: Pending) -> Result<(), String> {
+fn submit(
+    cx: &mut Context,
+    number: u64,
+    request: Request,
+    pending: Pending,
+) -> Result<(), Failure> {
     let Request { step, call, reads, lent, .. } = request;
     if call.is_empty() {
-        return Err(String::new());
+        return Err(Refusal::Paused.into());
     }
-    let ticket = cx.submit_call(step.slot, call, reads).map_err(|error| format!("ERR {error}"))?;
+    let ticket = cx.submit_call(step.slot, call, reads)?;
     for source in lent {
         cx.lend(ticket, &source);
     }

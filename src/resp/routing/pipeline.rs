@@ -12,7 +12,7 @@ use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced
 use crate::context::Context;
 use crate::plan::Way;
 use crate::planted::{Mistake, makes};
-use crate::protocol::{Shared, is_unknown_call, refusal};
+use crate::protocol::{Answered, Failure};
 
 /// So many stretches of one slot go one after another, which takes hardly more rounds than a lock.
 const SERIAL_MAX: usize = 3;
@@ -24,7 +24,7 @@ const WINDOW_MIN: usize = 8;
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// Commands with their replies, or the errors that are told of them.
-pub(super) type Replies = Vec<(Pending, Result<Shared, String>)>;
+pub(super) type Replies = Vec<(Pending, Answered)>;
 
 /// How the next commands go, and how many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ struct Age {
     known: (GroupId, Index),
     /// The hits and misses that its outcome has told.
     lookups: i64,
-    reply: Option<Result<Shared, String>>,
+    reply: Option<Answered>,
 }
 
 impl Pipeline {
@@ -243,19 +243,14 @@ impl Pipeline {
     ///
     /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it counts
     /// too. Those behind it are read again.
-    pub(super) fn keep(
-        &mut self,
-        at: usize,
-        reply: Result<Shared, String>,
-        replies: &mut Replies,
-    ) -> i64 {
+    pub(super) fn keep(&mut self, at: usize, reply: Answered, replies: &mut Replies) -> i64 {
         let Some(age) = self.ages.get_mut(at - self.next) else { return 0 };
         age.reply = Some(reply);
         let mut all_lookups = 0;
         while let Some(Age { known, lookups, reply: Some(reply) }) =
             self.ages.pop_front_if(|it| it.reply.is_some())
         {
-            if reply.as_ref().is_err_and(|error| is_unknown_call(error)) {
+            if reply.as_ref().is_err_and(Failure::is_unknown_call) {
                 self.is_early = true;
                 self.ages.clear();
                 break;
@@ -289,7 +284,7 @@ impl Pipeline {
                 _ => cx.view.group_of(it.slot) == cx.view.group_of(slot),
             };
             let hit = self.deferred.commands.extract_if(self.next.., is_hit);
-            replies.extend(hit.map(|it| (it.pending, Err(refusal(rejection)))));
+            replies.extend(hit.map(|it| (it.pending, Err(Failure::Rejected(rejection)))));
         }
     }
 }

@@ -9,20 +9,18 @@ use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Shared, Unresolved, Verdict, is_unknown_call, write_encoded};
+use crate::protocol::{
+    Answered, Failure, Refusal, Unresolved, Verdict, write_encoded, write_failure,
+};
 
 pub(crate) const READ: &[u8] = b"REGISTRY_RO";
 pub(crate) const WRITE: &[u8] = b"REGISTRY";
-
-/// The outcome of any call while the cluster has no registry.
-pub(crate) const TOO_OLD: &str =
-    "ERR scripts need cluster version 3: finish the upgrade of all nodes";
 
 #[derive(Debug)]
 pub(crate) struct Call {
     /// Whether the outcome is the command's reply. Otherwise it is left in the connection's prefetch.
     answers: bool,
-    outcome: Option<Result<Vec<u8>, String>>,
+    outcome: Option<Result<Vec<u8>, Failure>>,
 }
 
 impl Router {
@@ -71,10 +69,12 @@ impl Router {
 }
 
 impl EncodedMultiStep for Call {
-    fn take(&mut self, _: Step, outcome: Result<Shared, String>, _: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Answered, _: &mut Steps<'_>) {
         let outcome = outcome.map(|reply| reply.to_vec());
-        self.outcome =
-            Some(outcome.map_err(|it| if is_unknown_call(&it) { TOO_OLD.to_owned() } else { it }));
+        self.outcome = Some(
+            outcome
+                .map_err(|it| if it.is_unknown_call() { Refusal::NoRegistry.into() } else { it }),
+        );
     }
 
     fn finish(&mut self, state: &mut Connection) {
@@ -86,7 +86,7 @@ impl EncodedMultiStep for Call {
     fn answer(&self, writer: &mut Writer<'_>) {
         match &self.outcome {
             Some(Ok(reply)) => write_encoded(reply, writer),
-            Some(Err(error)) => writer.error(error),
+            Some(Err(error)) => write_failure(error, writer),
             None => {}
         }
     }

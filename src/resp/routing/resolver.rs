@@ -6,12 +6,13 @@
 use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
-use super::crossing::{Crossing, Told};
+use super::crossing::Crossing;
 use super::state::{EncodedMultiStep, Router, Sighting};
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Step, Steps};
+use crate::protocol::Answered;
 
 /// A replica that does not lead waits so much longer. It steps in where the leader's node does not.
 const FOLLOWERS_DELAY: Micros = Micros::from_secs(1);
@@ -56,7 +57,7 @@ impl Router {
 }
 
 impl EncodedMultiStep for Resolution {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         self.0.take(step.slot, outcome, steps);
     }
 

@@ -20,7 +20,7 @@ use super::pipeline_lock::PipelineLock;
 use crate::connection::{Deferred, Pending, Sequenced};
 use crate::context::Context;
 use crate::plan::Way;
-use crate::protocol::{Shared, refusal};
+use crate::protocol::{Answered, Failure};
 
 /// A command that fails after so long has waited for its group. Others fail at once.
 const OUTAGE: Micros = Micros::from_secs(1);
@@ -112,7 +112,7 @@ impl Sequencer {
         // What has befallen the writes that a read went with is not its client's concern.
         if let Some(rejection) = failure.filter(|_| sent.reach.way == Way::LoggedRead) {
             let rejection = if is_outage(rejection) { rejection } else { Rejection::Overloaded };
-            self.replies.push((own, Err(refusal(rejection))));
+            self.replies.push((own, Err(Failure::Rejected(rejection))));
             self.is_due = true;
             return None;
         }
@@ -124,7 +124,7 @@ impl Sequencer {
         &mut self,
         connection: ConnectionId,
         call: Sequenced,
-        reply: Result<Shared, String>,
+        reply: Answered,
     ) -> i64 {
         let Sequenced::Aged(at) = call else {
             unreachable!("`take` hands back no other: {call:?}")

@@ -10,7 +10,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
-use sunstar_base::scope::{SLOT_ELSEWHERE, Scope};
+use sunstar_base::scope::Scope;
 use sunstar_commands::{Command, Flags};
 use sunstar_txn::coordinator::Method;
 
@@ -23,9 +23,7 @@ use crate::connection::{Connection, Order};
 use crate::context::{Context, rope_of};
 use crate::node::Mode;
 use crate::plan::{ABORTED, ExecReply, Reach, Split, Spread, Step, Steps, Way, Work};
-use crate::protocol::{
-    Args, CROSS_SLOT, Rope, Shared, Verdict, elements_in, is_unknown_call, keys,
-};
+use crate::protocol::{Answered, Args, CROSS_SLOT, Failure, Rope, Verdict, elements_in, keys};
 
 impl Router {
     /// Puts a command in flight whose keys are in several slots.
@@ -235,7 +233,7 @@ impl Router {
 }
 
 impl EncodedMultiStep for Spread {
-    fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         if let Some(split) = &mut self.split {
             self.outcome = split.take(step, outcome, steps);
             if self.outcome.is_none() {
@@ -244,7 +242,7 @@ impl EncodedMultiStep for Spread {
             return;
         }
         if self.falls_back
-            && outcome.as_ref().is_err_and(|it| it == SLOT_ELSEWHERE || is_unknown_call(it))
+            && outcome.as_ref().is_err_and(|it| *it == Failure::Foreign || it.is_unknown_call())
         {
             self.split = Split::of(&self.work);
         }

@@ -17,7 +17,7 @@ use crate::connection::{Connection, Order, Pending, Popped};
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{ExecReply, Request, Step, Steps};
-use crate::protocol::{Shared, UNREADABLE};
+use crate::protocol::{Answered, Failure, UNREADABLE};
 
 /// Commands that take several calls, and what is done with keys of several slots.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ impl Router {
 pub(crate) trait MultiStep: fmt::Debug {
     /// A step has its outcome: the reply to its call, or the error that is told of it. Whatever follows from
     /// that is asked for by `steps`.
-    fn take(&mut self, step: Step, outcome: Result<Reply, String>, steps: &mut Steps<'_>);
+    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>);
 
     /// Every step has its outcome. What of it the connection is to remember is left there.
     fn finish(&mut self, _: &mut Connection) {}
@@ -136,7 +136,7 @@ pub(crate) trait MultiStep: fmt::Debug {
 
 /// The same for a multi-step command that passes replies on. Decoding would lose their RESP3 types.
 pub(crate) trait EncodedMultiStep: fmt::Debug {
-    fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>);
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>);
     fn finish(&mut self, state: &mut Connection);
     fn answer(&self, _: &mut Writer<'_>) {}
 
@@ -155,8 +155,8 @@ pub(crate) trait EncodedMultiStep: fmt::Debug {
 }
 
 impl<E: MultiStep> EncodedMultiStep for E {
-    fn take(&mut self, step: Step, outcome: Result<Shared, String>, steps: &mut Steps<'_>) {
-        let outcome = outcome.and_then(|it| Reply::read(&it).ok_or_else(|| UNREADABLE.to_owned()));
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+        let outcome = outcome.and_then(|it| Reply::read(&it).ok_or(UNREADABLE));
         MultiStep::take(self, step, outcome, steps);
     }
 

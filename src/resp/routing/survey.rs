@@ -8,12 +8,11 @@ use sunstar_base::call::push_argument;
 use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::Writer;
 
-use super::crossing::Told;
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::{Connection, Order};
 use crate::context::Context;
 use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Rope, Verdict, is_unknown_call};
+use crate::protocol::{Answered, Failure, Rope, Verdict};
 
 /// A command that has one step in flight at a time, each of them a read.
 #[derive(Debug)]
@@ -71,12 +70,12 @@ impl<J> Survey<J> {
 }
 
 impl<J: EncodedMultiStep> EncodedMultiStep for Survey<J> {
-    fn take(&mut self, step: Step, outcome: Told, steps: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read) {
             return steps.send(step, self.past(nonces), true);
         }
         // A group of an earlier cluster version has no claims.
-        if outcome.as_ref().is_err_and(|error| is_unknown_call(error)) && !self.call.is_empty() {
+        if outcome.as_ref().is_err_and(Failure::is_unknown_call) && !self.call.is_empty() {
             return steps.send(step, std::mem::take(&mut self.call), true);
         }
         self.job.take(step, outcome, steps);

@@ -13,7 +13,7 @@ use crate::connection::{
 use crate::context::Context;
 use crate::plan::{Way, Work};
 use crate::protocol::{
-    Args, CROSS_SLOT, NO_MAJORITY, UNCERTAIN, UNREADABLE, Verdict, is_outage, write_encoded,
+    Args, CROSS_SLOT, NO_MAJORITY, UNANSWERED, UNREADABLE, Verdict, write_encoded,
 };
 use crate::routing::state::Router;
 
@@ -64,13 +64,13 @@ impl Router {
             return end(state, ending);
         }
         match (wait.phase, outcome) {
-            (_, Some(Err(error))) if is_outage(&error) || error == UNCERTAIN => {
+            (_, Some(Err(error))) if error.is_outage() || error == UNANSWERED => {
                 outwait(cx, state, command)
             }
-            (_, Some(Err(error))) => state.fail(&error),
+            (_, Some(Err(error))) => state.fail(&error.to_string()),
             (WaitPhase::Resolving, Some(Ok(reply))) => {
                 let Some((ids, found)) = command.read_last_entries(&reply) else {
-                    return state.fail(UNREADABLE);
+                    return state.fail(&UNREADABLE.to_string());
                 };
                 // Only a try is remembered, or tracked.
                 if let Some(found) =
@@ -158,7 +158,7 @@ impl Router {
         (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
         match (watchers::take_news(cx, wait, command), left) {
             (News::Ready(position), _) => self.try_up_to(cx, state, command, position),
-            (News::Failed(error), _) => state.fail(&error),
+            (News::Failed(error), _) => state.fail(&error.to_string()),
             // Only a try is remembered, or tracked for a client that keeps copies.
             (_, None) if command.once.is_some() || is_tracked => self.conclude(cx, state, command),
             (News::Nothing, _)

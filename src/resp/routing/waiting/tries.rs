@@ -8,7 +8,7 @@ use crate::blocking::{block, wait_of};
 use crate::connection::{Connection, NOTHING, Popped, WaitAcross, WaitPhase};
 use crate::context::Context;
 use crate::plan::{Step, Steps, Way, Work};
-use crate::protocol::{Shared, Verdict, is_outage};
+use crate::protocol::{Answered, Code, Failure, Verdict};
 use crate::routing::state::{EncodedMultiStep, Router};
 
 /// One look at all keys.
@@ -18,7 +18,7 @@ struct Look {
     /// The position of the first key that has something, or an error for a try to tell.
     present: Option<u32>,
     /// Why a key could not be looked at.
-    error: Option<String>,
+    error: Option<Failure>,
 }
 
 impl Router {
@@ -154,11 +154,11 @@ const fn looks_again(verdict: Verdict) -> Verdict {
 }
 
 impl EncodedMultiStep for Look {
-    fn take(&mut self, step: Step, outcome: Result<Shared, String>, _: &mut Steps<'_>) {
+    fn take(&mut self, step: Step, outcome: Answered, _: &mut Steps<'_>) {
         match outcome {
             Ok(reply) if [b":0\r\n", NOTHING].contains(&&reply[..]) => {}
-            Err(error) if is_outage(&error) => self.error = Some(error),
-            Err(error) if self.has_waited && error.starts_with("WRONGTYPE") => {}
+            Err(error) if error.is_outage() => self.error = Some(error),
+            Err(error) if self.has_waited && error.code() == Code::WrongType => {}
             _ => self.present = Some(self.present.map_or(step.part, |it| it.min(step.part))),
         }
     }

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::scope::SLOT_ELSEWHERE;
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
 use sunstar_txn::locks::{READY, Verb, WAITING};
@@ -13,7 +12,7 @@ use super::command::BlockingCommand;
 use crate::connection::{Pending, Shape, WaitAcross, WaitPhase, Watcher};
 use crate::context::Context;
 use crate::plan::Way;
-use crate::protocol::is_unknown_call;
+use crate::protocol::{Code, Failure};
 
 /// What the watchers have told.
 pub(super) enum News {
@@ -22,7 +21,7 @@ pub(super) enum News {
     Ready(usize),
     /// A group cannot take a watcher just now.
     Refused,
-    Failed(String),
+    Failed(Failure),
 }
 
 /// Gives the wait watchers for the keys that it could be served from. A key that is reserved for a command which needs a
@@ -60,12 +59,15 @@ pub(super) fn take_news(
                 ready = ready.into_iter().chain(position_in(&answer, &watcher)).min();
             }
             // Its slots are moving, and each finds its own way.
-            Some(Err(error)) if error == SLOT_ELSEWHERE => {
+            Some(Err(Failure::Foreign)) => {
                 dismiss(cx, &watcher);
                 add_by(wait, command, watcher.positions, |slot| slot.number().into());
                 continue;
             }
-            Some(Err(error)) if error.starts_with("ERR") && !is_unknown_call(&error) => {
+            Some(Err(error))
+                if matches!(error.code(), Code::Invalid | Code::Malformed)
+                    && !error.is_unknown_call() =>
+            {
                 news = News::Failed(error);
             }
             Some(Err(_)) => news = News::Refused,
@@ -102,7 +104,7 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitA
 pub(crate) fn note_watcher(
     cx: &mut Context,
     (connection, ticket): (ConnectionId, usize),
-    outcome: Result<Vec<u8>, String>,
+    outcome: Result<Vec<u8>, Failure>,
 ) {
     cx.calls.core.hurry(ticket as u64, false);
     let Some(mut state) = cx.connections.take_out(connection) else { return };

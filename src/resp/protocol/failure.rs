@@ -1,0 +1,275 @@
+//! Why a call or a command has no reply, and how certain that is.
+//!
+//! A failure stays an enum from the client core to the socket, where [`Display`] words it. Clients act on the first word: they
+//! send a command again after `CLUSTERDOWN` and `TRYAGAIN`, so those are only for commands that did not and will not run.
+//!
+//! Groups store and hash their replies, so their errors arrive as text. [`Failure::of_error`] alone reads that text.
+
+use std::fmt::{self, Display};
+
+use sunstar_base::Slot;
+use sunstar_base::scope::SLOT_ELSEWHERE;
+use sunstar_client::{CommandError, Outcome, Rejection};
+
+use super::errors::{NO_ROOM, NOT_AN_INTEGER, VALUE_TOO_LARGE};
+
+/// The failure of a command that was executed, and answered with bytes that are no reply.
+pub(crate) const UNREADABLE: Failure = Failure::Unknown(Doubt::Unreadable);
+
+/// The failure of a write that has had no answer.
+pub(crate) const UNANSWERED: Failure = Failure::Unknown(Doubt::Unanswered);
+
+/// The reply to a call, still encoded, or its failure.
+pub(crate) type Answered = Result<super::Shared, Failure>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The client core says that the call did not and will not run.
+    Rejected(Rejection),
+    /// The gateway has given the command up, and nothing of it has run.
+    Refused(Refusal),
+    /// The command may have run, wholly or in part.
+    Unknown(Doubt),
+    /// The group lacks one of the call's slots, and has run nothing.
+    Foreign,
+    /// The group is of a cluster version that does not know the call. Holds the group's reply.
+    TooOld(String),
+    /// An error reply of Redis' own kind, which the client gets as it is.
+    Redis(Code, String),
+}
+
+/// Why the gateway gives a command up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The [budget](super::Budget) for long commands and replies is used up.
+    NoRoom,
+    /// The command needs other groups after all, and later commands of its pipeline have begun.
+    Overtaken,
+    /// Earlier transactions on the command's keys have waited for a group in vain.
+    Late,
+    /// Another transaction has kept one of the keys locked for too long.
+    Locked,
+    /// The transaction has found again and again that it needs further slots.
+    Endless,
+    /// A shared transaction has failed, perhaps through another member's fault. The gateway tries each member by itself.
+    Unshared,
+    /// The step was only a pause, and has sent no call.
+    Paused,
+    NoScript,
+    /// The cluster version has no registry of scripts.
+    NoRegistry,
+    /// A group's cluster version has no transactions across groups. The node soon learns that, and splits the next try.
+    NoCommit,
+    /// A group of cluster version 4 would commit the writes, and then leave them out.
+    TooLargeToCommit,
+}
+
+/// What is known of a command whose outcome is not.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    Unanswered,
+    Unreadable,
+    /// A command that was split has run in some slots, and has failed like this in another.
+    InPart(Progress, Box<Failure>),
+}
+
+/// How far a command has come that was split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    SomeKeys,
+    SomeFlushed,
+    SwappedBelow(Slot),
+}
+
+/// The classes of error replies that the gateway tells apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Code {
+    /// `ERR`: sending the command again does not help.
+    Invalid,
+    /// An `ERR` for a call that the group cannot parse, as cluster version 4 says of later steps of a transaction.
+    Malformed,
+    /// `TRYAGAIN`, `CLUSTERDOWN`: nothing has run, for want of a group or a key, for now.
+    Outage,
+    Uncertain,
+    WrongType,
+    Other,
+}
+
+impl Failure {
+    /// Decodes a group's error reply, without its `-` and its line end.
+    pub(crate) fn of_error(text: String) -> Self {
+        let code = match text.split(' ').next() {
+            _ if text == SLOT_ELSEWHERE => return Self::Foreign,
+            _ if text.starts_with("ERR unknown command") => return Self::TooOld(text),
+            _ if text == "ERR Protocol error: malformed call" => Code::Malformed,
+            Some("ERR") => Code::Invalid,
+            Some("TRYAGAIN" | "CLUSTERDOWN") => Code::Outage,
+            Some("UNCERTAIN") => Code::Uncertain,
+            Some("WRONGTYPE") => Code::WrongType,
+            _ => Code::Other,
+        };
+        Self::Redis(code, text)
+    }
+
+    pub(crate) fn in_part(progress: Progress, cause: Self) -> Self {
+        Self::Unknown(Doubt::InPart(progress, Box::new(cause)))
+    }
+
+    pub(crate) const fn code(&self) -> Code {
+        match self {
+            Self::Redis(code, _) => *code,
+            Self::Unknown(_) => Code::Uncertain,
+            Self::Rejected(Rejection::UnknownCommand) => Code::WrongType,
+            Self::Rejected(Rejection::MemoryFull | Rejection::DiskFull)
+            | Self::Refused(Refusal::NoRoom | Refusal::NoScript) => Code::Other,
+            Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => Code::Outage,
+            Self::Rejected(_)
+            | Self::TooOld(_)
+            | Self::Refused(Refusal::Endless | Refusal::NoRegistry | Refusal::TooLargeToCommit) => {
+                Code::Invalid
+            }
+            Self::Foreign | Self::Refused(_) => Code::Outage,
+        }
+    }
+
+    /// Whether nothing has run for want of a group or a key, for now.
+    pub(crate) const fn is_outage(&self) -> bool {
+        matches!(self.code(), Code::Outage)
+    }
+
+    /// Whether the group does not know the call. Only for calls that take keys of any type, because the oldest programs say
+    /// the same of a wrong type.
+    pub(crate) const fn is_unknown_call(&self) -> bool {
+        matches!(self, Self::TooOld(_) | Self::Rejected(Rejection::UnknownCommand))
+    }
+}
+
+/// The reply to a call, still encoded, or its failure.
+pub(crate) fn reply_of<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], Failure> {
+    match *outcome {
+        Outcome::Applied(applied) => match applied.value {
+            [b'-', text @ .., b'\r', b'\n'] => {
+                Err(Failure::of_error(String::from_utf8_lossy(text).into_owned()))
+            }
+            reply => Ok(reply),
+        },
+        Outcome::Rejected(rejection) => Err(Failure::Rejected(rejection)),
+        Outcome::Unknown(_) => Err(UNANSWERED),
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<CommandError> for Failure {
+    fn from(error: CommandError) -> Self {
+        Self::Redis(Code::Invalid, format!("ERR {error}"))
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rejected(rejection) => write_rejection(*rejection, f),
+            Self::Refused(refusal) => f.write_str(refusal.text()),
+            Self::Foreign => f.write_str(SLOT_ELSEWHERE),
+            Self::TooOld(text) | Self::Redis(_, text) => f.write_str(text),
+            Self::Unknown(Doubt::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
+            Self::Unknown(Doubt::Unreadable) => f.write_str(
+                "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
+            ),
+            Self::Unknown(Doubt::InPart(Progress::SomeKeys, cause)) => {
+                write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
+            }
+            Self::Unknown(Doubt::InPart(Progress::SomeFlushed, cause)) => {
+                write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
+            }
+            Self::Unknown(Doubt::InPart(Progress::SwappedBelow(slot), cause)) => {
+                write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
+            }
+        }
+    }
+}
+
+fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    f.write_str(match rejection {
+        // Every release knows the gateway's operations, so the cause is the key's type.
+        Rejection::UnknownCommand => {
+            "WRONGTYPE Operation against a key holding the wrong kind of value"
+        }
+        Rejection::NotANumber => NOT_AN_INTEGER,
+        Rejection::Overflow => "ERR increment or decrement would overflow",
+        Rejection::ValueTooLarge => VALUE_TOO_LARGE,
+        Rejection::MemoryFull => "OOM command not allowed when used memory > 'maxmemory'.",
+        Rejection::DiskFull => "MISCONF Errors writing to the AOF file: No space left on device",
+        Rejection::Overloaded => return write!(f, "TRYAGAIN {rejection}"),
+        _ if Failure::Rejected(rejection).is_outage() => {
+            return write!(f, "CLUSTERDOWN The cluster is down: {rejection}");
+        }
+        _ => return write!(f, "ERR {rejection}"),
+    })
+}
+
+impl Refusal {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::NoRoom => NO_ROOM,
+            Self::Overtaken => {
+                "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have begun. \
+                 Nothing was executed"
+            }
+            Self::Late => {
+                "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed"
+            }
+            Self::Locked => {
+                "TRYAGAIN another transaction holds one of the keys. Nothing was executed"
+            }
+            Self::Endless => {
+                "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same {tag}. \
+                 Nothing was executed"
+            }
+            Self::Unshared | Self::Paused => "TRYAGAIN nothing was executed",
+            Self::NoScript => "NOSCRIPT No matching script. Please use EVAL.",
+            Self::NoRegistry => {
+                "ERR scripts need cluster version 3: finish the upgrade of all nodes"
+            }
+            Self::NoCommit => {
+                "TRYAGAIN atomic work across groups needs cluster version 4, which a group lacks. Nothing was executed"
+            }
+            Self::TooLargeToCommit => {
+                "ERR before cluster version 5, a transaction or script on the whole keyspace cannot flush over 400000 keys \
+                 of a group, or move, trim or combine over 500000 elements or 128 MiB: send that command by itself, or \
+                 finish the upgrade of all nodes. Nothing was executed"
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Clients go by the first word, and the gateway by the code: a failure on which they disagree could run a command twice.
+    #[test]
+    fn the_words_of_a_failure_agree_with_its_code() {
+        use Refusal::*;
+        use Rejection::*;
+        let rejections = [Unreachable, NoLeader, SlotMoving, TimedOut, Overloaded, SessionsFull]
+            .into_iter()
+            .chain([MemoryFull, DiskFull, NotANumber, Overflow, ValueTooLarge, Aborted])
+            .chain([UnknownCommand, Malformed, Closed]);
+        let refusals = [NoRoom, Overtaken, Late, Locked, Endless, Unshared, Paused, NoScript]
+            .into_iter()
+            .chain([NoRegistry, NoCommit, TooLargeToCommit]);
+        let in_part = Failure::in_part(Progress::SomeKeys, Failure::Rejected(TimedOut));
+        let others = [UNANSWERED, UNREADABLE, in_part, Failure::Foreign];
+        for failure in
+            rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)
+        {
+            assert_eq!(Failure::of_error(failure.to_string()).code(), failure.code(), "{failure}");
+        }
+    }
+}
