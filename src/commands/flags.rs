@@ -45,6 +45,18 @@ bitflags::bitflags! {
         const REMOVES_KEYS = 1 << 18;
         /// Administration that is not logged when it arrives: it changes nothing, or is logged with its outcome.
         const UNAUDITED = 1 << 19;
+        /// Does the same to each key whatever the other keys hold, so each group can be given its share at once.
+        const PER_KEY = 1 << 20;
+        /// An argument with `*` is a pattern for further keys.
+        const KEY_PATTERNS = 1 << 21;
+        /// Works on all keys of a database, and names none.
+        const KEYSPACE = 1 << 22;
+        /// Tells of some keys of a database, so its reply need not be of one moment.
+        const SAMPLES = 1 << 23;
+        /// A read that never travels in the log: it takes quadratic time, or early entries give it other edge cases.
+        const UNLOGGED = 1 << 24;
+        /// A blocking pop that has nothing but keys and a timeout, which a gateway can check by itself.
+        const PLAIN_POP = 1 << 25;
     }
 }
 

@@ -5,7 +5,7 @@ use super::prelude::*;
 family! {
     Keyspace(KeyspaceCommand), Command::of_group("generic", Categories::KEYSPACE);
 
-    KEYS("keys", 2, [READONLY], Dangerous, "1.0.0", "Returns all key names that match a pattern.")
+    KEYS("keys", 2, [READONLY KEYSPACE], Dangerous, "1.0.0", "Returns all key names that match a pattern.")
         { synopsis: "pattern", tips: &[UNORDERED, ALL_SHARDS], in_scripts: Runs }
     OBJECT("object", -2, [], Safe, "2.2.3", "A container for object introspection commands.")
         { in_scripts: RunsAs(Id::CALL_OBJECT) } [
@@ -24,9 +24,9 @@ family! {
         OBJECT_HELP("object|help", 2, [LOADING STALE], Safe, "6.2.0",
             "Returns helpful text about the different subcommands.") {}
     ]
-    RANDOMKEY("randomkey", 1, [READONLY], Safe, "1.0.0", "Returns a random key name from the database.")
+    RANDOMKEY("randomkey", 1, [READONLY KEYSPACE SAMPLES], Safe, "1.0.0", "Returns a random key name from the database.")
         { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE], in_scripts: Runs }
-    SCAN("scan", -2, [READONLY], Safe, "2.8.0", "Iterates over the key names in the database.")
+    SCAN("scan", -2, [READONLY SAMPLES], Safe, "2.8.0", "Iterates over the key names in the database.")
         { synopsis: "cursor [MATCH pattern] [COUNT count] [TYPE type]",
           tips: &[NONDETERMINISTIC, SPECIAL_REQUEST, SPECIAL_RESPONSE], in_scripts: Runs }
     WAIT("wait", 3, [], Safe, "3.0.0",

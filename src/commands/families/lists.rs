@@ -11,9 +11,9 @@ family! {
     BLMPOP("blmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "LMPOP that waits for an element.")
         { synopsis: "timeout numkeys key ... <where: LEFT | RIGHT> [COUNT count]",
           keys: &[counted(2, RW_ACCESS_DELETE)], event: ByOptions(pop_event) }
-    BLPOP("blpop", -3, [WRITE BLOCKING], Safe, "2.0.0", "LPOP that waits on several lists.")
+    BLPOP("blpop", -3, [WRITE BLOCKING PLAIN_POP], Safe, "2.0.0", "LPOP that waits on several lists.")
         { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("lpop")) }
-    BRPOP("brpop", -3, [WRITE BLOCKING], Safe, "2.0.0", "RPOP that waits on several lists.")
+    BRPOP("brpop", -3, [WRITE BLOCKING PLAIN_POP], Safe, "2.0.0", "RPOP that waits on several lists.")
         { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("rpop")) }
     BRPOPLPUSH("brpoplpush", 4, [WRITE DENYOOM BLOCKING NO_NEW_DATA], Safe, "2.2.0", "RPOPLPUSH that waits.")
         { synopsis: "source destination timeout", keys: &[first(RW_ACCESS_DELETE), second(RW_INSERT)],

@@ -83,12 +83,12 @@ family! {
         CONFIG_HELP("config|help", 2, [LOADING STALE], Safe, "5.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]
-    DBSIZE("dbsize", 1, [READONLY FAST], Safe, "1.0.0", "Returns the number of keys in the database.")
+    DBSIZE("dbsize", 1, [READONLY FAST KEYSPACE], Safe, "1.0.0", "Returns the number of keys in the database.")
         { topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, AGG_SUM], in_scripts: Runs }
-    FLUSHALL("flushall", -1, [WRITE], Dangerous, "1.0.0", "Removes all keys from all databases.")
+    FLUSHALL("flushall", -1, [WRITE PER_KEY KEYSPACE], Dangerous, "1.0.0", "Removes all keys from all databases.")
         { synopsis: "[flush-type: ASYNC | SYNC]", topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, ALL_SUCCEEDED],
           in_scripts: Runs }
-    FLUSHDB("flushdb", -1, [WRITE], Dangerous, "1.0.0", "Remove all keys from the current database.")
+    FLUSHDB("flushdb", -1, [WRITE PER_KEY KEYSPACE], Dangerous, "1.0.0", "Remove all keys from the current database.")
         { synopsis: "[flush-type: ASYNC | SYNC]", topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, ALL_SUCCEEDED],
           in_scripts: Runs }
     INFO("info", -1, [LOADING STALE], Dangerous, "1.0.0", "Returns information and statistics about the server.")
@@ -190,7 +190,7 @@ family! {
         SLOWLOG_HELP("slowlog|help", 2, [LOADING STALE], Safe, "6.2.0",
             "Returns helpful text about the different subcommands.") {}
     ]
-    SWAPDB("swapdb", 3, [WRITE FAST], Dangerous, "4.0.0", "Swaps two databases.")
+    SWAPDB("swapdb", 3, [WRITE FAST KEYSPACE], Dangerous, "4.0.0", "Swaps two databases.")
         { synopsis: "index1 index2", topics: Categories::KEYSPACE, in_scripts: Runs }
     SYNC("sync", 1, [ADMIN NOSCRIPT], Dangerous, "1.0.0", "Sends one moment of the cluster as an RDB file.")
         { version: ClusterVersion::FIFTH }

@@ -9,10 +9,10 @@ family! {
     BZMPOP("bzmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "ZMPOP that waits.")
         { synopsis: "timeout numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted(2, RW_ACCESS_DELETE)],
           event: ByOptions(pop_event) }
-    BZPOPMAX("bzpopmax", -3, [WRITE BLOCKING FAST], Safe, "5.0.0", "ZPOPMAX that waits.")
+    BZPOPMAX("bzpopmax", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMAX that waits.")
         { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)],
           event: Edit(sorted_set("zpopmax")) }
-    BZPOPMIN("bzpopmin", -3, [WRITE BLOCKING FAST], Safe, "5.0.0", "ZPOPMIN that waits.")
+    BZPOPMIN("bzpopmin", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMIN that waits.")
         { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)],
           event: Edit(sorted_set("zpopmin")) }
     ZADD("zadd", -4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds members or sets their scores.")

@@ -54,12 +54,12 @@ family! {
               upper-bound] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]", keys: &[first(RW_ACCESS_UPDATE)],
           event: ByOptions(increx_event), version: ClusterVersion::FIFTH }
-    LCS("lcs", -3, [READONLY], Safe, "7.0.0", "Finds the longest common substring.")
+    LCS("lcs", -3, [READONLY UNLOGGED], Safe, "7.0.0", "Finds the longest common substring.")
         { synopsis: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
           keys: &[Keys::range(1, 2, RO_ACCESS)] }
-    MGET("mget", -2, [READONLY FAST], Safe, "1.0.0", "Atomically returns the string values of one or more keys.")
+    MGET("mget", -2, [READONLY FAST PER_KEY], Safe, "1.0.0", "Atomically returns the string values of one or more keys.")
         { synopsis: "key ...", keys: &[from(1, RO_ACCESS)], tips: &[MULTI_SHARD] }
-    MSET("mset", -3, [WRITE DENYOOM], Safe, "1.0.1",
+    MSET("mset", -3, [WRITE DENYOOM PER_KEY], Safe, "1.0.1",
         "Atomically creates or modifies the string values of one or more keys.")
         { synopsis: "<data: key value> ...", keys: &[pairs(OW_UPDATE)], event: StoreEach(string("set")),
           tips: &[MULTI_SHARD, ALL_SUCCEEDED] }

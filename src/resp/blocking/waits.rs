@@ -27,17 +27,15 @@ use crate::plan::Way;
 use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
 use crate::tracking::Tracker;
 
-/// Puts a blocking command in flight, alone. `call` is that command, perhaps inside `ONCE`.
+/// Puts a blocking command in flight that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
+/// `may_cross`: the gateway takes the wait over if its keys part.
 pub(crate) fn block(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    slot: Slot,
+    (slot, may_cross): (Slot, bool),
     call: &Rope,
 ) -> Verdict {
-    if !state.takes(Way::Node) {
-        return Verdict::Wait;
-    }
     // Its group would say the same.
     if call.len() > SHORT_MAX {
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
@@ -45,7 +43,7 @@ pub(crate) fn block(
     let ending = cx.is_stopping.then_some(Ending::Stopping);
     let wait = wait_of(cx, state, slot, call);
     let mut blocked =
-        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_cross: false };
+        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_cross };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }

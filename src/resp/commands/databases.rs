@@ -8,8 +8,8 @@ use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Args, CROSS_SLOT, Failure, Progress, UNREADABLE, Verdict, write_failure};
+use crate::plan::{CrossGroup, Step, Steps};
+use crate::protocol::{Args, Failure, Progress, UNREADABLE, Verdict, write_failure};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -22,22 +22,15 @@ pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) ->
 
 /// Swaps in the whole cluster, also without `forward`. Unless that is atomic, one run of a group's slots after another.
 pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let command = state.called().container();
     if let Err(error) = databases_to_swap(args.at(1), args.at(2)) {
         return state.fail(error);
     }
-    if gateway.router.is_atomic(state.mode()) {
-        return gateway.router.spread_everywhere(&mut gateway.cx, state, args);
-    }
-    let mut words = vec!["SWAPSLOTS".to_owned(), args.text(1), args.text(2)];
-    if gateway.router.is_strict {
-        if !gateway.cx.has_one_owner {
-            return gateway.cx.reject(state, command, CROSS_SLOT);
-        }
-        words.insert(0, "ACROSS".to_owned());
-    }
-    let call = call_of(words);
-    gateway.begin_steps(state, Way::Node, Swap { call: call.clone(), error: None }, |steps| {
+    // `ACROSS` has the group refuse unless it still has all slots.
+    let is_strict = gateway.router.policy.cross_group == CrossGroup::Refuse;
+    let words = [b"SWAPSLOTS", args.at(1), args.at(2)];
+    let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
+    let job = Swap { call: call.clone(), error: None };
+    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.send(Step { slot: Slot::default(), part: 0 }, call, false);
     })
 }

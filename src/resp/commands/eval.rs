@@ -9,7 +9,6 @@
 
 use std::rc::Rc;
 
-use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
@@ -19,12 +18,9 @@ use sunstar_commands::{Command, Id};
 use super::function::function_by_name;
 use super::script::{script_by_sha, script_by_source};
 use crate::connection::Connection;
-use crate::context::rope_of;
 use crate::gateway::Gateway;
-use crate::plan::{Source, Way, Work};
-use crate::protocol::{
-    Args, NOT_AN_INTEGER, Rope, Unfit, Unresolved, Verdict, declared_keys, keys,
-};
+use crate::plan::{Source, Traits, Way};
+use crate::protocol::{Args, NOT_AN_INTEGER, Unresolved, Verdict, declared_keys, keys};
 use crate::scripts::Program;
 
 /// A source up to this length is hardly longer than its name, and stands in its place.
@@ -38,21 +34,6 @@ pub(crate) struct Script {
     pub(crate) source: Option<Rc<Source>>,
 }
 
-impl Script {
-    /// The work that is this script's call, on the keys of these slots and perhaps on others.
-    pub(super) fn into_work(self, call: Rope, slots: Vec<Slot>) -> Work {
-        Work::script(call, slots, self.way, self.source)
-    }
-
-    /// Puts the source before a call that has this script and no other.
-    pub(super) fn precede(&self, call: &mut Vec<u8>) {
-        if let Some(source) = &self.source {
-            let rest = std::mem::replace(call, source.head());
-            call.extend_from_slice(&rest);
-        }
-    }
-}
-
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let command = state.called().container();
     let script = match write_script_call(gateway, state, state.modes.database, command, args) {
@@ -63,48 +44,18 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if gateway.cx.postponed.pause.is_some_and(|pause| pause.holds(way == Way::Write, now)) {
         return gateway.cx.postpone(state);
     }
-    if gateway.router.spreads_scripts(&gateway.cx, state) {
-        let anywhere = declared_keys(command, args)
-            .next()
-            .is_none()
-            .then(|| gateway.cx.any_slot(state.mode()));
-        let slots = || declared_keys(command, args).map(Slot::of_key).chain(anywhere);
-        let (router, cx, own) =
-            (&mut gateway.router, &mut gateway.cx, (command, way, script.source.as_ref()));
-        if let Some(verdict) = router.maybe_send_script(cx, state, own, slots(), args.within(2)) {
-            return verdict;
-        }
-        let slots = slots().collect();
-        let work =
-            script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
-        return gateway.router.spread(&mut gateway.cx, state, command, work);
+    let Gateway { router, cx, scripts, .. } = gateway;
+    let slots = &mut scripts.slots;
+    if let Err(unfit) = keys::list_slots(declared_keys(command, args), slots) {
+        return cx.reject(state, command, &unfit.text());
     }
-    let slot = match keys::slot_of(declared_keys(command, args)) {
-        Ok(Some((_, slot))) => match gateway.cx.moved(state, slot, way) {
-            Some(moved) => return gateway.cx.reject(state, command, &moved),
-            None => slot,
-        },
-        Ok(None) => gateway.cx.any_slot(state.mode()),
-        Err(Unfit::CrossSlot) if state.mode().forwards() => {
-            let slots = declared_keys(command, args).map(Slot::of_key).collect();
-            let work =
-                script.into_work(rope_of(gateway.cx.calls.buffer.clone(), args.within(2)), slots);
-            return gateway.router.spread(&mut gateway.cx, state, command, work);
-        }
-        Err(unfit) => return gateway.cx.reject(state, command, &unfit.text()),
-    };
-    // Not only on its slot: it may use keys that it does not declare.
-    if !state.takes(way.at(slot)) {
-        return Verdict::Wait;
+    let traits = Traits::ANY_KEYS
+        | Traits::READS.when(way == Way::Read)
+        | Traits::KEYLESS.when(slots.is_empty());
+    if slots.is_empty() {
+        slots.push(cx.any_slot(state.mode()));
     }
-    if let Some(source) = &script.source
-        && let Some(verdict) =
-            gateway.cx.maybe_begin_lending(state, command, (way, slot), source, args.within(2))
-    {
-        return verdict;
-    }
-    script.precede(&mut gateway.cx.calls.buffer);
-    gateway.cx.begin_with(state, command, (way, slot), args.within(2))
+    router.run_script(cx, state, (command, script.source), (slots, traits), args.within(2))
 }
 
 /// Writes the head of the call for one of the six commands into the submitter's buffer.

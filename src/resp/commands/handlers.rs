@@ -10,7 +10,6 @@ use super::{
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict};
-use crate::routing::call_subcommand;
 
 /// Executes a command whose arity and rights are checked.
 pub(crate) type Handler = fn(&mut Gateway, &mut Connection, Args<'_>) -> Verdict;
@@ -216,5 +215,5 @@ fn by_subcommand(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdic
 }
 
 fn keyed_subcommand(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    call_subcommand(&mut gateway.cx, state, args)
+    gateway.router.keyed(&mut gateway.cx, state, state.called(), args)
 }

@@ -79,9 +79,6 @@ impl Steps<'_> {
 }
 
 pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !state.takes(Way::Read) {
-        return Verdict::Wait;
-    }
     let Some(cursor) = sunstar_commands::cursor::read(args.at(1)) else {
         return state.fail("ERR invalid cursor");
     };
@@ -94,7 +91,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let count = usize::try_from(count).unwrap_or(0);
     let (calls_left, keys) = (SCAN_CALLS_MAX, Ok(Vec::new()));
     let job = Scan { words: words.clone(), count, calls_left, cursor: 0, keys };
-    gateway.router.begin_survey(&mut gateway.cx, state, job, |steps| {
+    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.scan_from((slot, place), &words);
     })
 }
@@ -141,14 +138,11 @@ impl MultiStep for Scan {
 }
 
 pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !state.takes(Way::Read) {
-        return Verdict::Wait;
-    }
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
     let job = Matches { words: words.clone(), count: 0, found: Ok(Rope::default()) };
     gateway
         .router
-        .begin_census(&mut gateway.cx, state, args, job, |steps| steps.scan_from((0, 0), &words))
+        .begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.scan_from((0, 0), &words))
 }
 
 #[derive(Debug)]
@@ -205,11 +199,8 @@ impl Matches {
 }
 
 pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !state.takes(Way::Read) {
-        return Verdict::Wait;
-    }
     let job = Size(Ok(0));
-    gateway.router.begin_census(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
+    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
 }
 
 /// Keys so far.
@@ -232,14 +223,11 @@ impl MultiStep for Size {
     }
 }
 
-pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.takes(Way::Read) {
-        return Verdict::Wait;
-    }
+pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start = gateway.cx.random.u16(..SLOT_COUNT);
     let number = gateway.cx.random.u32(..);
     let job = Random { start, number, has_turned: false, key: Ok(Reply::Null) };
-    gateway.router.begin_survey(&mut gateway.cx, state, job, |steps| {
+    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         // There may be none served behind it.
         let from = steps.served_from(start).map_or(0, Slot::number);
         steps.count_from(from, 1);
@@ -298,7 +286,7 @@ impl MultiStep for Random {
 /// `FLUSHALL` and `FLUSHDB`.
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let command = state.called().container();
-    if !state.is_settled() || !state.takes(Way::Node) {
+    if !state.is_settled() {
         return Verdict::Wait;
     }
     let is_plain =
@@ -307,7 +295,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return state.fail("ERR syntax error");
     }
     let job = Flush { is_begun: false, error: None };
-    gateway.router.begin_flush(&mut gateway.cx, state, args, job, |steps| {
+    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         let own = steps.database;
         for database in (0..DATABASES).filter(|&it| it == own || command.id == Id::FLUSHALL) {
             steps.database = database;

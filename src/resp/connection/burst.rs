@@ -9,10 +9,9 @@ use super::chain::Chain;
 use super::deferred::Deferred;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
-use super::order::Order;
 use super::pending::HeldMessage;
 use super::replies::Replies;
-use crate::plan::{Reach, Reached, Way};
+use crate::plan::{Call, Company, Order, Plan, Reach, Reached, Route, Sharing, Traits, Way};
 
 /// Commands in flight at once of a connection that has not been answered yet.
 const BURST_FIRST: usize = 64;
@@ -25,9 +24,6 @@ pub(crate) const BURST_MAX: usize = 1_024;
 
 /// The same of reads: after small values there may be large ones, and all these are held at once.
 const READS_MAX: usize = 128;
-
-/// So many commands in a row ride in a transaction across groups without need. More are cheaper in a burst of their own.
-const RIDERS_MAX: usize = 32;
 
 /// Bytes of replies to a burst, as far as those to the last one tell.
 const BURST_REPLIES: usize = 1 << 20;
@@ -55,12 +51,10 @@ pub(crate) struct Burst {
     pub(crate) messages: Vec<HeldMessage>,
     /// Those that wait to be handed to the sequencer.
     pub(crate) deferred: Option<Box<Deferred>>,
-    /// Its commands go that way.
-    pub(super) is_deferred: bool,
-    /// If its commands are merged into transactions across groups: how many of the last ones had no need of that.
-    merged: Option<usize>,
-    /// The last commands that came together could not go together by themselves, so the next burst is deferred.
-    scatters: bool,
+    /// How the commands in flight travel.
+    pub(super) company: Company,
+    /// What stands for `company` once they have their outcomes: `Empty` or `Scattered`.
+    afterwards: Company,
     /// How many of its commands go to another slot than the first.
     elsewhere: usize,
     /// That of the first command.
@@ -86,9 +80,8 @@ impl Default for Burst {
             chain: None,
             messages: Vec::new(),
             deferred: None,
-            is_deferred: false,
-            merged: None,
-            scatters: false,
+            company: Company::Direct,
+            afterwards: Company::Empty,
             first: Way::Node.into(),
             elsewhere: 0,
             replied: 0,
@@ -121,69 +114,85 @@ impl Burst {
         self.deferred.take()
     }
 
-    /// Whether another command may join.
+    #[inline]
+    pub(crate) const fn company(&self) -> Company {
+        if self.in_flight == 0 { self.afterwards } else { self.company }
+    }
+
+    /// Whether a command that is sent at once may join the commands in flight.
+    #[inline]
     pub(super) fn takes(&self, reach: Reach) -> bool {
-        let keeps_order = self.order == Order::None || !self.is_deferred && self.goes_with(reach);
         self.in_flight == 0
-            || self.merged.is_none()
+            || self.company == Company::Direct
                 && self.has_room(reach.way)
-                && keeps_order
+                && (self.order == Order::None || self.goes_with(reach))
                 && self.reached.takes(self.as_ordered(reach))
     }
 
-    /// Whether its commands are merged into transactions across groups. No other kind joins them.
+    /// Lets planned work join the commands in flight; `None` if it has to wait for the next burst. `reads_anywhere`: the client
+    /// has said `READONLY`.
     #[inline]
-    pub(crate) const fn is_merged(&self) -> bool {
-        self.in_flight > 0 && self.merged.is_some()
-    }
-
-    /// Whether work that can be merged is. `crosses`: its keys are in several groups.
-    pub(crate) fn merges(&self, way: Way, crosses: bool) -> bool {
-        if self.in_flight == 0 {
-            return crosses && way == Way::Write;
+    pub(super) fn admit(
+        &mut self,
+        plan: Plan,
+        traits: Traits,
+        reads_anywhere: bool,
+    ) -> Option<Plan> {
+        let is_plain = plan.route == Route::OneGroup(Call::Plain);
+        let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
+            // The planner has seen that the others travel the same way.
+            self.in_flight == 0 || self.has_room(plan.reach.way) && !self.reached.is_alone()
+        } else {
+            self.takes(plan.footprint())
+        };
+        if let Some(slot) = plan.reach.slot.filter(|_| is_plain && !plan.is_exclusive) {
+            // `READONLY` also reads slots that are led elsewhere, where no write of this connection can follow.
+            let saves_round = !joins || self.logged_reads.expects_writes && !reads_anywhere;
+            let logged = Way::LoggedRead.on(slot);
+            if plan.reach.way == Way::Write {
+                self.logged_reads.write_followed |= self.has_read(slot);
+            } else if saves_round && !traits.contains(Traits::UNLOGGED) && self.takes(logged) {
+                return Some(Plan { reach: logged, ..plan });
+            }
         }
-        self.has_room(way) && self.merged.is_some_and(|riders| crosses || riders < RIDERS_MAX)
+        if !joins {
+            self.note_waiting(plan, traits);
+        }
+        joins.then_some(plan)
     }
 
-    /// Whether its commands, or those that are about to begin one, are for several groups.
-    pub(crate) const fn is_scattered(&self) -> bool {
-        self.is_merged() || self.in_flight == 0 && self.scatters
+    /// If work has to wait because it is for another group, it and the commands behind it are better sent as a scattered burst.
+    fn note_waiting(&mut self, plan: Plan, traits: Traits) {
+        let is_direct = self.company == Company::Direct;
+        let is_elsewhere = if plan.route == Route::OneGroup(Call::Plain) {
+            is_direct && self.first.home.is_some() && !self.goes_with(plan.reach)
+        } else {
+            let is_script = traits & (Traits::ANY_KEYS | Traits::TRANSACTION) == Traits::ANY_KEYS;
+            is_script && !(is_direct && self.goes_with(plan.footprint()))
+        };
+        if is_elsewhere {
+            self.note_scattered();
+        }
     }
 
-    /// A script has to wait for its end. If only the order is the cause, the next burst is scattered.
-    pub(crate) fn note_apart(&mut self, reach: Reach) {
-        self.scatters |= self.is_merged() || self.is_deferred || !self.goes_with(reach);
-    }
-
-    /// One of its scripts has needed another group.
+    /// The commands that came together have needed several groups.
     pub(crate) const fn note_scattered(&mut self) {
-        self.scatters = true;
+        self.afterwards = Company::Scattered;
     }
 
-    /// Such work has just begun.
-    pub(crate) fn note_merged(&mut self, crosses: bool) {
-        self.merged = Some(if crosses { 0 } else { self.merged.unwrap_or(0) + 1 });
+    /// Work has just begun that shares a commit with its burst.
+    pub(crate) const fn note_merged(&mut self, sharing: Sharing) {
+        let riders = match (self.company, sharing) {
+            (Company::Merged { riders }, Sharing::Rider) => riders + 1,
+            _ => 0,
+        };
+        self.company = Company::Merged { riders };
     }
 
     /// Whether a command that is taken now continues a chain.
     #[inline]
     pub(crate) fn is_chained(&self) -> bool {
         self.order == Order::Group && self.in_flight > 0
-    }
-
-    /// Whether a command that is one call on one slot is to be deferred. If not, it may still be taken.
-    #[inline]
-    pub(crate) fn defers(&mut self, reach: Reach) -> bool {
-        if self.order != Order::Slot && self.map.is_none() {
-            false
-        } else if self.in_flight == 0 {
-            self.scatters
-        } else if self.is_deferred {
-            self.has_room(reach.way) && !self.reached.is_alone()
-        } else {
-            self.scatters |= self.first.home.is_some() && !self.goes_with(reach);
-            false
-        }
     }
 
     /// `None` while an outcome is to come, or if all commands have theirs.
@@ -207,7 +216,7 @@ impl Burst {
     }
 
     /// Whether one of the commands reads what a write of `slot` has to follow.
-    pub(crate) fn has_read(&self, slot: Slot) -> bool {
+    fn has_read(&self, slot: Slot) -> bool {
         self.in_flight > 0 && self.reached.is_read(self.as_ordered(Way::Write.on(slot)).slot)
     }
 
@@ -236,11 +245,13 @@ impl Burst {
     pub(super) fn add(&mut self, reach: Reach) {
         if self.in_flight == 0 {
             (self.first, self.elsewhere, self.replied) = (reach, 0, 0);
-            (self.is_deferred, self.scatters, self.merged) = (false, false, None);
+            (self.company, self.afterwards) = (Company::Direct, Company::Empty);
             self.notes.clear();
             self.reached.clear();
         } else {
-            self.scatters |= self.is_deferred && !self.goes_with(reach);
+            if self.company == Company::Locked && !self.goes_with(reach) {
+                self.note_scattered();
+            }
             self.elsewhere += usize::from(reach.home != self.first.home);
         }
         self.reached.add(self.as_ordered(reach));

@@ -17,9 +17,8 @@ use std::collections::VecDeque;
 use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
-use super::order::Order;
 use super::pending::Pending;
-use crate::plan::Way;
+use crate::plan::{Order, Way};
 
 /// Mean bytes of a reply up to which reads are logged. Replicas hash and store each reply, and once a frame's
 /// replies pass a megabyte its remaining commands, those of other connections too, need another round.

@@ -19,8 +19,10 @@ use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::node::Mode;
-use crate::plan::{Calls, ExecReply, Multi, Reach, Way};
-use crate::protocol::{Args, Failure, Rope, Unresolved, Verdict, write_encoded, write_failure};
+use crate::plan::{ABORTED, Calls, Company, ExecReply, Multi, Plan, Reach, Traits, Way};
+use crate::protocol::{
+    Answered, Args, Failure, Rope, Unresolved, Verdict, elements_in, write_encoded, write_failure,
+};
 use crate::scripts::KnownLibraries;
 
 /// Bytes held for a connection that are worth mentioning.
@@ -196,6 +198,12 @@ impl Connection {
         self.burst.takes(reach.into())
     }
 
+    /// Lets planned work join the commands in flight; `None` if it has to wait for their outcomes.
+    #[inline]
+    pub(crate) fn admit(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
+        self.burst.admit(plan, traits, self.modes.read_only)
+    }
+
     /// A command was rejected: if it was to be part of a transaction, nothing of that will be executed.
     pub(crate) fn spoil(&mut self) {
         if let Some(transaction) = &mut self.multi.queued {
@@ -263,7 +271,7 @@ impl Connection {
         place: (Slot, Option<&[u8]>),
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
-        self.burst.is_deferred = true;
+        self.burst.company = Company::Locked;
         self.burst.deferred.get_or_insert_default().push(pending, place, write);
         Verdict::Begun
     }
@@ -340,13 +348,25 @@ impl Connection {
             || self.waiting.across.as_ref().is_some_and(|it| it.has_waited)
     }
 
+    /// Makes the reply of this `shape` from the outcome of a command's or a transaction's one call.
+    pub(crate) fn reply_to(&mut self, shape: Shape, outcome: Answered) -> ExecReply {
+        match (shape, outcome) {
+            (Shape::Queued, outcome) => self.learn_replies(outcome.map(|it| elements_in(&it))),
+            (Shape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Nothing,
+            (_, Ok(reply)) => ExecReply::Reply(reply.into()),
+            (_, Err(failure)) => ExecReply::Error(failure),
+        }
+    }
+
     /// The call of a transaction has its outcome.
     pub(crate) fn learn_replies(
         &mut self,
         outcome: Result<Option<Vec<Rope>>, Failure>,
     ) -> ExecReply {
-        // A client that has left waits for nothing.
-        let Some(script) = &mut self.multi.exec else { return ExecReply::Nothing };
+        // Nothing is left of the transaction if its client has gone, or if its call has failed before it was sent.
+        let Some(script) = &mut self.multi.exec else {
+            return outcome.map_or_else(ExecReply::Error, |_| ExecReply::Nothing);
+        };
         let mut replies = match outcome {
             Ok(Some(replies)) => replies.into_iter(),
             Ok(None) => {

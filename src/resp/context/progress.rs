@@ -1,15 +1,15 @@
 //! What follows when a connection's commands have their outcomes.
 
-use sunstar_base::ConnectionId;
 use sunstar_base::scope::Scope;
+use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::Outcome;
 use sunstar_client::core::Parked;
 use sunstar_wire::resp::{RequestParser, Writer};
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Awaited, Order, Pending, Stall};
-use crate::plan::{Reached, Way};
+use crate::connection::{Awaited, Pending, Stall};
+use crate::plan::{Order, Reached, Way};
 use crate::protocol::{Args, LIMITS, keys};
 
 impl Context {
@@ -148,7 +148,8 @@ impl Context {
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().unwrap_or(args.at(0));
-        let submitted = self.submit_keyed(command, (pending.reach, scope), key, args);
+        let submitted =
+            self.submit_keyed(command, (pending.reach, scope), (key, Slot::of_key(key)), args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_in_flight(ticket, Pending { shape, ..pending });
     }

@@ -15,17 +15,11 @@ use sunstar_commands::{Command, Id};
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
 use crate::node::{Assignment, Parameter};
-use crate::plan::{Reach, Source, Watched, Way};
+use crate::plan::{Plan, Reach, Source, Watched, Way};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
 /// In the sign of a key that is not there, and in no other.
 const MARKED: u8 = b'.';
-
-/// Bytes that a scope and an upper-case name add to a command's arguments, at most.
-const HEAD_MAX: usize = 32;
-
-/// Bytes that the sequencer and a transaction's head add to a call, at most.
-const GUARD_MAX: usize = 128;
 
 /// A connection that no client ever has.
 const NOBODY: ConnectionId = ConnectionId(u64::MAX);
@@ -37,12 +31,12 @@ impl Context {
         self.calls.core.limit_strings(self.stats.parameters.size(Parameter::ArgumentMax));
     }
 
-    /// Gives such a command to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
+    /// Gives a command on keys of one slot to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
     pub(crate) fn submit_keyed(
         &mut self,
         command: &Command,
         (reach, scope): (Reach, Scope),
-        key: &[u8],
+        (key, slot): (&[u8], Slot),
         args: Args<'_>,
     ) -> Result<(usize, Shape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
@@ -52,12 +46,11 @@ impl Context {
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
-            (self.submit(native, reach.slot), shape)
+            (self.submit(native, Some(slot)), shape)
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
             write_head(scope, command, &mut head);
-            let place =
-                (reach.slot.unwrap_or_else(|| Slot::of_key(key)), has_plain_key.then_some(key));
+            let place = (slot, has_plain_key.then_some(key));
             let ticket =
                 self.submit_arguments(place, &head, args.within(1), reach.way == Way::Read);
             self.calls.buffer = head;
@@ -106,13 +99,6 @@ impl Context {
         Ok(ticket)
     }
 
-    /// Whether a command of so many bytes may be staged. The client core keeps no order between such a one and others, so
-    /// it is alone in its burst.
-    #[inline]
-    pub(crate) const fn is_staged(&self, size: usize) -> bool {
-        self.calls.core.is_long(size + HEAD_MAX)
-    }
-
     /// What to say if the slot is served elsewhere and its clients are to go there.
     ///
     /// It is said of all commands on the slot that came together, whoever leads by the time of the last: were that
@@ -142,57 +128,17 @@ impl Context {
         self.begin_submitted(state, command, (reach.into(), shape), ticket)
     }
 
-    /// The same for the call that is the submitter's buffer and `args`. If it is staged, it waits until it is alone.
-    pub(crate) fn begin_with(
+    /// Gives the client core the call that is the submitter's buffer and `args`.
+    pub(crate) fn submit_buffer(
         &mut self,
-        state: &mut Connection,
-        command: &'static Command,
-        (way, slot): (Way, Slot),
+        slot: Slot,
         args: Args<'_>,
-    ) -> Verdict {
-        let size = self.calls.buffer.len() + args.size();
-        if way == Way::Write && self.defers(state, way.at(slot), || size) {
-            return self.defer(state, command, way.at(slot), (slot, None), args);
-        }
-        let is_staged = self.is_staged(size);
-        if !state.takes(if is_staged { Way::Node.into() } else { way.at(slot) }) {
-            return Verdict::Wait;
-        }
+        way: Way,
+    ) -> Result<usize, CommandError> {
         let head = std::mem::take(&mut self.calls.buffer);
         let ticket = self.submit_arguments((slot, None), &head, args, way == Way::Read);
         self.calls.buffer = head;
-        let verdict = self.begin_submitted(state, command, (way.at(slot), Shape::Reply), ticket);
-        if is_staged {
-            state.keep_alone();
-        }
-        verdict
-    }
-
-    /// [`Self::begin_with`] for a script that names its source. `None`: the call must bring the source, because it is deferred
-    /// or staged.
-    pub(crate) fn maybe_begin_lending(
-        &mut self,
-        state: &mut Connection,
-        command: &'static Command,
-        (way, slot): (Way, Slot),
-        source: &Source,
-        args: Args<'_>,
-    ) -> Option<Verdict> {
-        let size = self.calls.buffer.len() + args.size() + source.bytes();
-        if self.is_staged(size)
-            || args.is_long()
-            || way == Way::Write && state.burst.defers(way.at(slot))
-        {
-            return None;
-        }
-        let mut head = std::mem::take(&mut self.calls.buffer);
-        head.splice(..0, source.named_head().iter().copied());
-        let ticket = self.submit_arguments((slot, None), &head, args, way == Way::Read);
-        self.calls.buffer = head;
-        if let Ok(ticket) = ticket {
-            self.lend(ticket, source);
-        }
-        Some(self.begin_submitted(state, command, (way.at(slot), Shape::Reply), ticket))
+        ticket
     }
 
     /// Gives the client core a source that the call of this ticket names, in case its group lacks it.
@@ -200,35 +146,24 @@ impl Context {
         self.calls.core.lend_source(ticket as u64, &source.name, &source.text);
     }
 
-    /// Whether a command that is one call is to be left to the sequencer. Mostly its bytes need not be counted.
+    /// Puts a planned plain call in flight under its ticket, or rejects its command.
     #[inline]
-    pub(crate) fn defers(
-        &self,
-        state: &mut Connection,
-        reach: Reach,
-        size: impl FnOnce() -> usize,
-    ) -> bool {
-        state.burst.defers(reach) && !self.is_staged(size() + GUARD_MAX)
-    }
-
-    /// Leaves it the call that is the submitter's buffer and `args`.
-    pub(crate) fn defer(
-        &self,
+    pub(crate) fn begin_plain(
+        &mut self,
         state: &mut Connection,
         command: &'static Command,
-        reach: Reach,
-        place: (Slot, Option<&[u8]>),
-        args: Args<'_>,
+        (plan, shape): (Plan, Shape),
+        ticket: Result<usize, CommandError>,
     ) -> Verdict {
-        let pending = state.begin_call(command, (reach, Shape::Reply), self.now);
-        state.defer(pending, place, |calls| {
-            calls.extend_from_slice(&self.calls.buffer);
-            args.from(0).for_each(|it| push_argument(calls, it));
-        })
+        let verdict = self.begin_submitted(state, command, (plan.reach, shape), ticket);
+        if plan.is_exclusive {
+            state.keep_alone();
+        }
+        verdict
     }
 
-    /// Puts a command in flight under its ticket, or rejects it.
-    pub(crate) fn begin_submitted(
+    #[inline]
+    fn begin_submitted(
         &mut self,
         state: &mut Connection,
         command: &'static Command,

@@ -9,7 +9,7 @@ use crate::connection::{
 };
 use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, Way};
+use crate::plan::Way;
 use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
 use crate::routing::{note_watcher, outage_of};
 use crate::tracking::{note_carried_out, note_write};
@@ -196,12 +196,10 @@ impl Gateway {
         let Pending { place, silent, .. } = pending;
         match (pending.shape, reply) {
             (Shape::Value, Ok(value)) => state.settle_long(place, silent, LongReply::bulk(value)),
-            (Shape::Queued, reply) => {
-                let reply = state.learn_replies(reply.map(|it| elements_in(&it)));
+            (shape, outcome) => {
+                let reply = state.reply_to(shape, outcome);
                 state.tell(place, silent, reply);
             }
-            (_, Ok(reply)) => state.tell(place, silent, ExecReply::Reply(reply.into())),
-            (_, Err(error)) => state.tell(place, silent, ExecReply::Error(error)),
         }
         self.cx.stats.settled(state, place, pending.command, when);
         self.cx.outbox.answered.push(pending.connection);

@@ -10,10 +10,11 @@ use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
 use crate::commands::{Surveyed, announce_changes};
-use crate::connection::{Client, Connection, Ending, Order};
+use crate::connection::{Client, Connection, Ending};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, Mode, NodeFigures, Parameter, Stamp, View};
+use crate::plan::{CrossGroup, Order};
 use crate::planted::{Mistake, makes};
 use crate::routing::end_wait_across;
 use crate::stats::{CrossTotals, Totals};
@@ -397,12 +398,14 @@ impl Gateway {
     /// From now on work on keys of several groups is atomic. That needs cluster version 4. Its driver is to call
     /// [`resolve`](Self::resolve).
     pub const fn commit_cross_group(&mut self) {
-        self.router.wants_atomic = true;
+        self.router.policy.cross_group = CrossGroup::Atomic;
     }
 
     /// From now on such work is split again: the cluster turns out to have an earlier version.
     pub const fn split_cross_group(&mut self) {
-        self.router.wants_atomic = false;
+        if matches!(self.router.policy.cross_group, CrossGroup::Atomic) {
+            self.router.policy.cross_group = CrossGroup::Split;
+        }
     }
 
     /// Finishes the transactions that have been abandoned, of those that this core's reactor names. To be called a few
@@ -420,7 +423,7 @@ impl Gateway {
 
     /// From now on refuses what cannot be atomic because its keys are in several groups.
     pub const fn refuse_cross_group(&mut self) {
-        self.router.is_strict = true;
+        self.router.policy.cross_group = CrossGroup::Refuse;
     }
 
     /// Whether the pipelined commands of plain clients keep their order between slots.
@@ -430,7 +433,7 @@ impl Gateway {
 
     /// From now on pipelined commands keep their order only within a slot, also where work is atomic.
     pub const fn unorder_pipelines(&mut self) {
-        self.router.orders_pipelines = false;
+        self.router.policy.orders_pipelines = false;
     }
 
     /// This core's reactor says what has changed. To be told once the answers of the same turn are.

@@ -8,7 +8,7 @@ use crate::commands::{Handler, Run, run_of};
 use crate::connection::{BURST_MAX, Connection, ReplyMode};
 use crate::context::Pause;
 use crate::gateway::Gateway;
-use crate::plan::Watchlist;
+use crate::plan::{Traits, Watchlist};
 use crate::protocol::{
     Args, STOPPING, TOLD_MAX, Verdict, arity_of, keys, told, unknown, wrong_arity,
 };
@@ -161,7 +161,7 @@ impl Gateway {
             end_wait_across(&mut self.cx, state.waiting.across.take());
         }
         if state.tracking.is_some() {
-            let scripts_tell = self.router.tracks_scripts(&self.cx, state);
+            let scripts_tell = self.router.situation(&self.cx, state).reports_reads();
             self.tracker.note_reads(state, (called, args), verdict, scripts_tell);
         }
         if state.replies.mode != ReplyMode::Off {
@@ -186,7 +186,7 @@ fn writes(state: &Connection, called: &'static Command) -> bool {
 /// Such a command waits for the next burst if this one holds messages, which those of a script would overtake.
 fn may_run_script(state: &Connection, called: &'static Command) -> bool {
     match &state.multi.queued {
-        Some(transaction) => called.id == Id::EXEC && transaction.work.may_divert,
+        Some(transaction) => called.id == Id::EXEC && transaction.work.has(Traits::ANY_KEYS),
         None => called.runs_script() || called.id == Id::ONCE,
     }
 }

@@ -12,7 +12,7 @@ use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::{Calls, Exec, Way};
 use crate::protocol::{Args, Code, Failure, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
-use crate::routing::{Router, has_patterns, keyspace_head};
+use crate::routing::keyspace_head;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
@@ -59,7 +59,7 @@ impl Gateway {
         match called.id {
             _ if command.runs_script() => {
                 transaction.add_call(
-                    called,
+                    (called, args),
                     (&self.cx.calls.buffer, rest),
                     declared_keys(command, args).map(Slot::of_key),
                 );
@@ -71,17 +71,14 @@ impl Gateway {
                     &mut self.cx.calls.buffer,
                 );
                 transaction.add_call(
-                    called,
+                    (called, args),
                     (&self.cx.calls.buffer, rest),
                     keys::of(called, args).map(Slot::of_key),
                 );
             }
-            Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SWAPDB
-                if self.router.is_atomic(mode) =>
-            {
+            _ if called.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
                 let head = keyspace_head(transaction.database);
-                transaction.add_call(called, (&head, args), std::iter::empty());
-                transaction.work.is_wide = true;
+                transaction.add_call((called, args), (&head, args), std::iter::empty());
                 if called.reads() {
                     let request = args.to_request();
                     transaction.plain_bytes += request.len();
@@ -102,7 +99,6 @@ impl Gateway {
             }
         }
         transaction.count += 1;
-        transaction.work.may_divert |= command.runs_script() || has_patterns(command, args);
         transaction.publishes |= called.publishes();
         transaction.writes |= writes;
         if transaction.held() > self.cx.stats.parameters.size(Parameter::QueryMax) {
@@ -153,15 +149,15 @@ impl Gateway {
             Calls::Answered(replies) => {
                 state.reply_stored(replies.next().unwrap_or_default());
             }
-            Calls::Due(_, route) if !state.takes(Router::reach_of(&self.cx, route)) => {
+            Calls::Due(_, plan, _) if !state.takes(plan.footprint()) => {
                 return Verdict::Wait;
             }
             due @ Calls::Due(..) => {
-                let Calls::Due(command, route) = std::mem::replace(due, Calls::Awaited) else {
+                let Calls::Due(command, plan, work) = std::mem::replace(due, Calls::Awaited) else {
                     unreachable!("matched above")
                 };
                 let verdict =
-                    self.router.send_calls(&mut self.cx, state, command, route, Shape::Queued);
+                    self.router.begin(&mut self.cx, state, (command, Shape::Queued), plan, *work);
                 if verdict != Verdict::Begun {
                     script.calls =
                         Calls::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));

@@ -1,19 +1,35 @@
-//! How commands and transactions become calls on slots: values without I/O, which connections keep and `routing` sends.
+//! Which route a command takes, and the calls that it becomes: values without I/O, which connections keep and `routing` sends.
+//!
+//! ```text
+//! command ─▶ Outline ─┐
+//!                     ├─▶ planner ─▶ Plan ─▶ the burst admits it, or it waits ─▶ `routing` sends its calls
+//! Situation ──────────┘
+//! ```
 
+mod outline;
+mod planner;
+mod policy;
 mod reach;
 mod reply;
+mod route;
 mod sources;
 mod split;
-mod spread;
 mod steps;
+#[cfg(test)]
+mod tests;
 mod transaction;
 mod watch;
+mod work;
 
+pub(crate) use outline::{Outline, Traits, block_timeout};
+pub(crate) use planner::{ENVELOPE_BYTES, Situation, plan};
+pub(crate) use policy::{CrossGroup, Order, Policy};
 pub(crate) use reach::{Reach, Reached, Way};
 pub(crate) use reply::ExecReply;
+pub(crate) use route::{Call, Company, Line, Plan, Route, Sharing, Validation};
 pub(crate) use sources::{Source, Sources, named_head_of};
-pub(crate) use split::{ABORTED, Split, Work, has_dependencies};
-pub(crate) use spread::Spread;
+pub(crate) use split::{ABORTED, Split};
 pub(crate) use steps::{Merged, Request, Step, Steps};
-pub(crate) use transaction::{Calls, Exec, Multi, Route, Transaction};
-pub(crate) use watch::{WATCHED_MAX, Watched, Watchlist, exec_call};
+pub(crate) use transaction::{Calls, Exec, Multi, Transaction};
+pub(crate) use watch::{WATCHED_MAX, Watched, Watchlist};
+pub(crate) use work::Work;

@@ -37,17 +37,12 @@ impl Source {
         Rc::new(Self { name, text: text.into(), named_head })
     }
 
-    /// What precedes a call that uses only this one, and brings it.
-    pub(crate) fn head(&self) -> Vec<u8> {
-        head_of([self])
-    }
-
-    /// What precedes the same call if the source is lent to the client core.
+    /// What precedes a call that uses only this source, which is lent to the client core.
     pub(crate) fn named_head(&self) -> &[u8] {
         &self.named_head
     }
 
-    /// Bytes of [`Self::head`], or a few more.
+    /// Bytes that the source takes in a call that brings it, or a few more.
     pub(crate) fn bytes(&self) -> usize {
         self.text.len() + OVERHEAD
     }

@@ -5,68 +5,26 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::rc::Rc;
 use std::{iter, mem};
 
 use sunstar_base::call::push_argument;
-use sunstar_base::scope::{Scope, unscoped};
-use sunstar_base::{ClusterVersion, Slot, WallTime, decimal};
+use sunstar_base::scope::unscoped;
+use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
-use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
-use super::reach::Way;
-use super::sources::{Source, Sources};
+use super::outline::{PART_OVERHEAD, Traits, WINDOW_BYTES, is_one_slot};
+use super::sources::Sources;
 use super::steps::{Step, Steps};
-use super::watch::{Watched, exec_call};
-use crate::protocol::{
-    Answered, Charge, Code, Failure, Progress, Refusal, Rope, Shared, UNREADABLE,
-};
-
-/// Bytes of parts that are in flight together if the work is paced, about. Each part has the usual time for its outcome.
-const WINDOW: usize = 2 << 20;
-
-/// What a part counts in the window beside its bytes: handling it costs as much.
-const PART_OVERHEAD: usize = 1 << 10;
+use super::watch::exec_call;
+use super::work::Work;
+use crate::protocol::{Answered, Code, Failure, Progress, Refusal, Rope, Shared, UNREADABLE};
 
 /// Arguments of a call that may come before its command's first, at most: a scope and a name.
 const HEAD_MAX: usize = 4;
 
-/// Bytes of options that are repeated for each slot, at most. Any one lifetime fits.
-const OPTION_BYTES_MAX: usize = 128;
-
 /// The reply to a transaction whose watched keys have changed.
 pub(crate) const ABORTED: &[u8] = b"_\r\n";
-
-/// A command, or the commands of a transaction.
-#[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(crate) struct Work {
-    /// One call, or a transaction's calls as arguments.
-    pub(crate) calls: Rope,
-    pub(crate) sources: Sources,
-    /// The slot of each call's each key, then those of the watched keys.
-    pub(crate) slots: Vec<Slot>,
-    /// How many keys each call has.
-    pub(crate) key_counts: Vec<usize>,
-    pub(crate) watched: Vec<Watched>,
-    pub(crate) is_transaction: bool,
-    pub(crate) reads: bool,
-    /// It may use keys that it does not name: it has a script, or a `SORT` with patterns.
-    pub(crate) may_divert: bool,
-    /// It has a command on the whole keyspace.
-    pub(crate) is_wide: bool,
-    /// It is one try of a blocking command, which goes on waiting if this finds nothing.
-    pub(crate) is_try: bool,
-    /// Since when that command has waited, if keys may be reserved for it.
-    pub(crate) woken: Option<WallTime>,
-    /// What it asks of one slot may follow from the replies of another.
-    pub(crate) has_dependencies: bool,
-    /// The slot in which it has to run, as `ONCE` has where it keeps its record.
-    pub(crate) home: Option<Slot>,
-    /// For what a transaction has copied, once that is much.
-    pub(crate) charge: Charge,
-}
 
 /// Work that is done slot by slot.
 #[derive(Debug, Default)]
@@ -110,87 +68,11 @@ enum Sum {
     Values(Vec<Option<Shared>>),
 }
 
-impl Work {
-    pub(crate) fn command(call: Rope, slots: Vec<Slot>, reads: bool) -> Self {
-        Self { calls: call, key_counts: vec![slots.len()], slots, reads, ..Self::default() }
-    }
-
-    /// The call of a script, on the keys of these slots and perhaps on others. `source`: if the call only names it.
-    pub(crate) fn script(
-        call: Rope,
-        slots: Vec<Slot>,
-        way: Way,
-        source: Option<Rc<Source>>,
-    ) -> Self {
-        let mut work = Self { may_divert: true, ..Self::command(call, slots, way == Way::Read) };
-        if let Some(source) = source {
-            work.sources.add(0, source);
-        }
-        work
-    }
-
-    /// Takes note of its last command, whose keys it has by now.
-    pub(crate) fn note_command(&mut self, command: &Command) {
-        let slots = &self.slots[self.slots.len() - self.key_counts.last().unwrap_or(&0)..];
-        self.has_dependencies |= has_dependencies(command, slots);
-    }
-
-    /// How a transaction across groups finds out what it needs. Only a primary knows for whom a key is reserved.
-    pub(crate) const fn method(&self, version: ClusterVersion) -> Method {
-        if self.is_try || !self.may_divert && !self.has_dependencies {
-            Method::Drafted
-        } else if version.has_rehearsals() {
-            Method::Rehearsed
-        } else {
-            Method::Tried
-        }
-    }
-
-    /// Bytes of it as one call, or a few more.
-    pub(crate) fn size(&self) -> usize {
-        let watched = self.watched.iter().map(|it| it.key.len() + it.sign.len() + 8);
-        self.calls.len() + self.sources.bytes() + watched.sum::<usize>() + 32
-    }
-
-    /// Whether its parts are too much to be sent at once.
-    pub(crate) fn needs_pacing(&self) -> bool {
-        self.needs_pacing_with(self.calls.len() + self.sources.repeated_bytes())
-    }
-
-    /// Whether they would be, if its calls and sources had so many bytes.
-    pub(crate) const fn needs_pacing_with(&self, bytes: usize) -> bool {
-        bytes + self.slots.len() * PART_OVERHEAD > WINDOW
-    }
-
-    /// All of it as one call, without its sources and a scope.
-    pub(crate) fn bare(&self) -> Rope {
-        let mut call =
-            Rope::from(if self.is_transaction { exec_call(&self.watched) } else { Vec::new() });
-        call.append(&self.calls);
-        call
-    }
-
-    /// The same for a group that has all its keys.
-    pub(crate) fn whole(&self) -> Rope {
-        let mut call = Rope::from([self.sources.head(), Scope::ACROSS.around(&[])].concat());
-        call.append(&self.bare());
-        call
-    }
-}
-
-/// Whether what a command on keys of these slots asks of one may follow from the replies of another.
-pub(crate) fn has_dependencies(command: &Command, slots: &[Slot]) -> bool {
-    slots.iter().any(|&slot| slot != slots[0])
-        && !matches!(
-            command.id,
-            Id::DEL | Id::EXISTS | Id::MGET | Id::MSET | Id::TOUCH | Id::UNLINK
-        )
-}
-
 impl Split {
-    /// `None` if that would change what a command or a `WATCH` means.
+    /// `None` only if the work is [indivisible](Traits::INDIVISIBLE).
     pub(crate) fn of(work: &Work) -> Option<Self> {
-        let &Work { is_transaction, reads, ref calls, .. } = work;
+        let (is_transaction, reads, calls) =
+            (work.has(Traits::TRANSACTION), work.reads(), &work.calls);
         let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched.len());
         let mut split =
             Self { is_transaction, reads, sources: work.sources.clone(), ..Self::default() };
@@ -244,22 +126,15 @@ impl Split {
         Some(sum)
     }
 
-    /// Each slot gets its own count and pairs, and the lifetime. `NX` and `XX` concern all keys, so they cannot be split.
+    /// Each slot gets its own count and pairs, and the lifetime.
     fn add_msetex(
         &mut self,
         (calls, head): (&Rope, Range<usize>),
         arguments: &[Range<usize>],
         slots: &[Slot],
     ) -> Option<Sum> {
-        let (pairs, options) = arguments[1..].split_at(2 * slots.len());
+        let pairs = arguments[1..].get(..2 * slots.len())?;
         let tail = pairs.last()?.end..arguments.last()?.end;
-        let is_condition =
-            |word: &[u8]| [b"NX", b"XX"].iter().any(|it| word.eq_ignore_ascii_case(*it));
-        if tail.len() > OPTION_BYTES_MAX
-            || options.iter().any(|it| is_condition(calls.get(it.clone())))
-        {
-            return None;
-        }
         for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let mut call = Rope::default();
             call.append_range(calls, head.clone());
@@ -303,7 +178,7 @@ impl Split {
 
     /// Sends the part with the watched keys, or else as many as may be in flight.
     pub(crate) fn send_next(&mut self, is_paced: bool, steps: &mut Steps<'_>) {
-        while (!is_paced || self.in_flight < WINDOW)
+        while (!is_paced || self.in_flight < WINDOW_BYTES)
             && let Some(slot) =
                 self.unsent.pop_front_if(|slot| self.guard.is_none_or(|it| it == *slot))
         {
@@ -350,7 +225,7 @@ impl Split {
         steps: &Steps<'_>,
     ) -> Result<(), Failure> {
         self.replied += reply.len();
-        if self.reads && steps.room == 0 && self.replied > WINDOW {
+        if self.reads && steps.room == 0 && self.replied > WINDOW_BYTES {
             return Err(Refusal::NoRoom.into());
         }
         let replies = if self.is_transaction { elements_of(reply) } else { Some(vec![&reply[..]]) };
@@ -408,5 +283,5 @@ fn ordered_by_slot(slots: &[Slot]) -> Vec<usize> {
 }
 
 fn only_one(slots: &[Slot]) -> Option<Slot> {
-    slots.first().copied().filter(|first| slots.iter().all(|slot| slot == first))
+    slots.first().copied().filter(|_| is_one_slot(slots))
 }

@@ -72,7 +72,7 @@ pub(crate) struct Merged {
     pub(crate) method: Method,
     /// It has watched keys or a record of `ONCE`. No copy has those, so it cannot be rehearsed behind other work.
     pub(crate) has_records: bool,
-    pub(crate) home: Option<Slot>,
+    pub(crate) primary: Option<Slot>,
     pub(crate) is_pipelined: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! What a client queues stays here until `EXEC`. Then it is one call, and so one entry of one group's log, which
 //! has the signs of the watched keys with it (`watch`): whether they changed is decided where the entry is applied.
-//! For keys of several slots, see `spread`.
+//! Keys of several slots take the routes that the planner chooses.
 //!
 //! ```text
 //! WATCH ──▶ signs ─────────────┐
@@ -21,12 +21,13 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use sunstar_base::Slot;
-use sunstar_commands::{Command, Id};
+use sunstar_commands::{Command, Flags, Id};
 
+use super::outline::Traits;
+use super::route::Plan;
 use super::sources::Source;
-use super::split::Work;
-use super::spread::Spread;
-use super::watch::Watchlist;
+use super::watch::{Watched, Watchlist};
+use super::work::Work;
 use crate::protocol::{Args, Failure, Rope};
 
 /// What a connection has of transactions.
@@ -101,10 +102,10 @@ impl Transaction {
         self.work.sources.add(self.work.key_counts.len(), source);
     }
 
-    /// Adds the call that is `head` and `args`.
+    /// Adds the call that is `head` and `args`, for the command `called` with all its arguments.
     pub(crate) fn add_call(
         &mut self,
-        called: &'static Command,
+        (called, all): (&'static Command, Args<'_>),
         (head, args): (&[u8], Args<'_>),
         slots: impl Iterator<Item = Slot>,
     ) {
@@ -112,16 +113,33 @@ impl Transaction {
         let before = self.work.slots.len();
         self.work.slots.extend(slots);
         self.work.key_counts.push(self.work.slots.len() - before);
-        self.work.note_command(called.container());
+        self.work.traits |= Traits::across(called, all, &self.work.slots[before..])
+            | Traits::ANY_KEYS.when(called.runs_script())
+            | Traits::of(called, all) & Traits::ANY_KEYS
+            | Traits::KEYSPACE.when(called.has(Flags::KEYSPACE));
         self.work.calls.push_length(head.len() + args.size());
         self.work.calls.end().extend_from_slice(head);
         args.append_to(&mut self.work.calls);
         self.shared_bytes += if args.is_long() { args.size() } else { 0 };
     }
 
+    /// Completes the work for `EXEC`, which may have to wait and then comes here again. Calls without any key go to `any_slot`.
+    pub(crate) fn seal(&mut self, watched: &[Watched], any_slot: impl FnOnce() -> Slot) {
+        self.release_surveys();
+        let work = &mut self.work;
+        work.slots.truncate(work.key_counts.iter().sum());
+        work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
+        work.watched = watched.to_vec();
+        work.traits |= Traits::TRANSACTION | Traits::DIRECT.when(!self.plain.is_empty());
+        if work.slots.is_empty() && !work.calls.is_empty() {
+            work.traits |= Traits::KEYLESS;
+            work.slots.push(any_slot());
+        }
+    }
+
     /// If no call has a key or changes anything, they are executed like the other commands without keys. A monitor's
-    /// `DBSIZE` then holds no slot, and needs no disk.
-    pub(crate) fn release_surveys(&mut self) {
+    /// `DBSIZE` then locks no slot, and needs no disk.
+    fn release_surveys(&mut self) {
         if !self.surveys.is_empty() && self.surveys.len() == self.work.key_counts.len() {
             (self.work, self.called) = Default::default();
             self.plain.extend(self.surveys.drain(..));
@@ -152,18 +170,11 @@ pub(crate) struct Exec {
 #[derive(Debug)]
 pub(crate) enum Calls {
     /// It is to be sent.
-    Due(&'static Command, Route),
+    Due(&'static Command, Plan, Box<Work>),
     /// It is in flight.
     Awaited,
     /// Replies that are not told yet.
     Answered(std::vec::IntoIter<Rope>),
     /// All of them are answered with this.
     Failed(Failure),
-}
-
-/// How that call reaches its keys.
-#[derive(Debug)]
-pub(crate) enum Route {
-    Slot(Slot, Rope),
-    Spread(Box<Spread>),
 }

@@ -14,7 +14,7 @@ pub(crate) const WATCHED_MAX: usize = 64 << 20;
 const SIGN_BYTES: usize = 48;
 
 /// The beginning of a transaction's call. Its commands follow, each as an argument.
-pub(crate) fn exec_call(watched: &[Watched]) -> Vec<u8> {
+pub(super) fn exec_call(watched: &[Watched]) -> Vec<u8> {
     exec_head(watched.iter().map(|it| [&it.key[..], &it.sign]))
 }
 

@@ -56,6 +56,24 @@ pub(crate) fn slot_of<'a>(
     if crosses { Err(Unfit::CrossSlot) } else { Ok(found) }
 }
 
+/// Replaces `slots` by the slot of each key.
+///
+/// # Errors
+/// If a key is too long.
+pub(crate) fn list_slots<'a>(
+    keys: impl Iterator<Item = &'a [u8]>,
+    slots: &mut Vec<Slot>,
+) -> Result<(), Unfit> {
+    slots.clear();
+    for key in keys {
+        if key.len() > LONG_KEY_MAX {
+            return Err(Unfit::TooLong(key.len()));
+        }
+        slots.push(Slot::of_key(key));
+    }
+    Ok(())
+}
+
 /// The keys that a script declares. Libraries pass an empty one for a key that they do not need.
 pub(crate) fn declared_keys<'a>(
     command: &Command,

@@ -14,29 +14,26 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 
-use sunstar_commands::Id;
 use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::{Reader, Token, Writer};
 
 use super::atomic::Atomic;
 use super::coordination::Coordination;
-use super::spread::work_everywhere;
-use super::state::{EncodedMultiStep, Router};
+use super::state::EncodedMultiStep;
 use super::survey::Survey;
-use crate::connection::Connection;
-use crate::context::Context;
-use crate::plan::{ExecReply, Spread, Step, Steps, Way, Work};
-use crate::protocol::{Answered, Args, Failure, UNREADABLE, Verdict};
+use crate::connection::{Connection, Shape};
+use crate::plan::{ExecReply, Plan, Step, Steps, Work};
+use crate::protocol::{Answered, Failure, UNREADABLE};
 
 /// Bytes of a reply that is made again, at most. It would pass through the logs while all other clients wait.
 const REPEATED_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
-struct Census<J> {
+pub(super) struct Census<J> {
     shared: Rc<Coordination>,
     survey: Survey<J>,
     /// The command as atomic work. `None` once that has begun, or is not to be.
-    whole: Option<Spread>,
+    whole: Option<(Plan, Work)>,
     phase: Phase,
     /// The sum of the first stamps, less that of the second ones.
     difference: u64,
@@ -53,44 +50,26 @@ enum Phase {
     Failed(Failure),
 }
 
-impl Router {
-    /// Begins such a command, whose first step `ask` asks for.
-    pub(crate) fn begin_census(
-        &mut self,
-        cx: &mut Context,
-        state: &mut Connection,
-        args: Args<'_>,
-        job: impl EncodedMultiStep + 'static,
-        ask: impl FnOnce(&mut Steps<'_>),
-    ) -> Verdict {
-        if !self.is_atomic(state.mode()) {
-            return self.begin_survey(cx, state, job, ask);
-        }
-        if !state.takes(Way::Node) {
-            return Verdict::Wait;
-        }
-        let work = Work { reads: true, ..work_everywhere(state, args) };
-        let mut census = Census {
-            shared: self.coordination.clone(),
-            survey: Survey::new(job, cx.steps(state.mode(), state.modes.database), ask),
-            whole: self.plan(cx, state, work),
-            phase: Phase::Before,
-            difference: 0,
-            bytes: 0,
-        };
-        let (command, mut steps) = (state.called(), cx.steps(state.mode(), state.modes.database));
-        if command.id == Id::DBSIZE && cx.has_one_owner {
-            // It takes a single step unless a slot is held. Then the later stamps match nothing, so it is repeated.
-            census.phase = Phase::Surveying;
-            census.survey.send(&mut steps);
-        } else {
-            stamp_from(Slot::default(), &mut steps);
-        }
-        self.send_requests(cx, state, (command, Way::Node), census, steps.into_requests())
-    }
-}
-
 impl<J: EncodedMultiStep> Census<J> {
+    /// `repeat`: the command as atomic work. `is_one_step`: the survey takes a single step unless a slot is locked. Then the
+    /// later stamps match nothing, so the command is repeated.
+    pub(super) fn begin(
+        shared: Rc<Coordination>,
+        survey: Survey<J>,
+        repeat: (Plan, Work),
+        is_one_step: bool,
+        steps: &mut Steps<'_>,
+    ) -> Self {
+        let phase = if is_one_step {
+            survey.send(steps);
+            Phase::Surveying
+        } else {
+            stamp_from(Slot::default(), steps);
+            Phase::Before
+        };
+        Self { shared, survey, whole: Some(repeat), phase, difference: 0, bytes: 0 }
+    }
+
     fn take_stamp(&mut self, outcome: Answered, steps: &mut Steps<'_>) {
         let (stamp, next) = match outcome.and_then(|it| stamped(&it).ok_or(UNREADABLE)) {
             Ok(found) => found,
@@ -109,9 +88,13 @@ impl<J: EncodedMultiStep> Census<J> {
         } else if is_before {
             self.phase = Phase::Surveying;
             self.survey.send(steps);
-        } else if let Some(whole) = self.whole.take().filter(|_| self.difference != 0) {
-            self.phase =
-                Phase::Repeating(Box::new(Atomic::begin(self.shared.clone(), whole, steps)));
+        } else if let Some((plan, work)) = self.whole.take().filter(|_| self.difference != 0) {
+            self.phase = Phase::Repeating(Box::new(Atomic::begin(
+                self.shared.clone(),
+                (plan, Shape::Reply),
+                work,
+                steps,
+            )));
         }
     }
 

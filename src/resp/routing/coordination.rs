@@ -25,12 +25,14 @@ pub(crate) struct Coordination {
     /// The age of its youngest transaction.
     last_since: Cell<u64>,
     totals: Cell<CrossTotals>,
+    /// A call `ACROSS` slots has been answered, so the cluster's version knows them.
+    pub(super) knows_across: Cell<bool>,
 }
 
 impl Coordination {
     pub(crate) fn new(settings: &Settings, view: &View, charge: Charge) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
-        let (conflicts, fences, date_offset, last_since, totals) = Default::default();
+        let (conflicts, fences, date_offset, last_since, totals, knows_across) = Default::default();
         Self {
             patience: settings.patience,
             random,
@@ -40,6 +42,7 @@ impl Coordination {
             date_offset,
             last_since,
             totals,
+            knows_across,
         }
     }
 

@@ -3,15 +3,13 @@
 use sunstar_wire::resp::Writer;
 
 use super::atomic::Atomic;
-use super::spread::work_everywhere;
-use super::state::{EncodedMultiStep, Router};
+use super::state::EncodedMultiStep;
 use crate::connection::Connection;
-use crate::context::Context;
-use crate::plan::{ExecReply, Request, Step, Steps, Way};
-use crate::protocol::{Answered, Args, Failure, Refusal, Verdict};
+use crate::plan::{ExecReply, Request, Step, Steps};
+use crate::protocol::{Answered, Failure, Refusal};
 
 #[derive(Debug)]
-struct Flushing<J> {
+pub(super) struct Flushing<J> {
     /// `None` once it was refused and has released its slots.
     atomic: Option<Atomic>,
     stepwise: J,
@@ -19,28 +17,10 @@ struct Flushing<J> {
     requests: Vec<Request>,
 }
 
-impl Router {
-    /// `stepwise` flushes slot by slot, and `ask` asks for its first steps.
-    pub(crate) fn begin_flush(
-        &mut self,
-        cx: &mut Context,
-        state: &mut Connection,
-        args: Args<'_>,
-        stepwise: impl EncodedMultiStep + 'static,
-        ask: impl FnOnce(&mut Steps<'_>),
-    ) -> Verdict {
-        if !self.is_atomic(state.mode()) {
-            return self.begin_steps(cx, state, Way::Node, stepwise, ask);
-        }
-        let work = work_everywhere(state, args);
-        let whole = self.plan(cx, state, work).expect("atomic work is not split");
-        let (mut steps, mut later) =
-            (cx.steps(state.mode(), 0), cx.steps(state.mode(), state.modes.database));
-        ask(&mut later);
-        let atomic = Some(Atomic::begin(self.coordination.clone(), whole, &mut steps));
-        let job = Flushing { atomic, stepwise, requests: later.into_requests() };
-        let command = state.called().container();
-        self.send_requests(cx, state, (command, Way::Node), job, steps.into_requests())
+impl<J> Flushing<J> {
+    /// `stepwise` flushes slot by slot, and `requests` are its first steps.
+    pub(super) const fn new(atomic: Atomic, stepwise: J, requests: Vec<Request>) -> Self {
+        Self { atomic: Some(atomic), stepwise, requests }
     }
 }
 

@@ -21,46 +21,67 @@ use super::atomic::Atomic;
 use super::script_places::{Place, Sent};
 use super::state::{InFlight, Router};
 use crate::connection::{Connection, Pending, Shape};
-use crate::context::Context;
-use crate::plan::{Source, Spread, Step, Way, Work};
+use crate::context::{Context, rope_of};
+use crate::plan::{Call, Outline, Plan, Route, Source, Step, Traits, Way, Work};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
-    /// Sends the script whose call is the submitter's buffer and `args`, if it is short, and goes to one group with the
-    /// rest of its burst. `slots` has at least one. `None`: it is to be [spread](Self::spread).
-    pub(crate) fn maybe_send_script(
+    /// Puts the script in flight whose call is the submitter's buffer and `args`. `source`: if the call only names it.
+    pub(crate) fn run_script(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        (command, way, source): (&'static Command, Way, Option<&Rc<Source>>),
-        slots: impl Iterator<Item = Slot>,
+        (command, source): (&'static Command, Option<Rc<Source>>),
+        (slots, traits): (&[Slot], Traits),
         args: Args<'_>,
-    ) -> Option<Verdict> {
-        let size = cx.calls.buffer.len() + args.size() + source.map_or(0, |it| it.bytes());
-        if state.tracking.is_some() || state.prefetch.is_some() || args.is_long() {
-            return None;
+    ) -> Verdict {
+        let size = cx.calls.buffer.len() + args.size() + source.as_ref().map_or(0, |it| it.bytes());
+        let traits = traits | Traits::INDIVISIBLE | Traits::of_bulk(slots.len(), size);
+        let plan = match self.admit(cx, state, command, Outline { slots, traits, size }) {
+            Ok(plan) => plan,
+            Err(verdict) => return verdict,
+        };
+        let is_short = !plan.is_exclusive && !args.is_long();
+        match plan.route {
+            Route::OneGroup(Call::Plain) if is_short => {
+                if let Some(source) = &source {
+                    cx.calls.buffer.splice(..0, source.named_head().iter().copied());
+                }
+                let ticket = cx.submit_buffer(slots[0], args, plan.reach.way);
+                if let (Ok(ticket), Some(source)) = (&ticket, &source) {
+                    cx.lend(*ticket, source);
+                }
+                cx.begin_plain(state, command, (plan, Shape::Reply), ticket)
+            }
+            // A multi-step command also tells a caching client's barrier of its steps, and lets a prefetch end.
+            Route::OneGroup(Call::Tentative { .. })
+                if is_short && state.tracking.is_none() && state.prefetch.is_none() =>
+            {
+                self.send_tentative(cx, state, (command, source), (plan, slots), args)
+            }
+            _ => {
+                let call = rope_of(cx.calls.buffer.clone(), args);
+                let work = Work::command(call, slots.to_vec(), traits).with_source(source);
+                self.begin(cx, state, (command, Shape::Reply), plan, work)
+            }
         }
-        let part = self.local_scripts.reserve();
-        let mut own = std::mem::take(&mut self.local_scripts.places[part as usize].slots);
-        own.clear();
-        own.extend(slots);
-        let outline =
-            Work { slots: own, reads: way == Way::Read, may_divert: true, ..Work::default() };
-        let (slot, mode) = (outline.slots[0], state.mode());
-        let is_plain = !(outline.needs_pacing_with(size) || cx.is_staged(outline.size() + size))
-            && self.may_chain(cx, mode, &outline)
-            && !self.pipelines(cx, state, &outline)
-            && state.takes(way.at(slot));
-        let place = &mut self.local_scripts.places[part as usize];
-        place.slots = outline.slots;
-        if !is_plain {
-            self.local_scripts.release(part);
-            return None;
-        }
+    }
 
+    fn send_tentative(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        (command, source): (&'static Command, Option<Rc<Source>>),
+        (plan, slots): (Plan, &[Slot]),
+        args: Args<'_>,
+    ) -> Verdict {
+        let (part, slot, way) = (self.local_scripts.reserve(), slots[0], plan.reach.way);
+        let place = &mut self.local_scripts.places[part as usize];
+        place.slots.clear();
+        place.slots.extend_from_slice(slots);
         let call = &mut place.call;
         call.clear();
-        call.extend_from_slice(source.map_or(&[], |it| it.named_head()));
+        call.extend_from_slice(source.as_ref().map_or(&[], |it| it.named_head()));
         call.extend_from_slice(&self.local_scripts.head);
         let is_across = place.slots.iter().any(|&other| other != slot);
         Scope { is_across, ..Scope::default() }.write(call);
@@ -68,44 +89,40 @@ impl Router {
         call.extend_from_slice(&cx.calls.buffer);
         args.from(0).for_each(|argument| push_argument(call, argument));
         let native = sunstar_client::Command::CallSlot { slot, call, reads: way == Way::Read };
-        let Ok(ticket) = cx.submit(native, Some(slot)) else {
-            self.local_scripts.release(part);
-            return None;
-        };
-        if let Some(source) = source {
+        let ticket =
+            cx.submit(native, Some(slot)).expect("the call is not long enough to be staged");
+        if let Some(source) = &source {
             cx.lend(ticket, source);
         }
 
         let (number, step) = (self.begun, Step { slot, part });
         self.begun += 1;
-        let pending =
-            state.begin_call(command, (way.at(slot), Shape::Step { number, step }), cx.now);
+        let pending = state.begin_call(command, (plan.reach, Shape::Step { number, step }), cx.now);
         cx.put_in_flight(ticket, Pending { reach: way.on(slot), ..pending });
         place.sent = Some(Sent {
             number,
-            source: source.cloned(),
+            source,
             start,
-            way,
-            stops_chain: cx.version.stops_chains(),
-            mode,
+            plan,
+            mode: state.mode(),
             database: state.modes.database,
             in_burst: state.burst.reached.len(),
         });
-        Some(Verdict::Begun)
+        Verdict::Begun
     }
 
     /// If this is the outcome of such a script, and its group has run it: turns both into those of a plain call.
     #[inline]
     pub(crate) fn maybe_end_script(&mut self, pending: &mut Pending, outcome: &mut Outcome<'_>) {
         if let Shape::Step { number, step } = pending.shape
-            && self.local_scripts.find(number, step).is_some()
+            && let Some(Place { sent: Some(Sent { plan, .. }), .. }) =
+                self.local_scripts.find(number, step)
             && let Outcome::Applied(applied) = outcome
             && let Some(Answer::Committed(_, reply)) = Answer::read(applied.value)
         {
             applied.value = reply;
-            (pending.shape, pending.reach) = (Shape::Reply, pending.reach.way.at(step.slot));
+            (pending.shape, pending.reach) = (Shape::Reply, plan.reach);
             self.local_scripts.release(step.part);
-            self.is_proven.set(true);
         }
     }
 
@@ -118,12 +135,11 @@ impl Router {
         let Place { sent, mut call, slots } =
             std::mem::take(self.local_scripts.find(number, step)?);
         self.local_scripts.release(step.part);
-        let Sent { source, start, way, stops_chain, mode, database, in_burst, .. } = sent?;
+        let Sent { source, start, plan, mode, database, in_burst, .. } = sent?;
         call.drain(..start);
-        let work = Work::script(call.into(), slots, way, source);
-        let spread =
-            Spread { is_local: true, stops_chain, ..self.atomic_plan(work, way.at(step.slot)) };
-        let job = Box::new(Atomic::sent(self.coordination.clone(), spread));
+        let traits = Traits::ANY_KEYS | Traits::READS.when(plan.reach.way == Way::Read);
+        let work = Work::command(call.into(), slots, traits).with_source(source);
+        let job = Box::new(Atomic::sent(self.coordination.clone(), (plan, Shape::Reply), work));
         Some(InFlight { job, pending, mode, database, awaited: 1, is_answered: false, in_burst })
     }
 }

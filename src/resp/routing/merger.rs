@@ -26,12 +26,11 @@ use sunstar_wire::resp::elements_of;
 
 use super::crossing::Whose;
 use crate::connection::Pending;
-use crate::plan::{Merged, Request, Sources, Step, Work};
+use crate::plan::{Merged, Request, Sources, Step};
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
 
-/// Bytes of a call that is merged, at most, and of all that go together.
-const CALL_MAX: usize = 64 << 10;
+/// Bytes of all calls that go together, at most.
 const CALLS_MAX: usize = 512 << 10;
 
 /// The weight of all that go together, at most. A script weighs more, because a conflict runs all of them again.
@@ -121,12 +120,6 @@ pub(super) enum Entry {
     Unbound,
     #[default]
     Nobody,
-}
-
-/// Whether work may share a transaction.
-pub(super) fn may_merge(work: &Work) -> bool {
-    // A woken client would wait behind those who wait for its key.
-    !work.is_wide && work.woken.is_none() && work.size() <= CALL_MAX
 }
 
 impl Merger {
@@ -303,7 +296,7 @@ impl Batch {
         let is_open = match self.entry {
             Entry::Anybody => true,
             Entry::Unbound => {
-                (member.work.home.is_none() || self.home.is_some()) && method == self.method
+                (member.work.primary.is_none() || self.home.is_some()) && method == self.method
             }
             Entry::Nobody => false,
         };
@@ -312,13 +305,13 @@ impl Batch {
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
-            && self.home.zip(member.work.home).is_none_or(|(own, other)| own == other)
+            && self.home.zip(member.work.primary).is_none_or(|(own, other)| own == other)
     }
 
     fn add(&mut self, member: Member) {
         self.bytes += member.call.len();
         self.weight += member.weight();
-        self.home = self.home.or(member.work.home);
+        self.home = self.home.or(member.work.primary);
         self.method = self.method.max(member.work.method);
         self.has_records |= member.work.has_records;
         self.members.push(member);

@@ -6,7 +6,7 @@ use sunstar_base::Slot;
 use sunstar_txn::Step as Kind;
 
 use crate::node::Mode;
-use crate::plan::{Source, Step, Way};
+use crate::plan::{Plan, Source, Step};
 
 /// Places that are kept while no script is in flight, at most.
 const PLACES_KEPT_MAX: usize = 2048;
@@ -40,8 +40,7 @@ pub(super) struct Sent {
     pub(super) source: Option<Rc<Source>>,
     /// Where the script's own call begins, behind the step.
     pub(super) start: usize,
-    pub(super) way: Way,
-    pub(super) stops_chain: bool,
+    pub(super) plan: Plan,
     pub(super) mode: Mode,
     pub(super) database: u8,
     pub(super) in_burst: usize,

@@ -13,10 +13,10 @@ use super::coordination::Coordination;
 use super::merger::Merger;
 use super::script_places::LocalScripts;
 use super::sequencer::Sequencer;
-use crate::connection::{Connection, Order, Pending, Popped};
+use crate::connection::{Connection, Pending, Popped};
 use crate::context::Context;
 use crate::node::Mode;
-use crate::plan::{ExecReply, Request, Step, Steps};
+use crate::plan::{CrossGroup, ExecReply, Order, Policy, Request, Step, Steps};
 use crate::protocol::{Answered, Failure, UNREADABLE};
 
 /// Commands that take several calls, and what is done with keys of several slots.
@@ -36,15 +36,8 @@ pub(crate) struct Router {
     pub(crate) sequencer: Sequencer,
     /// Of holds and decisions, by nonce and held slot.
     pub(super) sightings: BTreeMap<(u64, Option<Slot>), Sighting>,
-    /// Work on several groups is atomic, or fails.
-    pub(crate) wants_atomic: bool,
-    /// Nothing is split.
-    pub(crate) is_strict: bool,
-    /// Where work is atomic, pipelined commands keep their order between slots too.
-    pub(crate) orders_pipelines: bool,
-    /// A call across slots has been answered, so the cluster's version knows them.
-    pub(super) is_proven: Rc<Cell<bool>>,
-    /// The log has said what to do about `CROSSSLOT`. Libraries hide the reply, and expect its words.
+    pub(crate) policy: Policy,
+    /// The log has said what to do about `CROSSSLOT`.
     pub(super) has_warned: Cell<bool>,
 }
 
@@ -68,19 +61,9 @@ impl Router {
             merger: Merger::default(),
             sequencer: Sequencer::default(),
             sightings: BTreeMap::new(),
-            wants_atomic: false,
-            is_strict: false,
-            orders_pipelines: true,
-            is_proven: Rc::default(),
+            policy: Policy { cross_group: CrossGroup::Split, orders_pipelines: true },
             has_warned: Cell::new(false),
         }
-    }
-
-    /// Whether work on several groups is atomic. The driver says so, because a node that has just started takes the
-    /// cluster's version for an earlier one.
-    #[inline]
-    pub(crate) const fn is_atomic(&self, mode: Mode) -> bool {
-        self.wants_atomic && mode.forwards()
     }
 
     /// Whether no command has calls left to send.
@@ -91,33 +74,7 @@ impl Router {
     /// How the next burst keeps its order.
     #[inline]
     pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
-        if !(self.orders_pipelines && self.is_atomic(mode)) {
-            Order::None
-        } else if cx.version.stops_chains() || cx.view.map.groups.len() == 1 {
-            Order::Group
-        } else {
-            Order::Slot
-        }
-    }
-
-    /// Whether a script or a `SORT` may find its keys in other groups.
-    #[inline]
-    pub(crate) fn follows_keys(&self, cx: &Context, mode: Mode) -> bool {
-        self.is_atomic(mode) && cx.view.map.groups.len() > 1
-    }
-
-    /// Whether the client's scripts are to tell which keys they have read. Otherwise their declared keys stand for those.
-    #[inline]
-    pub(crate) fn tracks_scripts(&self, cx: &Context, state: &Connection) -> bool {
-        state.tracking.as_ref().is_some_and(|tracking| tracking.wants_reads())
-            && self.is_atomic(state.mode())
-            && cx.version.has_rehearsals()
-    }
-
-    /// Whether the client's scripts are atomic work, also if they declare keys of one slot only.
-    #[inline]
-    pub(crate) fn spreads_scripts(&self, cx: &Context, state: &Connection) -> bool {
-        self.follows_keys(cx, state.mode()) || self.tracks_scripts(cx, state)
+        self.policy.order(mode, cx.version, cx.view.map.groups.len())
     }
 }
 

@@ -8,11 +8,10 @@ use sunstar_base::call::push_argument;
 use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::Writer;
 
-use super::state::{EncodedMultiStep, Router};
-use crate::connection::{Connection, Order};
-use crate::context::Context;
-use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Answered, Failure, Rope, Verdict};
+use super::state::EncodedMultiStep;
+use crate::connection::Connection;
+use crate::plan::{ExecReply, Step, Steps};
+use crate::protocol::{Answered, Failure, Rope};
 
 /// A command that has one step in flight at a time, each of them a read.
 #[derive(Debug)]
@@ -22,28 +21,14 @@ pub(super) struct Survey<J> {
     call: Rope,
 }
 
-impl Router {
-    /// Begins such a command, whose first step `ask` asks for.
-    pub(crate) fn begin_survey(
-        &mut self,
-        cx: &mut Context,
-        state: &mut Connection,
-        job: impl EncodedMultiStep + 'static,
-        ask: impl FnOnce(&mut Steps<'_>),
-    ) -> Verdict {
-        if self.order(cx, state.mode()) == Order::None || cx.view.map.groups.len() == 1 {
-            return self.begin_steps(cx, state, Way::Read, job, ask);
-        }
-        let (mut steps, mut survey) =
-            (cx.steps(state.mode(), state.modes.database), Survey { job, call: Rope::default() });
-        ask(&mut steps);
-        survey.wrap(&mut steps);
-        let command = state.called().container();
-        self.send_requests(cx, state, (command, Way::Read), survey, steps.into_requests())
-    }
-}
-
 impl<J> Survey<J> {
+    /// Takes over the first step that `job` has just asked for.
+    pub(super) fn around(job: J, steps: &mut Steps<'_>) -> Self {
+        let mut survey = Self { job, call: Rope::default() };
+        survey.wrap(steps);
+        survey
+    }
+
     /// One of all slots. Its first step, which `ask` asks for, waits for [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, ask: impl FnOnce(&mut Steps<'_>)) -> Self {
         ask(&mut steps);

@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use sunstar_base::Slot;
+
 use super::cache::Cache;
 use super::describing::Describing;
 use super::libraries::Libraries;
@@ -20,4 +22,6 @@ pub(crate) struct Scripts {
     pub(crate) cache: Cache,
     pub(crate) libraries: Rc<Libraries>,
     pub(crate) describing: Describing,
+    /// Room for the slots of the current script's keys.
+    pub(crate) slots: Vec<Slot>,
 }

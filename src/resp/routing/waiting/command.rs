@@ -2,12 +2,12 @@
 
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::scope::Scope;
-use sunstar_base::{Micros, Slot, decimal};
+use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::elements_of;
 
 use crate::connection::{Connection, NOTHING};
-use crate::plan::Work;
+use crate::plan::{Traits, Work, block_timeout};
 use crate::protocol::{Args, INNER, keys};
 
 /// A timeout, in seconds.
@@ -31,36 +31,27 @@ pub(crate) struct BlockingCommand<'a> {
 }
 
 impl<'a> BlockingCommand<'a> {
-    /// `None` if the command does not wait.
-    pub(super) fn of(
-        state: &Connection,
-        command: &'static Command,
-        args: Args<'a>,
-    ) -> Option<Self> {
+    /// # Panics
+    /// If the command does not [block](Traits::BLOCKS).
+    pub(crate) fn of(state: &Connection, command: &'static Command, args: Args<'a>) -> Self {
         let timeout = match command.id {
-            _ if !command.has(Flags::BLOCKING) => return None,
-            Id::Stream(_) => Ok(block_option(args)?),
+            Id::Stream(_) => Ok(block_timeout(args).expect("it blocks")),
             Id::BLMPOP | Id::BZMPOP => seconds_in(&args.text(1)),
             _ => seconds_in(&args.text(args.len() - 1)),
         };
         let (keys, scope) = (keys::of(command, args).collect(), Scope::of(state.modes.database));
-        Some(Self { command, args, keys, once: None, timeout, scope })
+        Self { command, args, keys, once: None, timeout, scope }
     }
 
-    /// The same of the command `inner` in the arguments of `ONCE`.
-    pub(crate) fn once(
-        state: &Connection,
-        inner: &'static Command,
-        args: Args<'a>,
-    ) -> Option<Self> {
-        let inner = Self::of(state, inner, args.within(INNER))?;
-        Some(Self { once: Some([1, 2, 3].map(|at| args.at(at))), ..inner })
+    /// The blocking command `inner` in the arguments of `ONCE`.
+    pub(crate) fn once(state: &Connection, inner: &'static Command, args: Args<'a>) -> Self {
+        let once = Some([1, 2, 3].map(|at| args.at(at)));
+        Self { once, ..Self::of(state, inner, args.within(INNER)) }
     }
 
     /// Whether it has nothing but keys and a timeout, which the gateway can check by itself.
     pub(super) const fn is_plain(&self) -> bool {
-        self.once.is_none()
-            && matches!(self.command.id, Id::BLPOP | Id::BRPOP | Id::BZPOPMIN | Id::BZPOPMAX)
+        self.once.is_none() && self.command.has(Flags::PLAIN_POP)
     }
 
     pub(super) const fn moves(&self) -> bool {
@@ -115,7 +106,8 @@ impl<'a> BlockingCommand<'a> {
     /// one half of a transaction and never the other. If other streams have IDs, the command itself comes last: it does not
     /// wait if these have entries at that moment.
     pub(super) fn last_entries(&self) -> Option<Work> {
-        let (mut calls, mut work) = (Vec::new(), Work { is_transaction: true, ..Work::default() });
+        let (mut calls, mut work) =
+            (Vec::new(), Work { traits: Traits::TRANSACTION, ..Work::default() });
         for (key, _) in self
             .keys
             .iter()
@@ -156,7 +148,7 @@ impl<'a> BlockingCommand<'a> {
             Work::command(
                 call.into(),
                 self.keys.iter().map(|key| Slot::of_key(key)).collect(),
-                true,
+                Traits::READS,
             )
         })
     }
@@ -208,17 +200,6 @@ impl<'a> BlockingCommand<'a> {
         self.scope
             .around(&[call_of([self.command.name.to_ascii_uppercase()]), call_of(words)].concat())
     }
-}
-
-/// The timeout of a read of streams. If it is malformed, the first try says so.
-fn block_option(args: Args<'_>) -> Option<Micros> {
-    let (mut at, mut given) = (1, None);
-    while at < args.len() && !args.is(at, "STREAMS") {
-        given = args.get(at + 1).filter(|_| args.is(at, "BLOCK")).or(given);
-        at += 2 + usize::from(args.is(at, "GROUP")) - usize::from(args.is(at, "NOACK"));
-    }
-    let millis = decimal::read(given?).and_then(|it| u64::try_from(it).ok());
-    Some(Micros(millis.map_or(1, |it| it.saturating_mul(1_000))))
 }
 
 fn seconds_in(text: &str) -> Result<Micros, &'static str> {

@@ -1,7 +1,6 @@
 //! What a wait across groups does next.
 
 use sunstar_base::{Micros, Slot, Time};
-use sunstar_commands::Command;
 
 use super::command::BlockingCommand;
 use super::tries::wait_in;
@@ -11,31 +10,11 @@ use crate::connection::{
     Connection, Ending, NOTHING, OUTAGE_MAX, SHORT_MAX, WaitAcross, WaitPhase,
 };
 use crate::context::Context;
-use crate::plan::{Way, Work};
-use crate::protocol::{
-    Args, CROSS_SLOT, NO_MAJORITY, UNANSWERED, UNREADABLE, Verdict, write_encoded,
-};
+use crate::protocol::{NO_MAJORITY, UNANSWERED, UNREADABLE, Verdict, write_encoded};
 use crate::routing::state::Router;
 
 impl Router {
-    /// A command that may block, on keys of several groups. `work` is the command as it is.
-    pub(crate) fn wait_across(
-        &mut self,
-        cx: &mut Context,
-        state: &mut Connection,
-        (command, args): (&'static Command, Args<'_>),
-        work: Work,
-    ) -> Verdict {
-        match BlockingCommand::of(state, command, args) {
-            None => self.spread(cx, state, command, work),
-            Some(it) if self.is_strict || !it.is_plain() && !self.is_atomic(state.mode()) => {
-                cx.reject(state, command, CROSS_SLOT)
-            }
-            Some(it) => self.advance_wait(cx, state, &it),
-        }
-    }
-
-    /// Takes the command one step further.
+    /// Takes an admitted command one step further.
     pub(crate) fn advance_wait(
         &mut self,
         cx: &mut Context,
@@ -43,7 +22,6 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         match command.timeout {
-            _ if !state.takes(Way::Node) => return Verdict::Wait,
             // The first try of the others says what is wrong, in the order in which Redis looks.
             Err(error) if command.is_plain() => return state.fail(error),
             _ if command.args.size() > SHORT_MAX => {
@@ -106,7 +84,7 @@ impl Router {
         state: &mut Connection,
         command: &BlockingCommand<'_>,
     ) -> Verdict {
-        let last = state.waiting.last_source.take().filter(|_| self.is_atomic(state.mode()));
+        let last = state.waiting.last_source.take().filter(|_| self.policy.is_atomic(state.mode()));
         let wait = wait_in(state);
 
         if command.command.reads() && command.once.is_none() {
@@ -143,7 +121,7 @@ impl Router {
         }
         let (connection, is_tracked) =
             (state.id, state.tracking.is_some() && command.command.reads());
-        let is_atomic = self.is_atomic(state.mode());
+        let is_atomic = self.policy.is_atomic(state.mode());
         let wait = wait_in(state);
         let left = time_left(cx, wait, command, Micros(0));
         wait.deadline = Time(cx.now.0.saturating_add(left.unwrap_or_default().0));

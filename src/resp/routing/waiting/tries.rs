@@ -7,7 +7,7 @@ use super::command::BlockingCommand;
 use crate::blocking::{block, wait_of};
 use crate::connection::{Connection, NOTHING, Popped, WaitAcross, WaitPhase};
 use crate::context::Context;
-use crate::plan::{Step, Steps, Way, Work};
+use crate::plan::{Step, Steps, Traits, Way, Work};
 use crate::protocol::{Answered, Code, Failure, Verdict};
 use crate::routing::state::{EncodedMultiStep, Router};
 
@@ -72,21 +72,21 @@ impl Router {
         if !command.pops() {
             return self.try_whole(cx, state, command);
         }
-        let keys =
-            &command.keys[if self.is_atomic(state.mode()) { 0 } else { position }..=position];
+        let keys = &command.keys
+            [if self.policy.is_atomic(state.mode()) { 0 } else { position }..=position];
         let (call, phase) = (command.pop_from(keys).into(), WaitPhase::Trying { is_whole: false });
         let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
         if let ([slot], None) = (&slots[..], command.once) {
             wait_in(state).phase = phase;
-            return looks_again(block(cx, state, command.command, *slot, &call));
+            return looks_again(block(cx, state, command.command, (*slot, false), &call));
         }
         // With the element at the primary, every guess is right, and the pops of many workers share their rounds.
-        let home = slots.last().copied();
+        let primary = slots.last().copied();
         self.try_work(
             cx,
             state,
             (command, phase),
-            Work { home, ..Work::command(call, slots, false) },
+            Work { primary, ..Work::command(call, slots, Traits::empty()) },
         )
     }
 
@@ -106,8 +106,10 @@ impl Router {
             );
             work.calls.append(&inner);
             work.slots.insert(0, Slot::of_key(key));
-            work =
-                Work { home: Some(work.slots[0]), ..Work::command(work.calls, work.slots, false) };
+            work = Work {
+                primary: Some(work.slots[0]),
+                ..Work::command(work.calls, work.slots, Traits::ONCE)
+            };
         } else if !command.moves() && !command.command.reads() {
             // An element that is moved is safe in its destination.
             let wait = wait_of(cx, state, work.slots[0], &work.calls);
@@ -127,11 +129,11 @@ impl Router {
         let wait = wait_in(state);
         wait.phase = phase;
         let woken = wait.name.as_ref().filter(|_| cx.version.locks_keys()).map(|&(_, since)| since);
-        looks_again(self.spread(
+        looks_again(self.execute(
             cx,
             state,
             state.called().container(),
-            Work { is_try: true, woken, ..work },
+            Work { traits: work.traits | Traits::TRY, woken, ..work },
         ))
     }
 }
@@ -142,7 +144,11 @@ pub(super) fn wait_in(state: &mut Connection) -> &mut WaitAcross {
 
 fn whole(wait: &WaitAcross, command: &BlockingCommand<'_>) -> Work {
     let slots = command.keys.iter().map(|key| Slot::of_key(key)).collect();
-    Work::command(command.whole(wait.last_ids.as_deref().unwrap_or_default()).into(), slots, false)
+    Work::command(
+        command.whole(wait.last_ids.as_deref().unwrap_or_default()).into(),
+        slots,
+        Traits::empty(),
+    )
 }
 
 /// A command whose try has begun is looked at again when that has ended.

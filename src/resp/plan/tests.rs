@@ -1,0 +1,141 @@
+//! The planner's table, `routes.md`. `UPDATE_EXPECT=1` rewrites it.
+
+use std::fmt::Write as _;
+use std::rc::Rc;
+
+use expect_test::expect_file;
+use sunstar_base::{ClusterId, ClusterVersion, NodeId, Slot};
+use sunstar_commands::Command;
+use sunstar_placement::{NodeInfo, ShardMap};
+use sunstar_wire::resp::RequestParser;
+
+use super::*;
+use crate::node::{Mode, Outages, View};
+use crate::protocol::{Args, LIMITS, Rope, keys};
+
+/// `a`, `b` and `c` lie in three groups, and `d` in another slot of the group of `a`.
+const ROWS: &[(&str, &str, Traits)] = &[
+    ("", "SET a 1", Traits::empty()),
+    ("", "GET a", Traits::empty()),
+    ("", "BITPOS a 1", Traits::empty()),
+    (" of a `NO-TOUCH` client", "GET a", Traits::DIRECT.union(Traits::UNLOGGED)),
+    ("", "MSET a 1 d 1", Traits::empty()),
+    ("", "MSET a 1 b 1", Traits::empty()),
+    ("", "MSETEX 2 a 1 b 1 EX 1", Traits::empty()),
+    ("", "MSETEX 2 a 1 b 1 NX", Traits::empty()),
+    ("", "MGET a b", Traits::empty()),
+    ("", "SINTER a b", Traits::empty()),
+    ("", "RENAME a d", Traits::empty()),
+    ("", "RENAME a b", Traits::empty()),
+    ("", "SORT a GET b*", Traits::empty()),
+    ("", "EVAL script 1 a", Traits::ANY_KEYS),
+    ("", "EVAL script 2 a b", Traits::ANY_KEYS),
+    (" in `MULTI`", "SET a 1", Traits::TRANSACTION),
+    (" in `MULTI`", "MSET a 1 b 1", Traits::TRANSACTION),
+    (" in `MULTI`, watched", "MSET a 1 b 1", Traits::TRANSACTION.union(Traits::WATCHES)),
+    (" in `ONCE`", "SET a 1", Traits::ONCE),
+    (" in `ONCE`", "MSET a 1 b 1", Traits::ONCE),
+    ("", "BLPOP a 0", Traits::empty()),
+    ("", "BLPOP a d 0", Traits::empty()),
+    ("", "BLPOP a b 0", Traits::empty()),
+    ("", "XREAD BLOCK 0 STREAMS a b 0 0", Traits::empty()),
+    ("", "XREAD STREAMS a b 0 0", Traits::empty()),
+    ("", "SCAN 0", Traits::empty()),
+    ("", "DBSIZE", Traits::empty()),
+    ("", "FLUSHDB", Traits::empty()),
+    ("", "SWAPDB 0 1", Traits::empty()),
+];
+
+type Column = (&'static str, u32, fn(&mut Situation<'_>));
+
+const COLUMNS: [Column; 9] = [
+    ("One group", 1, |_| {}),
+    ("Three groups", 3, |_| {}),
+    ("… in a scattered pipeline", 3, |at| at.company = Company::Scattered),
+    ("… behind a commit", 3, |at| at.company = Company::Merged { riders: 0 }),
+    ("… for a caching client", 3, |at| (at.is_caching, at.wants_reads) = (true, true)),
+    ("… at version 4", 3, |at| at.version = ClusterVersion::FOURTH),
+    ("`split`", 3, |at| at.policy.cross_group = CrossGroup::Split),
+    ("`refuse`", 3, |at| at.policy.cross_group = CrossGroup::Refuse),
+    ("Cluster listener", 3, |at| at.mode = Mode::Cluster),
+];
+
+#[test]
+fn each_kind_of_work_has_its_route() {
+    let names = COLUMNS.map(|(name, ..)| name).join(" | ");
+    let mut table = format!("| Work | {names} |\n{}|\n", "|---".repeat(COLUMNS.len() + 1));
+    for &(remark, line, traits) in ROWS {
+        let work = work_of(line, traits);
+        let cells = COLUMNS.map(|column| show(plan_in(column, work.outline())));
+        writeln!(table, "| `{line}`{remark} | {} |", cells.join(" | ")).expect("a string");
+    }
+    table.push_str(
+        "\n`a` and `d` are keys of one group, and `b` is of another. A route with `!` is exclusive: alone in its burst.\n",
+    );
+    expect_file!["routes.md"].assert_eq(&table);
+}
+
+#[test]
+fn work_that_is_staged_is_exclusive_on_every_route() {
+    for (&(_, line, traits), column) in ROWS.iter().flat_map(|row| COLUMNS.map(|it| (row, it))) {
+        let work = work_of(line, traits);
+        let plan = plan_in(column, Outline { size: 2 << 20, ..work.outline() });
+        assert!(plan.is_exclusive || work.outline().has(Traits::WALKS), "{line}: {plan:?}");
+    }
+}
+
+fn work_of(line: &str, traits: Traits) -> Work {
+    let (mut parser, line) = (RequestParser::default(), format!("{line}\r\n"));
+    parser.step(line.as_bytes(), &LIMITS).expect("a command");
+    let args = Args::new(&parser, line.as_bytes());
+    let command = Command::named(args.at(0)).expect("a known one");
+    let mut slots: Vec<_> = keys::of(command, args).map(Slot::of_key).collect();
+    let traits = traits | Traits::of(command, args) | Traits::across(command, args, &slots);
+    slots.extend(slots.is_empty().then(Slot::default));
+    Work::command(Rope::default(), slots, traits)
+}
+
+fn plan_in((_, groups, change): Column, work: Outline<'_>) -> Plan {
+    let (client_address, peer_address, leaders, nodes, figures) = Default::default();
+    let node = NodeInfo { id: NodeId(1), client_address, peer_address };
+    let map = Rc::new(ShardMap::initial(vec![node], groups).expect("a map"));
+    let view = View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, figures };
+    let outages = Outages::default();
+    let mut at = Situation {
+        view: &view,
+        has_one_owner: view.has_one_owner(),
+        outages: &outages,
+        version: ClusterVersion::NEWEST,
+        policy: Policy { cross_group: CrossGroup::Atomic, orders_pipelines: true },
+        mode: Mode::Plain,
+        call_max: 1 << 20,
+        company: Company::Empty,
+        is_caching: false,
+        wants_reads: false,
+        knows_across: true,
+        is_releasing: false,
+    };
+    change(&mut at);
+    plan(work, at)
+}
+
+fn show(plan: Plan) -> String {
+    let route = match plan.route {
+        Route::CrossSlot => return "`CROSSSLOT`".to_owned(),
+        Route::Local => "local",
+        Route::OneGroup(Call::Plain) => "plain call",
+        Route::OneGroup(Call::Across { .. }) => "call across",
+        Route::OneGroup(Call::Tentative { .. }) => "tentative call",
+        Route::LockedBatch => "locked batch",
+        Route::ValidatedRead(Validation::Stamps) => "stamped read",
+        Route::ValidatedRead(Validation::Census) => "census",
+        Route::ValidatedRead(Validation::Survey) => "survey",
+        Route::Commit if plan.sharing == Sharing::Rider => "rides in the commit",
+        Route::Commit if plan.sharing == Sharing::Burst => "commit with its burst",
+        Route::Commit => "commit",
+        Route::Split => "split",
+        Route::Wait(Line::OneGroup { .. }) => "waits in its group",
+        Route::Wait(Line::Gateway) => "waits at the gateway",
+    };
+    format!("{route}{}", if plan.is_exclusive { " !" } else { "" })
+}

@@ -1,0 +1,97 @@
+//! Work on several slots where commits are ruled out: one call `ACROSS` the slots of a group, or one call for each slot.
+
+use std::rc::Rc;
+
+use super::coordination::Coordination;
+use super::state::EncodedMultiStep;
+use crate::connection::{Connection, Shape};
+use crate::plan::{Call, ExecReply, Plan, Route, Split, Step, Steps, Work};
+use crate::protocol::{Answered, CROSS_SLOT, Code, Failure, Rope};
+
+#[derive(Debug)]
+pub(super) struct Divided {
+    shared: Rc<Coordination>,
+    /// Kept while its one call is in flight, if it is split should that fail.
+    fallback: Option<Work>,
+    /// It is alone in its burst, so its parts need not all be sent at once.
+    is_paced: bool,
+    shape: Shape,
+    split: Option<Split>,
+    /// The outcome of the one call, or of the part with the watched keys if that ends it.
+    outcome: Option<Answered>,
+    /// The reply, from when every step has its outcome until it is told.
+    reply: Option<ExecReply>,
+}
+
+impl Divided {
+    pub(super) fn begin(
+        shared: Rc<Coordination>,
+        (plan, shape): (Plan, Shape),
+        work: Work,
+        steps: &mut Steps<'_>,
+    ) -> Self {
+        let (fallback, split, outcome, reply) = Default::default();
+        let is_paced = plan.is_exclusive;
+        let mut job = Self { shared, fallback, is_paced, shape, split, outcome, reply };
+        if let Route::OneGroup(Call::Across { may_split }) = plan.route {
+            steps.send(Step { slot: work.slots[0], part: 0 }, work.whole(), work.reads());
+            job.fallback = may_split.then_some(work);
+        } else {
+            job.split_up(&work, steps);
+        }
+        job
+    }
+
+    fn split_up(&mut self, work: &Work, steps: &mut Steps<'_>) {
+        self.split = Split::of(work);
+        match &mut self.split {
+            Some(split) => split.send_next(self.is_paced, steps),
+            None => self.outcome = Some(Err(Failure::Redis(Code::Other, CROSS_SLOT.to_owned()))),
+        }
+    }
+}
+
+impl EncodedMultiStep for Divided {
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+        if let Some(split) = &mut self.split {
+            self.outcome = split.take(step, outcome, steps);
+            if self.outcome.is_none() {
+                split.send_next(self.is_paced, steps);
+            }
+            return;
+        }
+        self.shared.knows_across.update(|it| it || outcome.is_ok());
+        match (self.fallback.take(), outcome) {
+            (Some(work), Err(it)) if it == Failure::Foreign || it.is_unknown_call() => {
+                self.split_up(&work, steps);
+            }
+            (_, outcome) => self.outcome = Some(outcome),
+        }
+    }
+
+    fn finish(&mut self, state: &mut Connection) {
+        self.reply = Some(match self.outcome.take() {
+            Some(outcome) => state.reply_to(self.shape, outcome),
+            None => match self.split.take().expect("it was sent whole, or split").join() {
+                joined if self.shape == Shape::Queued => state.learn_replies(joined.map(Some)),
+                Ok(replies) if self.shape == Shape::Transaction => {
+                    ExecReply::Reply(array_of(&replies))
+                }
+                Ok(mut replies) => ExecReply::Reply(replies.pop().expect("it is one command")),
+                Err(failure) => ExecReply::Error(failure),
+            },
+        });
+    }
+
+    fn take_reply(&mut self) -> Option<ExecReply> {
+        self.reply.take()
+    }
+}
+
+fn array_of(replies: &[Rope]) -> Rope {
+    let mut array = Rope::from(format!("*{}\r\n", replies.len()).into_bytes());
+    for reply in replies {
+        array.append(reply);
+    }
+    array
+}

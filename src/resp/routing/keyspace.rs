@@ -1,0 +1,72 @@
+//! Begins the commands on the whole keyspace, which name no keys. Each brings a job that does its work run by run.
+
+use sunstar_base::Slot;
+use sunstar_base::call::call_of;
+use sunstar_base::scope::Scope;
+use sunstar_commands::{Flags, Id};
+
+use super::atomic::Atomic;
+use super::census::Census;
+use super::flushing::Flushing;
+use super::state::{EncodedMultiStep, Router};
+use super::survey::Survey;
+use crate::connection::{Connection, Shape};
+use crate::context::{Context, rope_of};
+use crate::plan::{Route, Steps, Traits, Validation, Work};
+use crate::protocol::{Args, Verdict};
+
+impl Router {
+    /// Begins the current command. `job` goes through the slots one run after another, and `ask` asks for its first steps.
+    pub(crate) fn begin_keyspace(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        args: Args<'_>,
+        job: impl EncodedMultiStep + 'static,
+        ask: impl FnOnce(&mut Steps<'_>),
+    ) -> Verdict {
+        let (command, database) = (state.called(), state.modes.database);
+        let traits = Traits::of(command, args) | Traits::KEYLESS;
+        // With one primary slot for all such commands, they do not lock each other's.
+        let call = rope_of(keyspace_head(database), args);
+        let mut work = Work::command(call, vec![Slot::default()], traits);
+        let plan = match self.admit(cx, state, command, work.outline()) {
+            Ok(plan) => plan,
+            Err(verdict) => return verdict,
+        };
+        let (own, shared) = ((command, plan.footprint()), self.coordination.clone());
+        let mut steps = cx.steps(state.mode(), database);
+        match plan.route {
+            Route::Split => {
+                ask(&mut steps);
+                self.send_requests(cx, state, own, job, steps.into_requests())
+            }
+            Route::ValidatedRead(Validation::Survey) => {
+                ask(&mut steps);
+                let survey = Survey::around(job, &mut steps);
+                self.send_requests(cx, state, own, survey, steps.into_requests())
+            }
+            Route::ValidatedRead(_) => {
+                work.traits.remove(Traits::WALKS);
+                let repeat = (self.plan(cx, state, work.outline()), work);
+                let survey = Survey::new(job, cx.steps(state.mode(), database), ask);
+                let is_one_step = command.id == Id::DBSIZE && cx.has_one_owner;
+                let census = Census::begin(shared, survey, repeat, is_one_step, &mut steps);
+                self.send_requests(cx, state, own, census, steps.into_requests())
+            }
+            _ if command.has(Flags::PER_KEY) && !cx.version.commits_without_limits() => {
+                let mut later = cx.steps(state.mode(), database);
+                ask(&mut later);
+                let atomic = Atomic::begin(shared, (plan, Shape::Reply), work, &mut steps);
+                let flush = Flushing::new(atomic, job, later.into_requests());
+                self.send_requests(cx, state, own, flush, steps.into_requests())
+            }
+            _ => self.begin(cx, state, (command, Shape::Reply), plan, work),
+        }
+    }
+}
+
+/// What precedes a command on the whole keyspace in its call.
+pub(crate) fn keyspace_head(database: u8) -> Vec<u8> {
+    Scope::of(database).around(&call_of(["KEYSPACE"]))
+}
