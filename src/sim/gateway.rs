@@ -123,6 +123,9 @@ impl Process {
                 TransportOutput::HangUp(wire) => _ = self.hang_up(reach.out, wire),
             }
         }
+        if let Some(transport) = &self.core(core).transport {
+            transport.gateway.check_invariants();
+        }
     }
 
     fn perform_for_gateway(&mut self, core: CoreId, reach: &mut Reach<'_>, output: Output) {

@@ -419,6 +419,7 @@ impl Door {
                 Output::Tell { core, .. } => panic!("there is no core {core}"),
             }
         }
+        self.at(at).check_invariants();
         while let Some(frame) = self.at(at).take_barrier_read() {
             if !contains(&frame, self.lost) {
                 self.cluster.send(at, ConnectionId(BARRIERS + at.0), frame.to_vec());

@@ -3,13 +3,13 @@
 use std::rc::Rc;
 
 use sunstar_base::Slot;
+use sunstar_client::Completion;
 use sunstar_placement::ShardMap;
 
-use super::chain::Chain;
-use super::deferred::Deferred;
 use super::logged_reads::LoggedReads;
 use super::notes::Notes;
-use super::pending::HeldMessage;
+use super::pending::{HeldMessage, Pending};
+use super::queue::{BURST_MAX, Queue, Reason};
 use super::replies::Replies;
 use crate::plan::{Call, Company, Order, Plan, Reach, Reached, Route, Sharing, Traits, Way};
 
@@ -19,10 +19,7 @@ const BURST_FIRST: usize = 64;
 /// The same of reads, whose replies may be as large as values.
 const READS_FIRST: usize = 16;
 
-/// Commands in flight at once, at most.
-pub(crate) const BURST_MAX: usize = 1_024;
-
-/// The same of reads: after small values there may be large ones, and all these are held at once.
+/// The most reads that are in flight at once: after small values there may be large ones, and all these are held at once.
 const READS_MAX: usize = 128;
 
 /// Bytes of replies to a burst, as far as those to the last one tell.
@@ -45,12 +42,10 @@ pub(crate) struct Burst {
     pub(crate) order: Order,
     /// While commands join a chain that not all slots could.
     map: Option<Rc<ShardMap>>,
-    /// Once commands were parked.
-    pub(crate) chain: Option<Box<Chain>>,
+    /// Those that are not on their way to a group, once there have been any.
+    pub(crate) queue: Option<Box<Queue>>,
     /// They count as in flight.
     pub(crate) messages: Vec<HeldMessage>,
-    /// Those that wait to be handed to the sequencer.
-    pub(crate) deferred: Option<Box<Deferred>>,
     /// How the commands in flight travel.
     pub(super) company: Company,
     /// What stands for `company` once they have their outcomes: `Empty` or `Scattered`.
@@ -77,9 +72,8 @@ impl Default for Burst {
             notes: Notes::default(),
             order: Order::None,
             map: None,
-            chain: None,
+            queue: None,
             messages: Vec::new(),
-            deferred: None,
             company: Company::Direct,
             afterwards: Company::Empty,
             first: Way::Node.into(),
@@ -95,8 +89,7 @@ impl Default for Burst {
 /// What is to be sent next, when no command of a burst is on its way.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stall {
-    Failed,
-    Parked,
+    Queued,
     Messages,
 }
 
@@ -107,11 +100,10 @@ impl Burst {
         (self.order, self.map) = (order, map.filter(|_| order == Order::Group).cloned());
     }
 
-    /// No more commands join. Returns those that are for the sequencer.
+    /// No more commands join.
     #[inline]
-    pub(crate) fn close(&mut self) -> Option<Box<Deferred>> {
+    pub(crate) fn close(&mut self) {
         self.map = None;
-        self.deferred.take()
     }
 
     #[inline]
@@ -195,24 +187,41 @@ impl Burst {
         self.order == Order::Group && self.in_flight > 0
     }
 
-    /// `None` while an outcome is to come, or if all commands have theirs.
+    /// `None` while an outcome is to come, or if all commands have theirs. The sequencer looks after a locked batch.
     #[inline]
     pub(crate) fn stall(&self) -> Option<Stall> {
-        let parked = self.chain.as_ref().map_or(0, |chain| chain.len());
-        let waiting = self.logged_reads.failed() + parked + self.messages.len();
-        if waiting == 0 || waiting < self.in_flight {
-            return None;
-        }
-        Some(match (self.logged_reads.first_failed(), self.first_parked()) {
-            (None, None) => Stall::Messages,
-            (Some(failed), parked) if parked.is_none_or(|parked| failed < parked) => Stall::Failed,
-            _ => Stall::Parked,
+        let queue = self.queue.as_ref().filter(|_| self.company != Company::Locked);
+        let queued = queue.map_or(0, |queue| queue.len());
+        let waiting = queued + self.messages.len();
+        (waiting > 0 && waiting >= self.in_flight).then_some(if queued > 0 {
+            Stall::Queued
+        } else {
+            Stall::Messages
         })
     }
 
-    /// The place of the first parked command's reply.
-    pub(crate) fn first_parked(&self) -> Option<u64> {
-        self.chain.as_ref()?.first_place()
+    /// Notes a command's outcome. Returns whether the command is queued to be repeated without logged reads, instead of answered.
+    #[inline]
+    pub(crate) fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
+        let Some(rejection) = self.logged_reads.refusal_of(pending, completion) else {
+            return false;
+        };
+        let slot = pending.reach.home.unwrap_or_default();
+        self.queue.get_or_insert_default().put_back(*pending, slot, Reason::Refused(rejection));
+        true
+    }
+
+    /// # Panics
+    /// If more commands wait than are in flight, or if they wait for nothing.
+    pub(crate) fn check_invariants(&self) {
+        let queued = self.queue.as_ref().map_or(0, |queue| queue.len());
+        let waiting = queued + self.messages.len();
+        assert!(waiting <= self.in_flight, "{waiting} of {} commands wait", self.in_flight);
+        assert!(self.in_flight > 0 || self.queue.is_none(), "a queue has outlived its burst");
+        assert!(self.stall().is_none(), "no outcome will come that lets {self:?} go on");
+        if let Some(queue) = &self.queue {
+            queue.check_invariants(self.company == Company::Locked);
+        }
     }
 
     /// Whether one of the commands reads what a write of `slot` has to follow.
@@ -287,7 +296,7 @@ impl Burst {
     /// The next burst is longer, unless the replies to this one were large. Where it had reads, those were
     /// theirs, as far as is known.
     fn end(&mut self) {
-        self.chain = None;
+        self.queue = None;
         self.expected = self.replied.min(RESERVE_MAX);
         let reads = self.reached.reads();
         let count = if reads == 0 { self.reached.count(Way::Write) } else { reads };

@@ -8,11 +8,9 @@
 //! - throughout a burst, if a write followed a read of its slot in the previous burst of the same pipeline.
 //!
 //! **Fallback.** A full disk refuses a whole frame, and so does full memory unless the frame only deletes. Yet
-//! reads and deletes must work then. Failed commands are therefore set aside until the rest of the burst has
+//! reads and deletes must work then. Failed commands therefore wait in the queue until the rest of the burst has
 //! its outcome, and are then submitted again without logged reads. A command is not repeated if a later one on its
 //! slot may have been executed.
-
-use std::collections::VecDeque;
 
 use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
@@ -44,8 +42,6 @@ pub(crate) struct Fallback {
     pub(crate) bytes: Vec<u8>,
     /// Slot and reply place of each command that may have been executed.
     pub(super) executed: Vec<(Option<Slot>, u64)>,
-    /// Commands to repeat, by reply place, each with its outcome if it cannot be repeated. They count as in flight.
-    pub(crate) failed: VecDeque<(Pending, Rejection)>,
     /// Commands are being repeated, and their outcomes are final.
     pub(crate) has_begun: bool,
 }
@@ -70,27 +66,19 @@ impl LoggedReads {
         (self.write_followed, self.expects_writes) = (false, false);
     }
 
-    /// Notes a command's outcome, and returns whether the command is kept for the fallback instead of answered.
+    /// Notes a command's outcome. If the command is to be repeated, returns what it is told should that be impossible.
     #[inline]
-    pub(crate) fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
-        self.fallback
-            .as_mut()
-            .is_some_and(|fallback| !fallback.has_begun && fallback.sets_aside(pending, completion))
-    }
-
-    /// How many commands wait to be repeated.
-    pub(super) fn failed(&self) -> usize {
-        self.fallback.as_ref().map_or(0, |fallback| fallback.failed.len())
-    }
-
-    /// The place of the first one's reply.
-    pub(crate) fn first_failed(&self) -> Option<u64> {
-        self.fallback.as_ref()?.failed.front().map(|(pending, _)| pending.place)
+    pub(super) fn refusal_of(
+        &mut self,
+        pending: &Pending,
+        completion: &Completion<'_>,
+    ) -> Option<Rejection> {
+        self.fallback.as_mut().filter(|it| !it.has_begun)?.refusal_of(pending, completion)
     }
 }
 
 impl Fallback {
-    fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
+    fn refusal_of(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
         let is_read = pending.reach.way == Way::LoggedRead;
         let is_keyed = pending.command.id.is_keyed();
         let rejection = match completion.outcome {
@@ -105,17 +93,15 @@ impl Fallback {
                     }
                     Rejection::MemoryFull if is_keyed => reason,
                     _ if is_read => reason,
-                    _ => return false,
+                    _ => return None,
                 }
             }
             _ => {
                 self.executed.push((pending.reach.slot, pending.place));
-                return false;
+                return None;
             }
         };
-        let at = self.failed.partition_point(|(other, _)| other.place < pending.place);
-        self.failed.insert(at, (*pending, rejection));
-        true
+        Some(rejection)
     }
 
     /// Whether a later command may have been executed that it has an order with.

@@ -4,9 +4,7 @@
 
 mod blocked;
 mod burst;
-mod chain;
 mod client;
-mod deferred;
 mod filter;
 mod input;
 mod listing;
@@ -19,6 +17,7 @@ mod pending;
 mod popped;
 mod prefetch;
 mod pushes;
+mod queue;
 mod registry;
 mod replies;
 mod state;
@@ -29,9 +28,8 @@ mod wait_across;
 mod withheld;
 
 pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
-pub(crate) use burst::{BURST_MAX, Stall};
+pub(crate) use burst::Stall;
 pub(crate) use client::{Auth, Client};
-pub(crate) use deferred::{Deferred, DeferredCommand};
 pub(crate) use filter::Filter;
 pub use input::AHEAD_MAX;
 pub(crate) use input::SHORT_MAX;
@@ -40,6 +38,7 @@ pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
 pub(crate) use notes::{is_secret, told};
 pub(crate) use pending::{Awaited, HeldMessage, Pending, Sequenced, Shape};
 pub(crate) use popped::Popped;
+pub(crate) use queue::{BURST_MAX, Queue, Queued, Reason, WINDOW_MIN, is_outage};
 pub(crate) use registry::Connections;
 pub use replies::REPLIES_MAX;
 pub(crate) use replies::ReplyMode;

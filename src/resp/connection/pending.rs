@@ -72,9 +72,9 @@ pub(crate) enum Shape {
 /// A call of the sequencer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sequenced {
-    /// The deferred command of its connection at this place.
+    /// The command at this position in its connection's current round.
     Command(usize),
-    /// The same with a reply that tells the age of its keys.
+    /// The read at this position in that round, whose reply tells the age of its keys.
     Aged(usize),
     /// The lock with this nonce waits in a group's queue.
     Queue(u64),

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_base::ConnectionId;
 use sunstar_base::collections::Map;
+use sunstar_base::{ConnectionId, Time};
+use sunstar_client::Outcome;
 
+use super::pending::Pending;
+use super::queue::Queue;
 use super::state::Connection;
 
 /// Each command looks its connection up several times, hence a hash map. Listing them is rare.
@@ -47,6 +50,21 @@ impl Connections {
 
     pub(crate) fn get_mut(&mut self, id: ConnectionId) -> Option<&mut Connection> {
         self.by_id.get_mut(&id)?.as_deref_mut()
+    }
+
+    /// The queue of a connection that has a locked batch in flight.
+    pub(crate) fn queue_of(&mut self, id: ConnectionId) -> &mut Queue {
+        let state = self.get_mut(id).expect("a connection stays while commands are in flight");
+        state.burst.queue.as_mut().expect("a queue stays until its burst ends")
+    }
+
+    /// A call has failed, which may concern the commands that its connection has queued.
+    #[cold]
+    pub(crate) fn note_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
+        if let Some(queue) = self.get_mut(pending.connection).and_then(|it| it.burst.queue.as_mut())
+        {
+            queue.note_failure(pending, outcome, now);
+        }
     }
 
     /// Those that are not taken out, by ascending ID.

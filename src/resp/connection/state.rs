@@ -264,15 +264,15 @@ impl Connection {
         Pending { connection, place, silent, shape, command, reach, database, offset, began }
     }
 
-    /// Keeps the call of the command that was just begun for the sequencer. The burst has said that it defers it.
-    pub(crate) fn defer(
+    /// Adds the command that was just begun to a locked batch. See [`Queue::push`](super::Queue::push).
+    pub(crate) fn enqueue(
         &mut self,
-        pending: Pending,
+        command: (Pending, bool),
         place: (Slot, Option<&[u8]>),
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
         self.burst.company = Company::Locked;
-        self.burst.deferred.get_or_insert_default().push(pending, place, write);
+        self.burst.queue.get_or_insert_default().push(command, place, write);
         Verdict::Begun
     }
 

@@ -11,6 +11,7 @@ mod messages;
 mod output;
 mod pause;
 mod progress;
+mod resending;
 mod service;
 mod state;
 mod submit;

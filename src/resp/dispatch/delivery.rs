@@ -11,7 +11,7 @@ use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
 use crate::plan::Way;
 use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
-use crate::routing::{note_watcher, outage_of};
+use crate::routing::note_watcher;
 use crate::tracking::{note_carried_out, note_write};
 
 /// Bytes that a socket is given at once, at most. More are given in parts.
@@ -51,9 +51,15 @@ impl Gateway {
                 note_watcher(&mut self.cx, (pending.connection, ticket), outcome);
                 continue;
             }
+            if !matches!(completion.outcome, Outcome::Applied(_)) {
+                current = None;
+                self.cx.connections.note_failure(&pending, &completion.outcome, self.cx.now);
+            }
             if let Shape::Sequenced(call) = pending.shape {
-                let sequencer = &mut self.router.sequencer;
-                match sequencer.take((call, pending), &completion.outcome, self.cx.now) {
+                current = None;
+                let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
+                match self.router.sequencer.take(connections, (call, pending), outcome, self.cx.now)
+                {
                     Some(own) => pending = own,
                     None => continue,
                 }
@@ -70,18 +76,11 @@ impl Gateway {
                 if applied.value.len() > CLIENT_FRAME_BODY_MAX {
                     current = None;
                     if let Some(state) = self.cx.connections.get_mut(pending.connection) {
-                        state.burst.logged_reads.sets_aside(&pending, &completion);
+                        state.burst.sets_aside(&pending, &completion);
                     }
                     let number = applied.number;
                     self.settle_long((ticket, pending), number, carried_out);
                     continue;
-                }
-            }
-            if let Some(rejection) = outage_of(&completion.outcome) {
-                current = None;
-                let state = self.cx.connections.get_mut(pending.connection);
-                if let Some(chain) = state.and_then(|state| state.burst.chain.as_mut()) {
-                    chain.outage = Some((pending.reach.home, rejection));
                 }
             }
             // A read needs no memory of its group.
@@ -113,7 +112,7 @@ impl Gateway {
                 self.cx.outbox.answered.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            if state.burst.logged_reads.sets_aside(&pending, &completion) {
+            if state.burst.sets_aside(&pending, &completion) {
                 continue;
             }
             if let (Some(tracking), Some(carried_out)) = (&mut state.tracking, carried_out) {
@@ -186,7 +185,12 @@ impl Gateway {
                 return self.router.advance(&mut self.cx, (number, step), reply, pending);
             }
             Shape::Sequenced(call) => {
-                let lookups = self.router.sequencer.keep(pending.connection, call, reply);
+                let lookups = self.router.sequencer.keep(
+                    &mut self.cx.connections,
+                    pending.connection,
+                    call,
+                    reply,
+                );
                 return self.cx.stats.statistics.add_lookups(lookups);
             }
             _ => {}

@@ -416,6 +416,16 @@ impl Gateway {
         self.router.resolve(&mut self.cx, unfinished);
     }
 
+    /// Checks the connections' queues, the locked batches and the commits. For tests, once `poll` has returned `None`.
+    ///
+    /// # Panics
+    /// If one of them is in a state that cannot be.
+    #[doc(hidden)]
+    pub fn check_invariants(&self) {
+        self.cx.connections.iter().for_each(|state| state.burst.check_invariants());
+        self.router.check_invariants(&self.cx);
+    }
+
     /// Its work across groups.
     pub fn cross_totals(&self) -> CrossTotals {
         CrossTotals { pipelined: self.cx.stats.pipelined, ..self.router.coordination.totals() }

@@ -8,6 +8,7 @@ use crate::connection::{AHEAD_MAX, Bounds, COMMAND_TOO_LARGE, Connection, LongCo
 use crate::context::{Flow, Output};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
+use crate::plan::Company;
 use crate::protocol::{Args, LIMITS, Verdict};
 
 /// What a command may be made of before the client has logged in.
@@ -242,8 +243,9 @@ impl Gateway {
         }
         state.input.parser = parser;
         state.keep_for_fallback(&bytes[..taken]);
-        if let Some(deferred) = state.burst.close() {
-            self.router.sequencer.add(state.id, *deferred);
+        state.burst.close();
+        if state.burst.company() == Company::Locked {
+            self.router.sequencer.add(state.id);
         }
         taken
     }

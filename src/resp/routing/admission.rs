@@ -122,7 +122,7 @@ impl Router {
             }
             Route::LockedBatch => {
                 let pending = state.begin_call(command, (plan.reach, shape), cx.now);
-                state.defer(pending, (slot, None), |calls| work.whole().write_to(calls))
+                state.enqueue((pending, true), (slot, None), |calls| work.whole().write_to(calls))
             }
             Route::OneGroup(Call::Across { .. }) | Route::Split => {
                 let mut steps = cx.steps(state.mode(), 0);

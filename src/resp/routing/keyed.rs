@@ -121,13 +121,11 @@ fn enqueue(
 ) -> Verdict {
     let has_one_key = keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
     let pending = state.begin_call(called, (plan.reach, Shape::Reply), cx.now);
-    let verdict = state.defer(pending, (slot, has_one_key.then_some(key)), |calls| {
+    let may_log = !traits.contains(Traits::UNLOGGED);
+    state.enqueue((pending, may_log), (slot, has_one_key.then_some(key)), |calls| {
         calls.extend_from_slice(&cx.calls.buffer);
         args.from(1).for_each(|it| push_argument(calls, it));
-    });
-    let stays_out = traits.contains(Traits::UNLOGGED);
-    state.burst.deferred.iter_mut().filter(|_| stays_out).for_each(|it| it.keep_out_of_log());
-    verdict
+    })
 }
 
 /// Whether anything but its row keeps a read out of the log.

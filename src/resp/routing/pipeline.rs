@@ -1,29 +1,21 @@
-//! The deferred commands of one connection, and how the next of them can go without losing their order.
+//! One connection's locked batch, and how its next commands can go without losing their order.
 
 use std::collections::VecDeque;
-use std::ops::Range;
 
-use sunstar_base::{GroupId, Index, Slot, Time, sources};
-use sunstar_client::{self as client, Applied, Rejection};
-use sunstar_kv::KeyLock;
+use sunstar_base::{GroupId, Index, Slot, sources};
+use sunstar_client::{self as client, Applied};
 use sunstar_txn::{Answer, Step as Kind};
 
-use crate::connection::{BURST_MAX, Deferred, DeferredCommand, Pending, Sequenced, Shape};
+use crate::connection::{Pending, Queue, Queued, Sequenced, Shape, WINDOW_MIN};
 use crate::context::Context;
 use crate::plan::Way;
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Answered, Failure};
 
-/// So many stretches of one slot go one after another, which takes hardly more rounds than a lock.
+/// The most runs of one slot that go one after another, which takes hardly more rounds than a lock.
 const SERIAL_MAX: usize = 3;
 
-/// Commands that are locked or read together, at least, after some have not got through.
-const WINDOW_MIN: usize = 8;
-
-/// Bytes of calls that go together, about.
-const WINDOW_BYTES: usize = 1 << 20;
-
-/// Commands with their replies, or the errors that are told of them.
+/// Commands with their outcomes.
 pub(super) type Replies = Vec<(Pending, Answered)>;
 
 /// How the next commands go, and how many of them.
@@ -37,35 +29,34 @@ pub(super) enum Course {
     Locked(usize),
 }
 
-#[derive(Debug)]
+/// The state of a locked batch beside its connection's queue.
+#[derive(Debug, Default)]
 pub(super) struct Pipeline {
-    deferred: Deferred,
-    /// The commands before this one are answered or in flight.
-    next: usize,
-    /// How many are in flight, and since when.
+    /// How many calls of this round have no outcome.
     pub(super) in_flight: usize,
-    pub(super) sent_at: Time,
-    /// Commands that are tried together, at most.
-    window: usize,
-    /// Its last lock was refused early, so the next one waits for its turn.
-    is_starved: bool,
-    /// So many stretches are to go plain, because a lock has not paid.
-    plain: usize,
+    /// Whether a round has ended.
+    has_begun: bool,
+    /// The last lock was refused early, so the next one waits for its turn.
+    pub(super) is_starved: bool,
+    /// Runs of one slot to send without locks, after two refused locks.
+    unlocked_runs: usize,
     /// A group does not know ages. It takes up a cluster version a moment after a gateway hears of it.
     is_early: bool,
-    /// The aged reads of this round, and what is known of those from `next` on that may still count.
-    aged: Option<Range<usize>>,
+    /// The commands that this round has taken from the queue, as they were admitted.
+    sent: Vec<Pending>,
+    /// The nonce of this round's lock, with the part of it that each of those commands is in.
+    locked: Option<(u64, Vec<usize>)>,
+    /// How many aged reads this round has sent, and how many of them have counted. The others are still in the queue.
+    aged: usize,
+    counted: usize,
+    /// The aged reads that may still count.
     ages: VecDeque<Age>,
-    /// The lock of those in flight, with the part that each is in. The last of them is the one before `next`.
-    pub(super) locked: Option<(u64, Vec<usize>)>,
-    /// A command on this slot has waited in vain. Those behind it that need the same would each wait as long.
-    pub(super) outage: Option<(Slot, Rejection)>,
 }
 
 /// What is known of an aged read.
 #[derive(Debug)]
 struct Age {
-    /// An entry of its group that was committed before any of these reads was sent.
+    /// An entry of its group that was committed before any of the round's reads was sent.
     known: (GroupId, Index),
     /// The hits and misses that its outcome has told.
     lookups: i64,
@@ -73,80 +64,37 @@ struct Age {
 }
 
 impl Pipeline {
-    pub(super) const fn new(deferred: Deferred) -> Self {
-        Self {
-            deferred,
-            next: 0,
-            in_flight: 0,
-            sent_at: Time(0),
-            window: BURST_MAX,
-            is_starved: false,
-            plain: 0,
-            is_early: false,
-            aged: None,
-            ages: VecDeque::new(),
-            locked: None,
-            outage: None,
-        }
+    /// A command of this round as it was admitted, and the nonce and the part of its lock.
+    pub(super) fn command(&self, at: usize) -> (Pending, Option<(u64, usize)>) {
+        (self.sent[at], self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
     }
 
-    pub(super) fn command(&self, at: usize) -> &DeferredCommand {
-        &self.deferred.commands[at]
-    }
-
-    /// The commands that are not sent.
-    pub(super) fn rest(&self) -> &[DeferredCommand] {
-        &self.deferred.commands[self.next..]
-    }
-
-    pub(super) fn keys_of(&self, command: &DeferredCommand) -> &[KeyLock] {
-        &self.deferred.keys[command.keys.clone()]
-    }
-
-    pub(super) const fn is_starved(&self) -> bool {
-        self.is_starved
-    }
-
-    pub(super) fn is_over(&self) -> bool {
-        self.in_flight == 0 && self.rest().is_empty()
-    }
-
-    /// The lock and the part of it that a command in flight has used.
-    pub(super) fn lock_of(&self, at: usize) -> Option<(u64, usize)> {
-        self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at + parts.len() - self.next]))
-    }
-
-    /// There is a command left, and none in flight.
-    pub(super) fn choose(&mut self, cx: &Context) -> Course {
-        let (rest, end) = (self.rest(), self.rest()[0].call.start + WINDOW_BYTES);
-        let window = &rest[..rest.partition_point(|it| it.call.start < end).min(self.window)];
-        let window = before_outage(cx, window);
-        let mut stretches = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
-        let first = stretches.next().map_or(0, <[_]>::len);
+    /// There is a command in the queue, and none in flight.
+    pub(super) fn choose(&mut self, cx: &Context, queue: &mut Queue) -> Course {
+        let window = before_outage(cx, queue.window());
+        let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
+        let first = runs.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.reads()).count();
         // Reads that need no lock are worth a round of their own if they are all there is, or many.
+        let is_worth_round = reads == window.len() || reads >= WINDOW_MIN || self.unlocked_runs > 0;
         if self.is_early {
             Course::Plain(first)
-        } else if reads > first && (reads == window.len() || reads >= WINDOW_MIN || self.plain > 0)
-        {
+        } else if reads > first && is_worth_round {
             Course::Aged(reads)
-        } else if self.plain == 0
+        } else if self.unlocked_runs == 0
             && cx.version.locks_keys()
-            && stretches.nth(SERIAL_MAX - 1).is_some()
+            && runs.nth(SERIAL_MAX - 1).is_some()
         {
             Course::Locked(window.len())
         } else {
-            self.plain = self.plain.saturating_sub(1);
+            self.unlocked_runs = self.unlocked_runs.saturating_sub(1);
             Course::Plain(first)
         }
     }
 
-    pub(super) fn send_plain(&mut self, cx: &mut Context, count: usize) {
-        self.locked = None;
+    pub(super) fn send_plain(&mut self, cx: &mut Context, queue: &mut Queue, count: usize) {
         cx.calls.core.share_stream(true);
-        for at in self.pass(count) {
-            self.send(cx, Sequenced::Command(at), &[], self.command(at).reads());
-        }
+        self.send_first(cx, queue, (&[], count), Queued::reads);
         cx.calls.core.share_stream(false);
     }
 
@@ -154,15 +102,17 @@ impl Pipeline {
     pub(super) fn send_aged(
         &mut self,
         cx: &mut Context,
+        queue: &mut Queue,
         count: usize,
         known: impl Fn(GroupId) -> Index,
     ) {
         let head = Kind::Age.head();
-        (self.locked, self.aged) = (None, Some(self.next..self.next + count));
-        for at in self.next..self.next + count {
-            let group = cx.view.group_of(self.command(at).slot);
+        queue.begin_round(cx.now);
+        (self.aged, self.in_flight) = (count, count);
+        for (at, command) in queue.iter().take(count).enumerate() {
+            let group = cx.view.group_of(command.slot);
             self.ages.push_back(Age { known: (group, known(group)), lookups: 0, reply: None });
-            self.send(cx, Sequenced::Aged(at), &head, true);
+            send(cx, (Sequenced::Aged(at), command), (&head, queue.call_of(command)), true);
         }
     }
 
@@ -170,68 +120,42 @@ impl Pipeline {
     /// goes through the log, where it keeps its place among those writes.
     pub(super) fn send_locked(
         &mut self,
-        cx: &mut Context,
+        (cx, queue): (&mut Context, &mut Queue),
         (nonce, parts): (u64, Vec<usize>),
         asked: usize,
         is_written: impl Fn(Slot) -> bool,
     ) {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
-        self.adapt(count, asked);
+        queue.note_tried(asked, asked - count);
         let is_refused = count < asked && count <= SERIAL_MAX;
-        self.plain = if is_refused && self.is_starved { SERIAL_MAX + 1 } else { 0 };
+        self.unlocked_runs = if is_refused && self.is_starved { SERIAL_MAX + 1 } else { 0 };
         self.is_starved = is_refused && !self.is_starved;
         self.locked = Some((nonce, parts));
-        for at in self.pass(count) {
-            let command = self.command(at);
-            self.send(
-                cx,
-                Sequenced::Command(at),
-                &head,
-                command.reads() && !is_written(command.slot),
-            );
+        self.send_first(cx, queue, (&head, count), |it| it.reads() && !is_written(it.slot));
+    }
+
+    /// Sends the first `count` commands behind `head`, each as a read if it `stays_out` of the log.
+    fn send_first(
+        &mut self,
+        cx: &mut Context,
+        queue: &mut Queue,
+        (head, count): (&[u8], usize),
+        stays_out: impl Fn(&Queued) -> bool,
+    ) {
+        queue.begin_round(cx.now);
+        self.in_flight = count;
+        self.sent.reserve(count);
+        for at in 0..count {
+            let command = queue.pop_if(|_| true).expect("the round was chosen from the queue");
+            let call = (head, queue.call_of(&command));
+            send(cx, (Sequenced::Command(at), &command), call, stays_out(&command));
+            self.sent.push(command.pending);
         }
-    }
-
-    const fn pass(&mut self, count: usize) -> Range<usize> {
-        self.next += count;
-        self.next - count..self.next
-    }
-
-    /// So many of those that were tried have got through.
-    fn adapt(&mut self, count: usize, tried: usize) {
-        self.window =
-            if count < tried { 2 * count } else { 2 * self.window }.clamp(WINDOW_MIN, BURST_MAX);
-    }
-
-    fn send(&mut self, cx: &mut Context, what: Sequenced, head: &[u8], reads: bool) {
-        let (Sequenced::Command(at) | Sequenced::Aged(at)) = what else {
-            unreachable!("it is a command")
-        };
-        let DeferredCommand { pending, slot, ref call, .. } = self.deferred.commands[at];
-
-        let call = &self.deferred.calls[call.clone()];
-        // Sources stay in front, where the client core leaves out those that the group has.
-        let (sources, call) =
-            call.split_at(sources::split(call).map_or(0, |(_, rest)| call.len() - rest.len()));
-        let mut whole = std::mem::take(&mut cx.calls.buffer);
-        whole.clear();
-        for part in [sources, head, call] {
-            whole.extend_from_slice(part);
-        }
-        let ticket = cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot));
-        cx.calls.buffer = whole;
-        let way = match pending.reach.way {
-            Way::Read if !reads => Way::LoggedRead,
-            way => way,
-        };
-        let pending = Pending { shape: Shape::Sequenced(what), reach: way.on(slot), ..pending };
-        cx.put_in_flight(ticket.expect("only short calls are deferred"), pending);
-        (self.in_flight, self.sent_at) = (self.in_flight + 1, cx.now);
     }
 
     /// An aged read was applied. What the gateway knew of another group says nothing about the one that has answered.
     pub(super) fn note_applied(&mut self, at: usize, applied: &Applied<'_>) {
-        let Some(age) = self.ages.get_mut(at - self.next) else { return };
+        let Some(age) = self.ages.get_mut(at - self.counted) else { return };
         age.lookups = applied.number;
         if age.known.0 != applied.place.group {
             age.known.1 = Index::ZERO;
@@ -243,8 +167,13 @@ impl Pipeline {
     ///
     /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it counts
     /// too. Those behind it are read again.
-    pub(super) fn keep(&mut self, at: usize, reply: Answered, replies: &mut Replies) -> i64 {
-        let Some(age) = self.ages.get_mut(at - self.next) else { return 0 };
+    pub(super) fn keep(
+        &mut self,
+        queue: &mut Queue,
+        (at, reply): (usize, Answered),
+        replies: &mut Replies,
+    ) -> i64 {
+        let Some(age) = self.ages.get_mut(at - self.counted) else { return 0 };
         age.reply = Some(reply);
         let mut all_lookups = 0;
         while let Some(Age { known, lookups, reply: Some(reply) }) =
@@ -263,8 +192,9 @@ impl Pipeline {
                 }
                 _ => bytes,
             });
-            replies.push((self.deferred.commands[self.next].pending, reply));
-            (self.next, all_lookups) = (self.next + 1, all_lookups + lookups);
+            let command = queue.pop_if(|_| true).expect("an aged read stays until it counts");
+            replies.push((command.pending, reply));
+            (self.counted, all_lookups) = (self.counted + 1, all_lookups + lookups);
             if !is_old {
                 self.ages.clear();
             }
@@ -273,25 +203,45 @@ impl Pipeline {
     }
 
     /// Nothing is in flight. Learns from the last round, and answers the commands that an outage would stop.
-    pub(super) fn end_round(&mut self, cx: &Context, replies: &mut Replies) {
+    pub(super) fn end_round(&mut self, cx: &Context, queue: &mut Queue, replies: &mut Replies) {
         // The first reads may have failed only because the gateway had not heard of their groups for a while.
-        if let Some(tried) = self.aged.take().filter(|tried| tried.start > 0) {
-            self.adapt(self.next - tried.start, tried.len());
+        if self.aged > 0 && self.has_begun {
+            queue.note_tried(self.aged, self.aged - self.counted);
         }
-        if let Some((slot, rejection)) = self.outage.take() {
-            let is_hit = |it: &mut DeferredCommand| match rejection {
-                Rejection::SlotMoving => it.slot == slot,
-                _ => cx.view.group_of(it.slot) == cx.view.group_of(slot),
-            };
-            let hit = self.deferred.commands.extract_if(self.next.., is_hit);
-            replies.extend(hit.map(|it| (it.pending, Err(Failure::Rejected(rejection)))));
-        }
+        self.has_begun |= self.counted + self.sent.len() > 0;
+        (self.aged, self.counted, self.locked) = (0, 0, None);
+        self.sent.clear();
+        let hit = queue.end_round(&cx.view).into_iter();
+        replies.extend(hit.map(|(it, rejection)| (it.pending, Err(Failure::Rejected(rejection)))));
     }
+}
+
+/// Submits a queued command's `call` behind `head`.
+fn send(
+    cx: &mut Context,
+    (what, command): (Sequenced, &Queued),
+    (head, call): (&[u8], &[u8]),
+    reads: bool,
+) {
+    let &Queued { pending, slot, .. } = command;
+    // Sources stay in front, where the client core leaves out those that the group has.
+    let (sources, call) =
+        call.split_at(sources::split(call).map_or(0, |(_, rest)| call.len() - rest.len()));
+    let mut whole = std::mem::take(&mut cx.calls.buffer);
+    whole.clear();
+    for part in [sources, head, call] {
+        whole.extend_from_slice(part);
+    }
+    let ticket = cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot));
+    cx.calls.buffer = whole;
+    let way = if command.reads() && !reads { Way::LoggedRead } else { pending.reach.way };
+    let pending = Pending { shape: Shape::Sequenced(what), reach: way.on(slot), ..pending };
+    cx.put_in_flight(ticket.expect("a locked batch has only short calls"), pending);
 }
 
 /// The commands before the first whose group seems down, or those on that command's slot if it comes first. A lock would
 /// keep keys of healthy groups from others while it waits for that group.
-fn before_outage<'a>(cx: &Context, commands: &'a [DeferredCommand]) -> &'a [DeferredCommand] {
+fn before_outage<'a>(cx: &Context, commands: &'a [Queued]) -> &'a [Queued] {
     if cx.outages.is_empty() {
         return commands;
     }

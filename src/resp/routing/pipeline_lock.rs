@@ -13,10 +13,10 @@ use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
 use sunstar_txn::locks::{ANY_OWNER, TAKEN, Verb};
 
-use super::pipeline::Pipeline;
 use super::recurring::{may_fill, recurring};
-use crate::connection::{Pending, Sequenced, Shape};
+use crate::connection::{Pending, Queue, Reason, Sequenced, Shape};
 use crate::context::Context;
+use crate::node::View;
 use crate::plan::Way;
 use crate::planted::{Mistake, makes};
 
@@ -83,17 +83,17 @@ impl PipelineLock {
     /// Adds the next `count` commands of a pipeline, if there is room.
     pub(super) fn maybe_add(
         &mut self,
-        cx: &Context,
-        (connection, pipeline): (ConnectionId, &Pipeline),
+        view: &View,
+        (connection, queue): (ConnectionId, &Queue),
         count: usize,
     ) -> bool {
-        let commands = &pipeline.rest()[..count];
-        let keys = self.keys + commands.iter().map(|it| it.keys.len()).sum::<usize>();
+        let commands = queue.iter().take(count);
+        let keys = self.keys + commands.clone().map(|it| queue.keys_of(it).len()).sum::<usize>();
         if !self.members.is_empty() && (keys > KeyLock::LIST_MAX || self.bytes >= BYTES_MAX) {
             return false;
         }
-        let parts = commands.iter().map(|command| {
-            let (keeper, group) = (command.slot, cx.view.group_of(command.slot));
+        let parts = commands.map(|command| {
+            let (keeper, group) = (command.slot, view.group_of(command.slot));
             let at = self.parts.iter().position(|part| part.group == group).unwrap_or_else(|| {
                 let (keys, filled, refused, in_flight, is_scattered, is_released) =
                     Default::default();
@@ -109,11 +109,11 @@ impl PipelineLock {
                 });
                 self.parts.len() - 1
             });
-            self.parts[at].keys.extend_from_slice(pipeline.keys_of(command));
+            self.parts[at].keys.extend_from_slice(queue.keys_of(command));
             if may_fill(command.pending.command) {
-                self.parts[at].filled.extend_from_slice(pipeline.keys_of(command));
+                self.parts[at].filled.extend_from_slice(queue.keys_of(command));
             }
-            self.bytes += command.call.len();
+            self.bytes += queue.call_of(command).len();
             at
         });
         let parts = parts.collect();
@@ -199,22 +199,21 @@ impl PipelineLock {
     pub(super) fn admit(
         &mut self,
         cx: &Context,
-        pipeline: &Pipeline,
+        queue: &Queue,
         parts: &mut Vec<usize>,
         is_written: impl Fn(Slot) -> bool,
     ) {
         let mut count = 0;
-        for (&at, command) in parts.iter().zip(pipeline.rest()) {
+        for (&at, command) in parts.iter().zip(queue.iter()) {
             let (part, is_logged) = (&mut self.parts[at], is_written(command.slot));
             let is_granted = part.refused.as_ref().is_some_and(|refused| {
                 refused.is_empty()
-                    || pipeline
-                        .keys_of(command)
-                        .iter()
-                        .all(|key| key.conflict_with(refused).is_none())
+                    || queue.keys_of(command).iter().all(|key| key.conflict_with(refused).is_none())
                     || makes(Mistake::ClaimsIgnored)
             });
-            if !is_granted || is_logged && !command.may_log {
+            if !is_granted
+                || is_logged && matches!(command.reason, Reason::Locked { may_log: false })
+            {
                 break;
             }
             part.is_scattered |=

@@ -1,7 +1,7 @@
 //! Sends the commands of pipelines to several groups at once, so that they still take effect in the order sent.
 //!
 //! ```text
-//! deferred ─┬─ a few slots ──▶ one slot after another
+//!    batch ─┬─ a few slots ──▶ one slot after another
 //!           ├─ only reads ───▶ all at once; the replies count as far as the keys have not changed lately
 //!           └─ otherwise ────▶ lock the keys ─▶ all at once, as far as these were granted
 //! ```
@@ -10,20 +10,17 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{ConnectionId, GroupId, Index, Micros, SlotSet, Time};
-use sunstar_client::{Doubt, Outcome, Rejection};
+use sunstar_base::{ConnectionId, GroupId, Index, SlotSet, Time};
+use sunstar_client::{Outcome, Rejection};
 use sunstar_txn::locks::ticket_of;
 
 use super::coordination::Coordination;
 use super::pipeline::{Course, Pipeline, Replies};
 use super::pipeline_lock::PipelineLock;
-use crate::connection::{Deferred, Pending, Sequenced};
+use crate::connection::{Connections, Pending, Queue, Sequenced, is_outage};
 use crate::context::Context;
-use crate::plan::Way;
+use crate::plan::{Company, Way};
 use crate::protocol::{Answered, Failure};
-
-/// A command that fails after so long has waited for its group. Others fail at once.
-const OUTAGE: Micros = Micros::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
@@ -43,8 +40,8 @@ pub(crate) struct Sequencer {
 }
 
 impl Sequencer {
-    pub(crate) fn add(&mut self, connection: ConnectionId, deferred: Deferred) {
-        let earlier = self.pipelines.insert(connection, Pipeline::new(deferred));
+    pub(crate) fn add(&mut self, connection: ConnectionId) {
+        let earlier = self.pipelines.insert(connection, Pipeline::default());
         assert!(earlier.is_none(), "{connection:?} has begun a burst before the last one ended");
         self.ready.push(connection);
         self.is_due = true;
@@ -70,6 +67,7 @@ impl Sequencer {
     /// One of its calls has an outcome. Returns who is to get that, unless it is used up here.
     pub(crate) fn take(
         &mut self,
+        connections: &mut Connections,
         (call, sent): (Sequenced, Pending),
         outcome: &Outcome<'_>,
         now: Time,
@@ -86,29 +84,24 @@ impl Sequencer {
             }
         };
         let pipeline = self.pipelines.get_mut(&sent.connection).expect("it is in flight");
-        let (own, slot) = (pipeline.command(at).pending, pipeline.command(at).slot);
-        let failure = match outcome {
-            Outcome::Applied(_) => None,
-            Outcome::Rejected(rejection) => Some(*rejection),
-            Outcome::Unknown(_) => Some(Rejection::TimedOut),
-        };
-        if let Some(rejection) =
-            failure.filter(|&it| is_outage(it) && now.since(pipeline.sent_at) >= OUTAGE)
-        {
-            pipeline.outage = Some((slot, rejection));
-        }
         if call == Sequenced::Aged(at) {
             if let Outcome::Applied(applied) = outcome {
                 pipeline.note_applied(at, applied);
             }
             return Some(sent);
         }
-        if let Some((nonce, part)) = pipeline.lock_of(at)
+        let (own, locked) = pipeline.command(at);
+        if let Some((nonce, part)) = locked
             && let Some(lock) = self.locks.get_mut(&nonce)
         {
             self.is_due |= lock.end_command(part);
         }
-        self.end_command(sent.connection);
+        self.end_command(connections, sent.connection);
+        let failure = match outcome {
+            Outcome::Applied(_) => None,
+            Outcome::Rejected(rejection) => Some(*rejection),
+            Outcome::Unknown(_) => Some(Rejection::TimedOut),
+        };
         // What has befallen the writes that a read went with is not its client's concern.
         if let Some(rejection) = failure.filter(|_| sent.reach.way == Way::LoggedRead) {
             let rejection = if is_outage(rejection) { rejection } else { Rejection::Overloaded };
@@ -122,6 +115,7 @@ impl Sequencer {
     /// The reply to an aged read. Returns the lookups of the replies that count by now.
     pub(crate) fn keep(
         &mut self,
+        connections: &mut Connections,
         connection: ConnectionId,
         call: Sequenced,
         reply: Answered,
@@ -130,19 +124,23 @@ impl Sequencer {
             unreachable!("`take` hands back no other: {call:?}")
         };
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
-        let lookups = pipeline.keep(at, reply, &mut self.replies);
+        let lookups =
+            pipeline.keep(connections.queue_of(connection), (at, reply), &mut self.replies);
         self.is_due |= !self.replies.is_empty();
-        self.end_command(connection);
+        self.end_command(connections, connection);
         lookups
     }
 
-    fn end_command(&mut self, connection: ConnectionId) {
+    fn end_command(&mut self, connections: &mut Connections, connection: ConnectionId) {
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
         pipeline.in_flight -= 1;
-        if pipeline.is_over() {
+        if pipeline.in_flight > 0 {
+            return;
+        }
+        if connections.queue_of(connection).is_empty() {
             // At once, because this outcome lets the connection begin its next burst.
             self.pipelines.remove(&connection);
-        } else if pipeline.in_flight == 0 {
+        } else {
             self.ready.push(connection);
             self.is_due = true;
         }
@@ -172,21 +170,20 @@ impl Sequencer {
     }
 
     fn go_on(&mut self, cx: &mut Context, connection: ConnectionId) {
-        let pipeline = self.pipelines.get_mut(&connection).expect("it is ready");
-        pipeline.end_round(cx, &mut self.replies);
-        if pipeline.is_over() {
-            self.pipelines.remove(&connection);
-            return;
-        }
-        match pipeline.choose(cx) {
-            Course::Plain(count) => pipeline.send_plain(cx, count),
-            Course::Aged(count) => {
-                pipeline.send_aged(cx, count, |group| {
-                    self.seen.get(&group).copied().unwrap_or_default()
-                });
+        with_queue(cx, connection, |cx, queue| {
+            let pipeline = self.pipelines.get_mut(&connection).expect("it is ready");
+            pipeline.end_round(cx, queue, &mut self.replies);
+            if queue.is_empty() {
+                self.pipelines.remove(&connection);
+                return;
             }
-            Course::Locked(count) => self.waiting.push((connection, count)),
-        }
+            let seen = |group| self.seen.get(&group).copied().unwrap_or_default();
+            match pipeline.choose(cx, queue) {
+                Course::Plain(count) => pipeline.send_plain(cx, queue, count),
+                Course::Aged(count) => pipeline.send_aged(cx, queue, count, seen),
+                Course::Locked(count) => self.waiting.push((connection, count)),
+            }
+        });
     }
 
     /// Asks for a lock for those that wait for one of this kind, unless an earlier one goes first.
@@ -195,7 +192,7 @@ impl Sequencer {
             it.ticket.is_some() == is_queued && it.goes_first_until().is_some_and(|at| cx.now < at)
         };
         let is_meant =
-            |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
+            |connection: ConnectionId| self.pipelines[&connection].is_starved == is_queued;
         if self.locks.values().any(goes_first) || !self.waiting.iter().any(|it| is_meant(it.0)) {
             return;
         }
@@ -204,7 +201,7 @@ impl Sequencer {
             is_queued.then(|| ticket_of(shared.next_since(cx.now, cx.wall_time()).0, nonce));
         let mut lock = PipelineLock::new(nonce, ticket);
         self.waiting.retain(|&(it, count)| {
-            !(is_meant(it) && lock.maybe_add(cx, (it, &self.pipelines[&it]), count))
+            !(is_meant(it) && lock.maybe_add(&cx.view, (it, cx.connections.queue_of(it)), count))
         });
         lock.ask(cx);
         self.locks.insert(nonce, lock);
@@ -219,33 +216,44 @@ impl Sequencer {
     ) {
         let (members, mut written) = (std::mem::take(&mut lock.members), SlotSet::new());
         for (connection, parts) in &members {
-            let commands = &self.pipelines[connection].rest()[..parts.len()];
-            commands.iter().filter(|it| !it.reads()).for_each(|it| written.insert(it.slot));
+            let commands = cx.connections.queue_of(*connection).iter().take(parts.len());
+            commands.filter(|it| !it.reads()).for_each(|it| written.insert(it.slot));
         }
+        let is_written = |slot| written.contains(slot);
         for (connection, mut parts) in members {
-            let (pipeline, count) =
-                (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
-            lock.admit(cx, pipeline, &mut parts, |slot| written.contains(slot));
-            shared.count(|it| it.conflicts += u64::from(parts.len() < count));
-            self.ready.extend(parts.is_empty().then_some(connection));
-            pipeline.send_locked(cx, (nonce, parts), count, |slot| written.contains(slot));
+            with_queue(cx, connection, |cx, queue| {
+                let (pipeline, count) =
+                    (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
+                lock.admit(cx, queue, &mut parts, is_written);
+                shared.count(|it| it.conflicts += u64::from(parts.len() < count));
+                self.ready.extend(parts.is_empty().then_some(connection));
+                pipeline.send_locked((cx, queue), (nonce, parts), count, is_written);
+            });
+        }
+    }
+
+    /// # Panics
+    /// If a locked batch is not waiting for exactly one thing: its calls, its turn, a lock, or the groups' answers to that.
+    pub(super) fn check_invariants(&self, connections: &Connections) {
+        for state in connections.iter() {
+            let is_queued = state.burst.queue.as_ref().is_some_and(|queue| !queue.is_empty());
+            let is_left = is_queued && state.burst.company() == Company::Locked;
+            assert!(!is_left || self.pipelines.contains_key(&state.id), "{:?} is left", state.id);
+        }
+        for (&id, pipeline) in &self.pipelines {
+            let company = connections.get(id).map(|state| state.burst.company());
+            assert_eq!(company, Some(Company::Locked), "the burst of {id:?}");
+            let members = self.locks.values().flat_map(|lock| &lock.members).map(|it| it.0);
+            let all = self.ready.iter().copied().chain(self.waiting.iter().map(|it| it.0));
+            let places = all.chain(members).filter(|&it| it == id).count();
+            assert_eq!(places + usize::from(pipeline.in_flight > 0), 1, "{id:?}: {pipeline:?}");
         }
     }
 }
 
-/// The reason, if a command has waited for its group or its slot until its deadline.
-#[inline]
-pub(crate) const fn outage_of(outcome: &Outcome<'_>) -> Option<Rejection> {
-    match *outcome {
-        Outcome::Rejected(rejection) if is_outage(rejection) => Some(rejection),
-        Outcome::Unknown(Doubt::TimedOut) => Some(Rejection::TimedOut),
-        _ => None,
-    }
-}
-
-const fn is_outage(rejection: Rejection) -> bool {
-    matches!(
-        rejection,
-        Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut | Rejection::SlotMoving
-    )
+/// Lends a connection's queue together with the context that holds the connection.
+fn with_queue(cx: &mut Context, id: ConnectionId, act: impl FnOnce(&mut Context, &mut Queue)) {
+    let mut state = cx.connections.take_out(id).expect("it has commands in flight");
+    act(cx, state.burst.queue.as_mut().expect("a queue stays until its burst ends"));
+    cx.connections.put_back(state);
 }

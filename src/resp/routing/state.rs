@@ -71,6 +71,16 @@ impl Router {
         self.multi_steps.is_empty() && self.local_scripts.is_empty() && self.sequencer.is_idle()
     }
 
+    /// # Panics
+    /// If a locked batch or a commit is in a state that cannot be.
+    pub(crate) fn check_invariants(&self, cx: &Context) {
+        self.sequencer.check_invariants(&cx.connections);
+        for (number, in_flight) in &self.multi_steps {
+            assert!(in_flight.awaited > 0, "multi-step command {number} waits for nothing");
+            in_flight.job.check_invariants();
+        }
+    }
+
     /// How the next burst keeps its order.
     #[inline]
     pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
@@ -99,6 +109,9 @@ pub(crate) trait EncodedMultiStep: fmt::Debug {
 
     /// Further groups seem down. It may ask for steps, but gets no reply this way.
     fn review_outages(&mut self, _: &mut Steps<'_>) {}
+
+    /// Panics if it leads a commit whose state cannot be.
+    fn check_invariants(&self) {}
 
     /// Whether it can be finished and answered although steps are in flight.
     fn has_reply(&self) -> bool {

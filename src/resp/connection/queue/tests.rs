@@ -1,0 +1,87 @@
+use std::rc::Rc;
+
+use sunstar_base::{ClusterId, ConnectionId, NodeId};
+use sunstar_commands::Id;
+use sunstar_placement::{NodeInfo, ShardMap};
+
+use super::*;
+use crate::connection::pending::Shape;
+
+/// Three groups: `a` and `d` are in one, and `b` is in another.
+fn view() -> View {
+    let (client_address, peer_address, leaders, nodes, figures) = Default::default();
+    let node = NodeInfo { id: NodeId(1), client_address, peer_address };
+    let map = Rc::new(ShardMap::initial(vec![node], 3).expect("a map"));
+    View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, figures }
+}
+
+fn write_of(key: &str, place: u64) -> Pending {
+    Pending {
+        connection: ConnectionId(1),
+        place,
+        silent: false,
+        shape: Shape::Reply,
+        command: Id::SET.command(),
+        reach: Way::Write.on(Slot::of_key(key.as_bytes())),
+        database: 0,
+        offset: 0,
+        began: Time(0),
+    }
+}
+
+fn batch_of<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
+    let mut queue = Queue::default();
+    for (key, place) in keys.into_iter().zip(0..) {
+        let own = (Slot::of_key(key.as_bytes()), Some(key.as_bytes()));
+        queue.push((write_of(key, place), true), own, |calls| calls.push(0));
+    }
+    queue.check_invariants(true);
+    queue
+}
+
+#[test]
+fn the_window_is_twice_what_got_through() {
+    let mut queue = batch_of(["a"; 500]);
+    assert_eq!(queue.window().len(), 500);
+    for (tried, stopped, window) in [(500, 480, 40), (40, 0, 80), (0, 0, 80), (80, 80, WINDOW_MIN)]
+    {
+        queue.note_tried(tried, stopped);
+        assert!(queue.end_round(&view()).is_empty());
+        assert_eq!(queue.window().len(), window, "after {stopped} of {tried} were stopped");
+    }
+}
+
+#[test]
+fn an_outage_ends_only_the_commands_that_need_the_same() {
+    let late = Time(OUTAGE_MIN.0);
+    for (outcome, now, ended) in [
+        (Outcome::Rejected(Rejection::SlotMoving), late, &[0, 3][..]),
+        (Outcome::Rejected(Rejection::NoLeader), late, &[0, 2, 3]),
+        (Outcome::Unknown(Doubt::TimedOut), late, &[0, 2, 3]),
+        (Outcome::Rejected(Rejection::NoLeader), Time(1), &[]),
+        (Outcome::Rejected(Rejection::MemoryFull), late, &[]),
+    ] {
+        let mut queue = batch_of(["a", "b", "d", "a"]);
+        queue.note_failure(&write_of("a", 0), &outcome, now);
+        let places: Vec<_> = queue.end_round(&view()).iter().map(|it| it.0.pending.place).collect();
+        assert_eq!(places, ended, "{outcome:?} at {now:?}");
+        assert_eq!(queue.len(), 4 - ended.len());
+    }
+}
+
+#[test]
+fn commands_that_come_back_take_their_places() {
+    let mut queue = Queue::default();
+    for place in [5, 2, 9, 3] {
+        queue.put_back(write_of("a", place), Slot::default(), Reason::Refused(Rejection::DiskFull));
+    }
+    assert!(queue.iter().map(|it| it.pending.place).eq([2, 3, 5, 9]));
+}
+
+#[test]
+#[should_panic(expected = "wrong kind of burst")]
+fn a_locked_batch_takes_no_command_back() {
+    let mut queue = batch_of(["a"]);
+    queue.put_back(write_of("a", 1), Slot::default(), Reason::Refused(Rejection::DiskFull));
+    queue.check_invariants(true);
+}

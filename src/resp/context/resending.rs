@@ -1,0 +1,89 @@
+//! Sends the commands again that have come back to a connection's queue.
+
+use sunstar_base::{ConnectionId, Slot};
+use sunstar_client::Outcome;
+use sunstar_wire::resp::RequestParser;
+
+use super::state::Context;
+use crate::connection::{Connection, Pending, Queue, Queued, Reason};
+use crate::plan::{Order, Reach, Reached, Way};
+use crate::protocol::{Args, LIMITS, keys};
+
+impl Context {
+    /// Sends the next round of a connection that has no call on its way.
+    #[cold]
+    pub(super) fn resend(&mut self, connection: ConnectionId) {
+        let mut state = self.connections.take_out(connection).expect("the caller found it");
+        let mut queue = state.burst.queue.take().expect("its commands wait");
+        for (command, rejection) in queue.end_round(&self.view) {
+            let Reason::Parked(parked) = command.reason else { unreachable!("{command:?} is hit") };
+            self.calls.core.reject_parked(&parked, rejection);
+        }
+        let (before, window) = (queue.len(), queue.window());
+        let is_parked = |it: &Queued| matches!(it.reason, Reason::Parked(_));
+        let alike = window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
+        match (alike.len(), alike.first().is_none_or(is_parked)) {
+            (count, true) => self.resume_chain(&mut queue, count),
+            (count, false) => self.repeat_unlogged(&mut state, &mut queue, count),
+        }
+        self.calls.core.chain(false);
+        queue.begin_round(self.now);
+        queue.note_tried(before - queue.len(), 0);
+        state.burst.queue = (state.burst.in_flight > 0).then_some(queue);
+        self.connections.put_back(state);
+    }
+
+    /// Sends the first `count` commands, which are parked, as a new chain.
+    fn resume_chain(&mut self, queue: &mut Queue, count: usize) {
+        for command in std::iter::from_fn(|| queue.pop_if(|_| true)).take(count) {
+            let Reason::Parked(parked) = command.reason else { unreachable!("{command:?}") };
+            self.calls.core.resume(self.now, &parked);
+            self.calls.core.chain(true);
+        }
+    }
+
+    /// Repeats up to `count` commands that the log has refused: as many as can go together without logged reads.
+    fn repeat_unlogged(&mut self, state: &mut Connection, queue: &mut Queue, count: usize) {
+        let mut fallback = state.burst.logged_reads.fallback.take().expect("it has refused them");
+        fallback.has_begun = true;
+        for command in queue.iter_mut().filter(|it| it.pending.reach.way == Way::LoggedRead) {
+            command.pending.reach = Reach { way: Way::Read, ..command.pending.reach };
+            if let Reason::Parked(parked) = &mut command.reason {
+                *self.calls.pending_of(parked) = command.pending;
+                parked.keep_out_of_log();
+            }
+        }
+        let (mut reached, order) = (Reached::default(), state.burst.order);
+        let is_overtaken = |it: &Queued| fallback.is_overtaken(&it.pending, order);
+        self.calls.core.share_stream(true);
+        for _ in 0..count {
+            let may_go = |it: &Queued| is_overtaken(it) || reached.takes(it.pending.reach);
+            let Some(command) = queue.pop_if(may_go) else { break };
+            let pending = command.pending;
+            if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
+                let outcome = Outcome::Rejected(*rejection);
+                state.settle(pending.place, pending.silent, |it| pending.answer(&outcome, it));
+                let when = (self.wall_time(), self.now.since(pending.began));
+                self.stats.settled(state, pending.place, pending.command, when);
+            } else {
+                reached.add(pending.reach);
+                self.repeat(state, pending, &fallback.bytes[pending.offset..]);
+                self.calls.core.chain(order == Order::Group);
+            }
+        }
+        self.calls.core.share_stream(false);
+        state.burst.logged_reads.fallback = (state.burst.in_flight > 0).then_some(fallback);
+    }
+
+    /// Submits the command that `bytes` begin with again.
+    fn repeat(&mut self, state: &Connection, pending: Pending, bytes: &[u8]) {
+        let (command, mut parser) = (pending.command, RequestParser::default());
+        parser.step(bytes, &LIMITS).expect("it was parsed before");
+        let args = Args::new(&parser, bytes);
+        let key = keys::of(command, args).next().unwrap_or(args.at(0));
+        let how = (pending.reach, state.mode().scope_of(command, pending.database));
+        let submitted = self.submit_keyed(command, how, (key, Slot::of_key(key)), args);
+        let (ticket, shape) = submitted.expect("it was accepted before");
+        self.put_in_flight(ticket, Pending { shape, ..pending });
+    }
+}
