@@ -5,8 +5,8 @@
 //!
 //! ```text
 //!  bytes ─▶ Connection ─▶ dispatch ─┬─ commands: what concerns connection or node is answered here
-//!               ▲                   └─ routing: what concerns keys gets a ticket, or MOVED
-//!               │                         │
+//!               ▲                   └─ plan: the planner chooses a route for what concerns keys
+//!               │                         │ routing: sends the route's calls
 //!      replies in order ◀── outcomes ── client core: one session per group, frames, retries
 //!                                         │ this node's reactors      │ other nodes
 //!                                         ▼                           ▼
@@ -15,25 +15,25 @@
 //!
 //! | Folders, each importing only those above it | Job |
 //! |---|---|
-//! | `protocol`, `node`, `plan`, `scripts` | Arguments and reply texts; settings and the view; calls in the making; cached scripts |
-//! | `connection`, `stats` | One client's input, burst and replies; counters |
+//! | `protocol`, `node`, `plan`, `scripts` | Arguments and reply texts; settings and the view; the planner and its routes; cached scripts |
+//! | `connection`, `stats` | One client's input, burst, queue and replies; counters |
 //! | `context` | What all topics share: connections, calls in flight, outputs |
 //! | `access`, `node_wide`, `tracking`, `blocking`, `routing`, `pubsub` | The topics, each with its own state |
 //! | `gateway.rs`, `commands`, `dispatch` | All of that state; handlers; the entry points |
 //!
-//! **Order.** Redis carries out a connection's commands one after another. Here those of a *burst* are
-//! in flight together: commands that were there together. A read of a slot that the burst also writes
-//! travels with the writes (`connection/logged_reads.rs`), or else ends the burst.
-//! The next burst begins when every command of the one before has its outcome. Writes of one burst to one
-//! group travel in one frame, or in frames of which each is sent when the one before is settled: they happen
-//! in their order. So do commands on one slot. Where work across groups is atomic, a burst on several slots is
-//! *deferred*, and `routing/sequencer.rs` keeps its order. Elsewhere it has none between slots, as in Redis Cluster.
+//! **Routes.** `plan/planner.rs` alone decides how a command reaches its groups. Its table shows the route of each kind of work.
 //!
-//! **Certainty.** What was given to the `Core` happens at most once. `MOVED` and the other errors that
-//! clients answer by sending a command again are said only of commands that did not and will not
-//! happen; at the deadline the answer is `-UNCERTAIN outcome unknown`, and no connection is closed
-//! instead. Only a command that waits for an element waits on (`blocking`), and what was popped for a client that has left
-//! goes back.
+//! **Order.** Redis executes a connection's commands one after another. Here the commands that arrive together are in flight
+//! together, as a *burst*. A read of a slot that the burst also writes travels with the writes (`connection/logged_reads.rs`), or
+//! else ends the burst. The next burst begins when every command of the last one has its outcome. A burst's writes to one group
+//! travel in one frame, or in frames of which each is sent when the last one is settled, so they keep their order. Where work
+//! across groups is atomic, a burst for several groups is a *locked batch* or shares one commit, and keeps its order too.
+//! Elsewhere it has no order between slots, as in Redis Cluster. Commands that cannot go yet wait in `connection/queue.rs`.
+//!
+//! **Certainty.** A call that was given to the client core runs at most once, and its failure is an enum until it reaches the
+//! socket (`protocol/failure.rs`). `MOVED` and the other errors after which clients retry are only for commands that did not and
+//! will not run. At its deadline a write is answered `-UNCERTAIN outcome unknown`, and no connection is closed instead. Only a
+//! command that waits for an element waits on (`blocking`), and an element that was popped for a client that has left goes back.
 //!
 //! **Bounds.** A connection holds an incomplete command, a burst, and what its client has not taken. With a burst in
 //! flight it is read no further than [`AHEAD_MAX`]; with more than [`REPLIES_MAX`] not taken, its next commands wait,

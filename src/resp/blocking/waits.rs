@@ -47,7 +47,7 @@ pub(crate) fn block(
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
-    let pending = state.begin_call(command, (Way::Node.into(), Shape::Ok), cx.now);
+    let pending = state.begin_call(command, (Way::Exclusive.into(), Shape::Ok), cx.now);
     cx.put_in_flight(blocked.ticket, pending);
     state.waiting.blocked = Some(Box::new(blocked));
     Verdict::Begun
@@ -139,7 +139,7 @@ impl Blocking {
         popped: Popped,
         step: Pending,
     ) {
-        let pending = Pending { reach: Way::Node.into(), shape: Shape::Ok, ..step };
+        let pending = Pending { reach: Way::Exclusive.into(), shape: Shape::Ok, ..step };
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         if popped.reply.is_empty() {

@@ -10,7 +10,7 @@ use crate::pubsub::{SUBSCRIBE, Shape, UNSUBSCRIBE, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     // A subscriber must find what the publisher wrote before.
-    let is_held = !state.is_settled() && !state.is_alone();
+    let is_held = !state.is_settled() && !state.is_exclusive();
     if is_held && !gateway.pubsub.may_hold(state, args.size()) {
         return Verdict::Wait;
     }

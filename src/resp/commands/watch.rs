@@ -73,7 +73,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return Verdict::Done;
     }
     let watching = Watching { signs: new.clone(), error: None };
-    gateway.begin_steps(state, Way::Node, watching, |steps| {
+    gateway.begin_steps(state, Way::Exclusive, watching, |steps| {
         for (slot, signs) in new {
             let keys = signs.iter().map(|(key, _)| &key[..]);
             steps.read(Step { slot, part: LOOK }, iter::once(&b"VERSION"[..]).chain(keys));

@@ -76,7 +76,7 @@ impl Default for Burst {
             messages: Vec::new(),
             company: Company::Direct,
             afterwards: Company::Empty,
-            first: Way::Node.into(),
+            first: Way::Exclusive.into(),
             elsewhere: 0,
             replied: 0,
             expected: 0,
@@ -133,7 +133,7 @@ impl Burst {
         let is_plain = plan.route == Route::OneGroup(Call::Plain);
         let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
             // The planner has seen that the others travel the same way.
-            self.in_flight == 0 || self.has_room(plan.reach.way) && !self.reached.is_alone()
+            self.in_flight == 0 || self.has_room(plan.reach.way) && !self.reached.is_exclusive()
         } else {
             self.takes(plan.footprint())
         };
@@ -157,7 +157,7 @@ impl Burst {
     fn note_waiting(&mut self, plan: Plan, traits: Traits) {
         let is_direct = self.company == Company::Direct;
         let is_elsewhere = if plan.route == Route::OneGroup(Call::Plain) {
-            is_direct && self.first.home.is_some() && !self.goes_with(plan.reach)
+            is_direct && self.first.target.is_some() && !self.goes_with(plan.reach)
         } else {
             let is_script = traits & (Traits::ANY_KEYS | Traits::TRANSACTION) == Traits::ANY_KEYS;
             is_script && !(is_direct && self.goes_with(plan.footprint()))
@@ -206,7 +206,7 @@ impl Burst {
         let Some(rejection) = self.logged_reads.refusal_of(pending, completion) else {
             return false;
         };
-        let slot = pending.reach.home.unwrap_or_default();
+        let slot = pending.reach.target.unwrap_or_default();
         self.queue.get_or_insert_default().put_back(*pending, slot, Reason::Refused(rejection));
         true
     }
@@ -232,7 +232,7 @@ impl Burst {
     const fn has_room(&self, way: Way) -> bool {
         match way {
             Way::Read | Way::LoggedRead => self.reached.reads() < self.reads_max,
-            Way::Write | Way::Node => self.reached.count(Way::Write) < self.writes_max,
+            Way::Write | Way::Exclusive => self.reached.count(Way::Write) < self.writes_max,
         }
     }
 
@@ -242,8 +242,8 @@ impl Burst {
         if self.order == Order::Slot {
             return self.first.slot.is_some() && self.first.slot == reach.slot;
         }
-        let (Some(first), Some(home)) = (self.first.home, reach.home) else { return false };
-        self.map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(home))
+        let (Some(first), Some(target)) = (self.first.target, reach.target) else { return false };
+        self.map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(target))
     }
 
     fn as_ordered(&self, reach: Reach) -> Reach {
@@ -261,7 +261,7 @@ impl Burst {
             if self.company == Company::Locked && !self.goes_with(reach) {
                 self.note_scattered();
             }
-            self.elsewhere += usize::from(reach.home != self.first.home);
+            self.elsewhere += usize::from(reach.target != self.first.target);
         }
         self.reached.add(self.as_ordered(reach));
         self.in_flight += 1;

@@ -85,7 +85,7 @@ pub(crate) enum Sequenced {
 impl Pending {
     /// Whether it is a step of a blocking command. No other call keeps its connection to itself.
     pub(crate) fn is_blocking(&self) -> bool {
-        self.reach.way == Way::Node
+        self.reach.way == Way::Exclusive
     }
 
     /// Writes the reply.

@@ -175,7 +175,7 @@ impl Queue {
             _ => return,
         };
         if now.since(self.sent_at.max(pending.began)) >= OUTAGE_MIN {
-            self.outage = pending.reach.home.map(|slot| (slot, rejection));
+            self.outage = pending.reach.target.map(|slot| (slot, rejection));
         }
     }
 

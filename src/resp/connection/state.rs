@@ -179,13 +179,13 @@ impl Connection {
     }
 
     /// Whether a command is in flight that is to be alone.
-    pub(crate) const fn is_alone(&self) -> bool {
-        self.burst.in_flight > 0 && self.burst.reached.is_alone()
+    pub(crate) const fn is_exclusive(&self) -> bool {
+        self.burst.in_flight > 0 && self.burst.reached.is_exclusive()
     }
 
     /// Lets no command join the one that was just begun.
-    pub(crate) fn keep_alone(&mut self) {
-        self.burst.reached.add(Way::Node.into());
+    pub(crate) fn make_exclusive(&mut self) {
+        self.burst.reached.add(Way::Exclusive.into());
     }
 
     /// Whether every command has its reply.
@@ -278,7 +278,7 @@ impl Connection {
 
     /// The same for one that concerns the whole node.
     pub(crate) fn begin_alone(&mut self, began: Time) -> Awaited {
-        self.burst.add(Way::Node.into());
+        self.burst.add(Way::Exclusive.into());
         self.await_reply(began)
     }
 

@@ -157,7 +157,7 @@ impl Context {
     ) -> Verdict {
         let verdict = self.begin_submitted(state, command, (plan.reach, shape), ticket);
         if plan.is_exclusive {
-            state.keep_alone();
+            state.make_exclusive();
         }
         verdict
     }

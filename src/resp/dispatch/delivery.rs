@@ -44,7 +44,7 @@ impl Gateway {
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long.end(ticket);
-            self.cx.outages.note(&self.cx.view, pending.reach.home, &completion.outcome);
+            self.cx.outages.note(&self.cx.view, pending.reach.target, &completion.outcome);
             if pending.shape == Shape::Watcher {
                 let outcome = reply_of(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;

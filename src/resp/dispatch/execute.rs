@@ -21,7 +21,7 @@ const PARTS_OF_HTTP: [&[u8]; 2] = [b"post", b"host:"];
 impl Gateway {
     /// Executes one command, or puts it in flight.
     pub(super) fn execute(&mut self, state: &mut Connection, args: Args<'_>) -> Verdict {
-        if state.is_alone() && !state.goes_on_publishing(args) {
+        if state.is_exclusive() && !state.goes_on_publishing(args) {
             return Verdict::Wait;
         }
         if state.prefetch.as_ref().is_some_and(|prefetch| prefetch.is_answered) {

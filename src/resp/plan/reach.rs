@@ -16,24 +16,24 @@ pub(crate) struct Reach {
     /// `None`: keys of any slots.
     pub(crate) slot: Option<Slot>,
     /// The slot that it is sent to, if it begins with a single call. Only such a command can be in a chain.
-    pub(crate) home: Option<Slot>,
+    pub(crate) target: Option<Slot>,
 }
 
 impl From<Way> for Reach {
     fn from(way: Way) -> Self {
-        Self { way, slot: None, home: None }
+        Self { way, slot: None, target: None }
     }
 }
 
 impl Way {
     /// Keys of this slot only.
     pub(crate) const fn on(self, slot: Slot) -> Reach {
-        Reach { way: self, slot: Some(slot), home: Some(slot) }
+        Reach { way: self, slot: Some(slot), target: Some(slot) }
     }
 
-    /// Keys of any slots, which the group of `home` is expected to have.
-    pub(crate) const fn at(self, home: Slot) -> Reach {
-        Reach { way: self, slot: None, home: Some(home) }
+    /// Keys of any slots, which the group of `target` is expected to have.
+    pub(crate) const fn at(self, target: Slot) -> Reach {
+        Reach { way: self, slot: None, target: Some(target) }
     }
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Reached {
     logged: Slots,
     written: Slots,
     /// One that concerns the node, with all its cores, is alone.
-    is_alone: bool,
+    is_exclusive: bool,
 }
 
 /// Slots, once for each command on them.
@@ -63,11 +63,11 @@ impl Reached {
             slots.named.clear();
             (slots.count, slots.any) = (0, false);
         }
-        self.is_alone = false;
+        self.is_exclusive = false;
     }
 
-    pub(crate) const fn is_alone(&self) -> bool {
-        self.is_alone
+    pub(crate) const fn is_exclusive(&self) -> bool {
+        self.is_exclusive
     }
 
     /// How many of them go this way.
@@ -76,7 +76,7 @@ impl Reached {
             Way::Read => self.read.count,
             Way::LoggedRead => self.logged.count,
             Way::Write => self.written.count,
-            Way::Node => 0,
+            Way::Exclusive => 0,
         }
     }
 
@@ -97,7 +97,7 @@ impl Reached {
 
     /// Whether another command may join these.
     pub(crate) fn takes(&self, Reach { way, slot, .. }: Reach) -> bool {
-        !self.is_alone
+        !self.is_exclusive
             && match way {
                 Way::Read if makes(Mistake::ReadOvertakesWrite) => true,
                 Way::Read => !self.written.meets(slot) && !self.logged.meets(slot),
@@ -105,7 +105,7 @@ impl Reached {
                 Way::LoggedRead => !self.read.meets(slot) && !self.written.any,
                 Way::Write if slot.is_none() => self.reads() == 0,
                 Way::Write => !self.read.meets(slot),
-                Way::Node => false,
+                Way::Exclusive => false,
             }
     }
 
@@ -114,7 +114,7 @@ impl Reached {
             Way::Read => &mut self.read,
             Way::LoggedRead => &mut self.logged,
             Way::Write => &mut self.written,
-            Way::Node => return self.is_alone = true,
+            Way::Exclusive => return self.is_exclusive = true,
         };
         slots.count += 1;
         match slot {
@@ -137,8 +137,8 @@ pub(crate) enum Way {
     /// A read that travels with the writes, and so keeps its place among them (`logged_reads`).
     LoggedRead,
     Write,
-    /// They concern the node, with all its cores, or all its keys, or take many steps, and are alone.
-    Node,
+    /// The command is alone in its burst: it concerns the whole node or keyspace, or takes several rounds.
+    Exclusive,
 }
 
 #[cfg(test)]
@@ -169,12 +169,12 @@ mod tests {
         assert!(reached.takes(Way::Write.on(one)) && reached.takes(Way::Write.into()));
         assert!(!reached.takes(Way::Read.into()), "it may read what is written");
         reached.add(Way::Read.on(other));
-        assert!(!reached.takes(Way::Write.on(other)) && !reached.takes(Way::Node.into()));
+        assert!(!reached.takes(Way::Write.on(other)) && !reached.takes(Way::Exclusive.into()));
         reached.clear();
         reached.add(Way::Read.into());
         assert!(!reached.takes(Way::Write.on(one)) && reached.takes(Way::Read.on(one)));
         reached.clear();
-        reached.add(Way::Node.into());
-        assert!(reached.is_alone() && !reached.takes(Way::Read.on(one)));
+        reached.add(Way::Exclusive.into());
+        assert!(reached.is_exclusive() && !reached.takes(Way::Read.on(one)));
     }
 }

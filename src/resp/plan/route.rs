@@ -99,7 +99,7 @@ impl Plan {
     /// What the work takes up of its burst.
     #[inline]
     pub(crate) fn footprint(self) -> Reach {
-        if self.is_exclusive { Way::Node.into() } else { self.reach }
+        if self.is_exclusive { Way::Exclusive.into() } else { self.reach }
     }
 
     #[inline]

@@ -40,7 +40,7 @@ pub(crate) struct Steps<'a> {
     /// A later command of its connection has begun.
     pub(crate) is_followed: bool,
     /// None is to begin before it ends.
-    pub(crate) is_kept_alone: bool,
+    pub(crate) is_exclusive: bool,
     pub(crate) version: ClusterVersion,
     /// A longer call is staged, and so runs in an entry even if it reads.
     pub(crate) call_max: usize,
@@ -84,7 +84,7 @@ impl<'a> Steps<'a> {
         (now, wall): (Time, WallTime),
         (version, call_max): (ClusterVersion, usize),
     ) -> Self {
-        let (is_followed, is_kept_alone) = (false, false);
+        let (is_followed, is_exclusive) = (false, false);
         Self {
             view,
             outages,
@@ -95,7 +95,7 @@ impl<'a> Steps<'a> {
             room: usize::MAX,
             string_max: usize::MAX,
             is_followed,
-            is_kept_alone,
+            is_exclusive,
             version,
             call_max,
             in_flight: 0,
@@ -115,9 +115,9 @@ impl<'a> Steps<'a> {
     }
 
     /// Lets no later command of the connection begin. Returns false if that is too late.
-    pub(crate) const fn keep_alone(&mut self) -> bool {
-        self.is_kept_alone = !self.is_followed;
-        self.is_kept_alone
+    pub(crate) const fn make_exclusive(&mut self) -> bool {
+        self.is_exclusive = !self.is_followed;
+        self.is_exclusive
     }
 
     /// A call that changes nothing.

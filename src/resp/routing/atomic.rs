@@ -13,8 +13,7 @@ use sunstar_base::scope::Scope;
 use sunstar_client::Rejection;
 use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
 
-use super::coordination::Coordination;
-use super::crossing::{Crossing, Whose};
+use super::commit::{Commit, Coordination, Whose};
 use super::stamped_read::{Ending, StampedRead};
 use super::state::EncodedMultiStep;
 use crate::connection::{Connection, Shape};
@@ -45,7 +44,7 @@ enum Phase {
     Tentative,
     Reading(Box<StampedRead>),
     Sharing,
-    Committing(Box<Crossing>),
+    Committing(Box<Commit>),
 }
 
 impl Atomic {
@@ -118,7 +117,7 @@ impl Atomic {
         let primary = primary.or(is_wide.then(|| self.shared.most_contested(&work.slots)));
         let (call, how) =
             ((work.sources.head(), call), (method, work.woken.map_or(Whose::One, Whose::Woken)));
-        let commit = Crossing::begin(self.shared.clone(), call, (&work.slots, primary), how, steps);
+        let commit = Commit::begin(self.shared.clone(), call, (&work.slots, primary), how, steps);
         self.phase = Phase::Committing(Box::new(commit));
     }
 
@@ -135,7 +134,7 @@ impl Atomic {
         let is_in_order = self.work.reads()
             || self.plan.is_exclusive
             || self.plan.route == Route::OneGroup(Call::Tentative { stops_chain: true });
-        if !is_in_order && !steps.keep_alone() {
+        if !is_in_order && !steps.make_exclusive() {
             return Some(Err(Refusal::Overtaken.into()));
         }
         self.commit(self.plan.sharing, steps);

@@ -18,7 +18,7 @@ use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::{Reader, Token, Writer};
 
 use super::atomic::Atomic;
-use super::coordination::Coordination;
+use super::commit::Coordination;
 use super::state::EncodedMultiStep;
 use super::survey::Survey;
 use crate::connection::{Connection, Shape};

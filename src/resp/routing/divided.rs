@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::coordination::Coordination;
+use super::commit::Coordination;
 use super::state::EncodedMultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{Call, ExecReply, Plan, Route, Split, Step, Steps, Work};

@@ -7,7 +7,7 @@ use sunstar_commands::{Flags, Id};
 
 use super::atomic::Atomic;
 use super::census::Census;
-use super::flushing::Flushing;
+use super::legacy::Flushing;
 use super::state::{EncodedMultiStep, Router};
 use super::survey::Survey;
 use crate::connection::{Connection, Shape};

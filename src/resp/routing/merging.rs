@@ -4,8 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::{Micros, Time};
 
-use super::crossing::{Crossing, Whose};
-use super::merger::{Entry, Need, News, SharedBatch};
+use super::commit::{Commit, Entry, Need, News, SharedBatch, Whose};
 use super::state::{EncodedMultiStep, Router};
 use crate::connection::Connection;
 use crate::context::Context;
@@ -19,7 +18,7 @@ const FORGET_PERIOD: Micros = Micros::from_millis(20);
 /// A batch in flight. It goes on after its decision, to release its slots.
 #[derive(Debug)]
 struct Flight {
-    crossing: Crossing,
+    commit: Commit,
     batch: SharedBatch,
     news: Rc<News>,
     /// Of its members, from its decision until its keys are free.
@@ -52,7 +51,7 @@ impl Router {
         for shared in self.merger.take_batches() {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) = (cx.steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
-            let crossing = Crossing::begin(
+            let commit = Commit::begin(
                 self.coordination.clone(),
                 batch.take_call().expect("it is new"),
                 (&slots, batch.home),
@@ -62,7 +61,7 @@ impl Router {
             drop(batch);
             let (requests, news) = (steps.into_requests(), self.merger.news.clone());
             let mut flight =
-                Flight { crossing, batch: shared, news, needs: Vec::new(), is_decided: false };
+                Flight { commit, batch: shared, news, needs: Vec::new(), is_decided: false };
             flight.tell_merger();
             self.send_unawaited(cx, flight, requests);
         }
@@ -82,24 +81,24 @@ impl Flight {
     /// Takes up the members that have joined while the transaction was yielding.
     fn take_members(&mut self) {
         if let Some(call) = self.batch.borrow_mut().take_call() {
-            self.crossing.extend(call);
+            self.commit.extend(call);
         }
     }
 
     /// Tells what the transaction's new phase means for other work on its keys.
     fn tell_merger(&mut self) {
-        let is_stalled = self.crossing.is_stalled();
+        let is_stalled = self.commit.is_stalled();
         if is_stalled && self.batch.borrow().whose() == Whose::Several {
             // Some of the members may not need the group that is down.
-            self.crossing.give_up();
+            self.commit.give_up();
             self.decide(Err(Refusal::Unshared.into()));
         } else if is_stalled && !self.batch.borrow().is_aside {
             self.news.stalled.borrow_mut().push(self.batch.clone());
         }
-        if is_stalled || self.crossing.has_released() {
+        if is_stalled || self.commit.has_released() {
             self.news.released.borrow_mut().append(&mut self.needs);
         }
-        let is_open = self.crossing.is_yielding() && !self.batch.borrow().is_aside;
+        let is_open = self.commit.is_yielding() && !self.batch.borrow().is_aside;
         self.batch.borrow_mut().entry = if is_open { Entry::Unbound } else { Entry::Nobody };
         self.news.has_opened.update(|it| it || is_open);
     }
@@ -108,11 +107,11 @@ impl Flight {
 impl EncodedMultiStep for Flight {
     fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
         self.take_members();
-        if let Some(told) = self.crossing.take(step.slot, outcome, steps) {
+        if let Some(told) = self.commit.take(step.slot, outcome, steps) {
             self.decide(told);
         }
         let pause = Micros(FORGET_PERIOD.0 - steps.now.0 % FORGET_PERIOD.0);
-        if let Some(last) = steps.last_request().filter(|_| self.crossing.is_forgetting()) {
+        if let Some(last) = steps.last_request().filter(|_| self.commit.is_forgetting()) {
             last.pause = pause;
         }
         self.tell_merger();
@@ -120,7 +119,7 @@ impl EncodedMultiStep for Flight {
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         self.take_members();
-        self.crossing.review_outages(steps);
+        self.commit.review_outages(steps);
         self.tell_merger();
     }
 

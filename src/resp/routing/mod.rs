@@ -1,26 +1,32 @@
-//! Takes a command or a transaction to the groups of its keys, in one call or in several. It owns the multi-step commands.
+//! Sends the calls of the route that the planner has chosen (`plan/planner.rs`), and makes one reply of their outcomes.
+//!
+//! | Route | Files |
+//! |---|---|
+//! | all | `admission` asks the planner; `keyed`, `scripts` and `keyspace` bring it the commands; `multi_step` drives the calls |
+//! | one group | `keyed` and `scripts` without a buffer of their own; `atomic` and `divided` for several slots |
+//! | locked batch | `locked/` |
+//! | validated read | `stamped_read`, `census`, `survey` |
+//! | commit | `commit/`, begun by `atomic` and `merging`; `resolver` finishes abandoned ones |
+//! | split | `divided` |
+//! | wait | `waiting/` at the gateway; `crate::blocking` in one group |
+//!
+//! The two files named `legacy` serve only clusters of version 4.
 
 mod admission;
 mod atomic;
 mod census;
-mod coordination;
-mod crossing;
+mod commit;
 mod divided;
-mod flushing;
-mod fourth_version;
 mod keyed;
 mod keyspace;
-mod local_scripts;
-mod merger;
+mod legacy;
+mod locked;
 mod merging;
 mod multi_step;
-mod pipeline;
-mod pipeline_lock;
-mod recurring;
 mod registry;
 mod resolver;
 mod script_places;
-mod sequencer;
+mod scripts;
 mod stamped_read;
 mod state;
 mod survey;

@@ -107,10 +107,10 @@ impl Router {
         steps.in_flight = in_flight.awaited;
         in_flight.job.take(step, outcome, &mut steps);
         let notes = std::mem::take(&mut steps.script_notes);
-        let (is_kept_alone, requests) = (steps.is_kept_alone, steps.into_requests());
+        let (is_exclusive, requests) = (steps.is_exclusive, steps.into_requests());
         cx.script_notes.extend(notes);
-        if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_kept_alone) {
-            state.keep_alone();
+        if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_exclusive) {
+            state.make_exclusive();
         }
         self.take_steps(cx, &mut in_flight, number, requests, pending);
         if !in_flight.is_answered && (in_flight.awaited == 0 || in_flight.job.has_reply()) {

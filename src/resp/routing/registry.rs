@@ -49,7 +49,7 @@ impl Router {
                 None
             });
         }
-        if state.takes(Way::Node) {
+        if state.takes(Way::Exclusive) {
             self.call_registry(cx, state, words, false);
         }
         Err(Unresolved::Wait)
@@ -62,7 +62,7 @@ impl Router {
         words: &[&[u8]],
         answers: bool,
     ) -> Verdict {
-        self.begin_steps(cx, state, Way::Node, Call { answers, outcome: None }, |steps| {
+        self.begin_steps(cx, state, Way::Exclusive, Call { answers, outcome: None }, |steps| {
             steps.send(Step { slot: Slot::default(), part: 0 }, call_of(words), words[0] == READ);
         })
     }

@@ -6,7 +6,7 @@
 use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
-use super::crossing::Crossing;
+use super::commit::Commit;
 use super::state::{EncodedMultiStep, Router, Sighting};
 use crate::connection::Connection;
 use crate::context::Context;
@@ -24,7 +24,7 @@ const REPEAT_AFTER: Micros = Micros::from_secs(2);
 const REMEMBERED: Micros = Micros::from_secs(30);
 
 #[derive(Debug)]
-struct Resolution(Crossing);
+struct Resolution(Commit);
 
 impl Router {
     /// `seen`: all that is unfinished in this core's replicas, each with whether its replica leads.
@@ -43,7 +43,7 @@ impl Router {
                 sighting.tried = Some(cx.now);
                 let mut steps = cx.steps(Mode::Plain, 0);
                 let job =
-                    Resolution(Crossing::take_over(self.coordination.clone(), left, &mut steps));
+                    Resolution(Commit::take_over(self.coordination.clone(), left, &mut steps));
                 let requests = steps.into_requests();
                 self.send_unawaited(cx, job, requests);
             }

@@ -1,4 +1,4 @@
-//! What is kept of the scripts that `local_scripts` has sent as plain calls, in buffers that later scripts reuse.
+//! What is kept of the scripts that `scripts` has sent as plain calls, in buffers that later scripts reuse.
 
 use std::rc::Rc;
 

@@ -9,10 +9,9 @@ use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 use sunstar_wire::resp::Writer;
 
-use super::coordination::Coordination;
-use super::merger::Merger;
+use super::commit::{Coordination, Merger};
+use super::locked::Sequencer;
 use super::script_places::LocalScripts;
-use super::sequencer::Sequencer;
 use crate::connection::{Connection, Pending, Popped};
 use crate::context::Context;
 use crate::node::Mode;

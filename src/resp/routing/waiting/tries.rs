@@ -32,11 +32,17 @@ impl Router {
         wait.phase = WaitPhase::Looking;
         let (calls, has_waited) =
             (command.looks(wait.last_ids.as_deref().unwrap_or_default()), wait.has_waited);
-        self.begin_steps(cx, state, Way::Node, Look { has_waited, ..Look::default() }, |steps| {
-            for ((key, call), part) in command.keys.iter().zip(calls).zip(0..) {
-                steps.send(Step { slot: Slot::of_key(key), part }, call, true);
-            }
-        });
+        self.begin_steps(
+            cx,
+            state,
+            Way::Exclusive,
+            Look { has_waited, ..Look::default() },
+            |steps| {
+                for ((key, call), part) in command.keys.iter().zip(calls).zip(0..) {
+                    steps.send(Step { slot: Slot::of_key(key), part }, call, true);
+                }
+            },
+        );
         Verdict::Wait
     }
 

@@ -10,7 +10,7 @@ use sunstar_txn::rehearsal::{Bodies, Cue};
 use sunstar_txn::{Answer, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::Coordination;
-use super::fourth_version::Probes;
+use super::legacy::Probes;
 use crate::plan::{Step, Steps};
 use crate::protocol::{
     Answered, Charge, Code, Failure, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
@@ -18,7 +18,7 @@ use crate::protocol::{
 
 /// A transaction, from its first attempt until its last slot is released.
 #[derive(Debug)]
-pub(super) struct Crossing {
+pub(crate) struct Commit {
     shared: Rc<Coordination>,
     machine: Coordinator<Rope, Failure>,
     /// Of this attempt, with the memory that it holds.
@@ -31,7 +31,7 @@ pub(super) struct Crossing {
 
 /// Whose work a transaction does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Whose {
+pub(crate) enum Whose {
     One,
     /// That of a client which has been blocked since then.
     Woken(WallTime),
@@ -45,10 +45,10 @@ struct Leader<'a, 'b> {
     rehearsal: &'a mut Option<(Rehearsal, Charge)>,
 }
 
-impl Crossing {
+impl Commit {
     /// `call`: with what precedes the step that brings it. `slots`: those that it is known to need, and the home that it is
     /// bound to.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
@@ -67,7 +67,7 @@ impl Crossing {
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
-    pub(super) fn take_over(
+    pub(crate) fn take_over(
         shared: Rc<Coordination>,
         left: Unfinished,
         steps: &mut Steps<'_>,
@@ -78,7 +78,7 @@ impl Crossing {
     }
 
     /// A step has its outcome. Returns the reply, once.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         slot: Slot,
         mut outcome: Answered,
@@ -109,38 +109,38 @@ impl Crossing {
     }
 
     /// Further groups seem down: it releases its locks if it needs one of them.
-    pub(super) fn review_outages(&mut self, steps: &mut Steps<'_>) {
+    pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
         let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
         self.machine.review_outages(&mut leader);
     }
 
     /// Whether it has no locks, and waits for a group that seems down.
-    pub(super) fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.machine.is_stalled()
     }
 
     /// Lets a stalled transaction make no further attempt.
-    pub(super) fn give_up(&mut self) {
+    pub(crate) fn give_up(&mut self) {
         self.machine.give_up();
     }
 
     /// Whether further work may join it, because it has no locks and is to begin again.
-    pub(super) const fn is_yielding(&self) -> bool {
+    pub(crate) const fn is_yielding(&self) -> bool {
         self.machine.is_yielding()
     }
 
     /// Some has: this is the call of all.
-    pub(super) fn extend(&mut self, call: (Vec<u8>, Rope)) {
+    pub(crate) fn extend(&mut self, call: (Vec<u8>, Rope)) {
         self.machine.extend(call);
     }
 
     /// Whether it has ended, and its keys are free again.
-    pub(super) const fn has_released(&self) -> bool {
+    pub(crate) const fn has_released(&self) -> bool {
         self.machine.has_released()
     }
 
     /// Whether only its decision is left to remove.
-    pub(super) const fn is_forgetting(&self) -> bool {
+    pub(crate) const fn is_forgetting(&self) -> bool {
         self.machine.is_forgetting()
     }
 }

@@ -1,4 +1,4 @@
-//! A plain flush happens at one moment. One that is too large for that (`fourth_version`) goes slot by slot instead.
+//! A plain flush happens at one moment. One that is too large for that (`commit/legacy.rs`) goes slot by slot instead.
 
 use sunstar_wire::resp::Writer;
 

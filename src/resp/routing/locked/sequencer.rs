@@ -1,12 +1,4 @@
-//! Sends the commands of pipelines to several groups at once, so that they still take effect in the order sent.
-//!
-//! ```text
-//!    batch ─┬─ a few slots ──▶ one slot after another
-//!           ├─ only reads ───▶ all at once; the replies count as far as the keys have not changed lately
-//!           └─ otherwise ────▶ lock the keys ─▶ all at once, as far as these were granted
-//! ```
-//!
-//! What has not got through goes the same way again. The pipelines of one core share a lock.
+//! Takes the locked batches of one core through their rounds.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +6,13 @@ use sunstar_base::{ConnectionId, GroupId, Index, SlotSet, Time};
 use sunstar_client::{Outcome, Rejection};
 use sunstar_txn::locks::ticket_of;
 
-use super::coordination::Coordination;
+use super::lock::PipelineLock;
 use super::pipeline::{Course, Pipeline, Replies};
-use super::pipeline_lock::PipelineLock;
 use crate::connection::{Connections, Pending, Queue, Sequenced, is_outage};
 use crate::context::Context;
 use crate::plan::{Company, Way};
 use crate::protocol::{Answered, Failure};
+use crate::routing::commit::Coordination;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
@@ -52,11 +44,11 @@ impl Sequencer {
         self.is_due
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.pipelines.is_empty()
     }
 
-    pub(super) const fn deadline(&self) -> Option<Time> {
+    pub(crate) const fn deadline(&self) -> Option<Time> {
         self.deadline
     }
 
@@ -234,7 +226,7 @@ impl Sequencer {
 
     /// # Panics
     /// If a locked batch is not waiting for exactly one thing: its calls, its turn, a lock, or the groups' answers to that.
-    pub(super) fn check_invariants(&self, connections: &Connections) {
+    pub(crate) fn check_invariants(&self, connections: &Connections) {
         for state in connections.iter() {
             let is_queued = state.burst.queue.as_ref().is_some_and(|queue| !queue.is_empty());
             let is_left = is_queued && state.burst.company() == Company::Locked;

@@ -5,7 +5,7 @@
 //! The more clients compete, the more each round carries.
 //!
 //! ```text
-//! waiting ── its keys are free ───▶ `crossing` of all that share keys ──┬─ committed ─▶ each gets its reply
+//! waiting ── its keys are free ───▶ one commit of all that share keys ──┬─ committed ─▶ each gets its reply
 //!                                                                       └─ refused ───▶ each tries again by itself
 //! ```
 //!
@@ -24,7 +24,7 @@ use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
-use super::crossing::Whose;
+use super::driver::Whose;
 use crate::connection::Pending;
 use crate::plan::{Merged, Request, Sources, Step};
 use crate::planted::{Mistake, makes};
@@ -54,12 +54,12 @@ pub(crate) struct Merger {
     rehearsed: usize,
     /// Some of those that wait may be able to go.
     has_changed: bool,
-    pub(super) news: Rc<News>,
+    pub(crate) news: Rc<News>,
 }
 
 /// What one transaction of a core has at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Key(KeyLock),
     /// The next place in a client's pipeline.
     Pipeline(ConnectionId),
@@ -67,23 +67,23 @@ pub(super) enum Need {
 
 /// What batches in flight leave for the merger.
 #[derive(Debug, Default)]
-pub(super) struct News {
-    pub(super) decided: RefCell<Vec<(Batch, Answered)>>,
+pub(crate) struct News {
+    pub(crate) decided: RefCell<Vec<(Batch, Answered)>>,
     /// Those that have a single member, and wait for a group that seems down.
-    pub(super) stalled: RefCell<Vec<SharedBatch>>,
+    pub(crate) stalled: RefCell<Vec<SharedBatch>>,
     /// What one of them has needed until its last lock went.
-    pub(super) released: RefCell<Vec<Need>>,
+    pub(crate) released: RefCell<Vec<Need>>,
     /// One of them takes members again.
-    pub(super) has_opened: Cell<bool>,
+    pub(crate) has_opened: Cell<bool>,
 }
 
 /// One client's work: the step of a multi-step command.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(crate) struct Member {
     since: Time,
-    pub(super) number: u64,
-    pub(super) step: Step,
-    pub(super) pending: Pending,
+    pub(crate) number: u64,
+    pub(crate) step: Step,
+    pub(crate) pending: Pending,
     call: Rope,
     work: Box<Merged>,
     needs: Vec<Need>,
@@ -92,28 +92,28 @@ pub(super) struct Member {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     members: Vec<Member>,
     bytes: usize,
     weight: usize,
     /// The one that suits all of them.
-    pub(super) method: Method,
+    pub(crate) method: Method,
     has_records: bool,
     /// The one that some of them are bound to.
-    pub(super) home: Option<Slot>,
-    pub(super) entry: Entry,
+    pub(crate) home: Option<Slot>,
+    pub(crate) entry: Entry,
     /// Members have been added since its call was made.
     has_grown: bool,
     /// It has been set aside, and needs no keys any more.
-    pub(super) is_aside: bool,
+    pub(crate) is_aside: bool,
 }
 
 /// The merger adds members, and the transaction in flight takes them up before it goes on.
-pub(super) type SharedBatch = Rc<RefCell<Batch>>;
+pub(crate) type SharedBatch = Rc<RefCell<Batch>>;
 
 /// Who may be added to a batch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Entry {
+pub(crate) enum Entry {
     /// It has not begun.
     Anybody,
     /// It has chosen its primary.
@@ -123,7 +123,7 @@ pub(super) enum Entry {
 }
 
 impl Merger {
-    pub(super) fn add(&mut self, since: Time, number: u64, request: Request, pending: Pending) {
+    pub(crate) fn add(&mut self, since: Time, number: u64, request: Request, pending: Pending) {
         let Request { step, call, merged, .. } = request;
         let work = merged.expect("the caller has looked");
         let mut keys = Vec::with_capacity(work.slots.len());
@@ -148,7 +148,7 @@ impl Merger {
     }
 
     /// Whether a script on one of these slots has just been committed across groups, and still has its locks.
-    pub(super) fn is_releasing(&self, slots: &[Slot]) -> bool {
+    pub(crate) fn is_releasing(&self, slots: &[Slot]) -> bool {
         let need = |&slot| Need::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
         !self.releasing.is_empty()
             && slots.iter().any(|slot| self.releasing.contains_key(&need(slot)))
@@ -162,7 +162,7 @@ impl Merger {
     }
 
     /// Lets other connections use the keys of a batch of one member, unless it has ended meanwhile.
-    pub(super) fn set_aside(&mut self, batch: &mut Batch) {
+    pub(crate) fn set_aside(&mut self, batch: &mut Batch) {
         let ([member], false) = (&mut batch.members[..], batch.is_aside) else { return };
         for need in member.needs.drain(..) {
             self.taken.remove(&need);
@@ -176,7 +176,7 @@ impl Merger {
     /// and the next holds follow them on the same channels. Reads do not, so a rehearsal waits until they are answered.
     ///
     /// If it has waited in vain, so would those behind it. They fail too, unless they came after `late`.
-    pub(super) fn end(
+    pub(crate) fn end(
         &mut self,
         batch: Batch,
         told: Answered,
@@ -230,7 +230,7 @@ impl Merger {
 
     /// Takes out all that can go, and returns the new batches. One that stays keeps later ones off its keys, so it cannot
     /// starve.
-    pub(super) fn take_batches(&mut self) -> Vec<SharedBatch> {
+    pub(crate) fn take_batches(&mut self) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.news.has_opened.set(false);
         for need in self.news.released.take() {
@@ -318,20 +318,20 @@ impl Batch {
         self.has_grown = true;
     }
 
-    pub(super) const fn whose(&self) -> Whose {
+    pub(crate) const fn whose(&self) -> Whose {
         if self.members.len() == 1 { Whose::One } else { Whose::Several }
     }
 
-    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
         self.members.iter().flat_map(|member| member.work.slots.iter().copied())
     }
 
-    pub(super) fn needs(&self) -> impl Iterator<Item = Need> {
+    pub(crate) fn needs(&self) -> impl Iterator<Item = Need> {
         self.members.iter().flat_map(|member| member.needs.iter().copied())
     }
 
     /// Its call, if that has changed since this was last asked.
-    pub(super) fn take_call(&mut self) -> Option<(Vec<u8>, Rope)> {
+    pub(crate) fn take_call(&mut self) -> Option<(Vec<u8>, Rope)> {
         std::mem::take(&mut self.has_grown).then(|| self.call())
     }
 

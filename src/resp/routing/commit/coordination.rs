@@ -12,21 +12,21 @@ use crate::stats::CrossTotals;
 #[derive(Debug)]
 pub(crate) struct Coordination {
     /// How long a transaction waits for a slot.
-    pub(super) patience: Micros,
+    pub(crate) patience: Micros,
     random: RefCell<fastrand::Rng>,
     /// How often each slot was found held. A home is mostly not held, so the most contested slot makes the best one.
     conflicts: RefCell<BTreeMap<Slot, u64>>,
     /// An empty part of the budget, from which rehearsals take theirs.
-    pub(super) charge: Charge,
+    pub(crate) charge: Charge,
     /// The last fence that each slot has told, unless that was 0.
-    pub(super) fences: RefCell<BTreeMap<Slot, u64>>,
+    pub(crate) fences: RefCell<BTreeMap<Slot, u64>>,
     /// What is added to this core's time for the date that the groups go by, in microseconds.
     date_offset: Cell<Option<u64>>,
     /// The age of its youngest transaction.
     last_since: Cell<u64>,
     totals: Cell<CrossTotals>,
     /// A call `ACROSS` slots has been answered, so the cluster's version knows them.
-    pub(super) knows_across: Cell<bool>,
+    pub(crate) knows_across: Cell<bool>,
 }
 
 impl Coordination {
@@ -46,17 +46,17 @@ impl Coordination {
         }
     }
 
-    pub(super) fn nonce(&self, now: WallTime) -> u64 {
+    pub(crate) fn nonce(&self, now: WallTime) -> u64 {
         self.random.borrow_mut().u64(..) ^ now.0
     }
 
     /// The date by the groups' clocks, once one has told it. This node's own may be wrong.
-    pub(super) fn date(&self, now: Time) -> Option<WallTime> {
+    pub(crate) fn date(&self, now: Time) -> Option<WallTime> {
         Some(WallTime(now.0 + self.date_offset.get()?))
     }
 
     /// A group's clock showed so many milliseconds at some moment between these two.
-    pub(super) fn note_date(&self, millis: u64, sent: Time, answered: Time) {
+    pub(crate) fn note_date(&self, millis: u64, sent: Time, answered: Time) {
         let micros = millis.saturating_mul(1_000);
         let (least, most) =
             (micros.saturating_sub(answered.0), micros.saturating_add(999).saturating_sub(sent.0));
@@ -64,7 +64,7 @@ impl Coordination {
     }
 
     /// The age of a new transaction or wait. By the groups' clocks, no node's are always the older ones.
-    pub(super) fn next_since(&self, now: Time, wall: WallTime) -> WallTime {
+    pub(crate) fn next_since(&self, now: Time, wall: WallTime) -> WallTime {
         let (date, last) = (self.date(now).unwrap_or(wall).0, self.last_since.get());
         // Those of one turn differ, unless the clock was set back.
         self.last_since.set(if (date..date + self.patience.0).contains(&last) {
@@ -77,7 +77,7 @@ impl Coordination {
 
     /// Of those that were found held about as often as any, the lowest: transactions with different homes would hold each
     /// other's. Without any conflict, the first.
-    pub(super) fn most_contested(&self, slots: &[Slot]) -> Slot {
+    pub(crate) fn most_contested(&self, slots: &[Slot]) -> Slot {
         let conflicts = self.conflicts.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
         let most = counts.clone().map(|(_, count)| count).max().unwrap_or(0);
@@ -86,11 +86,11 @@ impl Coordination {
     }
 
     /// A pause of up to `longest`, so that those who have met do not meet again.
-    pub(super) fn pause(&self, longest: Micros) -> Micros {
+    pub(crate) fn pause(&self, longest: Micros) -> Micros {
         Micros(self.random.borrow_mut().u64(..=longest.0))
     }
 
-    pub(super) fn note_conflict(&self, slot: Slot) {
+    pub(crate) fn note_conflict(&self, slot: Slot) {
         *self.conflicts.borrow_mut().entry(slot).or_default() += 1;
         self.count(|it| it.conflicts += 1);
     }
@@ -99,7 +99,7 @@ impl Coordination {
         self.totals.get()
     }
 
-    pub(super) fn count(&self, change: impl FnOnce(&mut CrossTotals)) {
+    pub(crate) fn count(&self, change: impl FnOnce(&mut CrossTotals)) {
         let mut totals = self.totals.get();
         change(&mut totals);
         self.totals.set(totals);

@@ -1,0 +1,16 @@
+//! Locked batches: the commands of pipelines go to several groups at once, and still take effect in the order sent.
+//!
+//! ```text
+//! queue ─┬─ a few slots ──▶ one slot after another
+//!        ├─ only reads ───▶ all at once; the replies count as far as the keys have not changed lately
+//!        └─ otherwise ────▶ lock the keys ─▶ all at once, as far as these were granted
+//! ```
+//!
+//! What has not got through goes the same way again. The pipelines of one core share a lock.
+
+mod lock;
+mod pipeline;
+mod recurring;
+mod sequencer;
+
+pub(super) use sequencer::Sequencer;
