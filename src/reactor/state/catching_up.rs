@@ -1,8 +1,8 @@
 //! How far a replica that was found on the disk is from serving as before.
 //!
-//! Raft does not store which entries are committed, so a replica replays its log only once it has a leader. It
-//! then still lacks what its group committed while it was down. Only who leads and who reads depends on this
-//! module, never safety.
+//! Raft does not store which entries are committed, so a replica replays its log only once it has a
+//! leader. It then still lacks what its group committed while it was down. This module affects only
+//! which replica leads and which serves reads, never safety.
 
 use sunstar_base::Index;
 use sunstar_raft::Raft;
@@ -10,16 +10,16 @@ use sunstar_raft::Raft;
 /// Entries that a replica applies in about the time of a redirect.
 const FEW: u64 = 64;
 
-/// What a replica has to apply after a start. The default has nothing to.
+/// The entries that a replica has to apply after a start. The default value has none.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchingUp {
-    /// Where its snapshot and its log ended at the start.
+    /// The last entries of the replica's snapshot and of its log at the start.
     snapshot: Index,
     logged: Index,
-    /// What a leader had committed when it first sent entries or a snapshot. Fixed, so that load cannot keep a
-    /// replica from ever reaching it.
+    /// The leader's commit index when it first sent entries or a snapshot. It stays fixed, so that
+    /// load cannot keep the replica from ever reaching it.
     goal: Index,
-    /// No leader has sent either yet.
+    /// No leader has sent entries or a snapshot yet, so `goal` is unknown.
     awaits_goal: bool,
 }
 
@@ -27,11 +27,11 @@ pub(crate) struct CatchingUp {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replay {
-    /// Entries behind the snapshots.
+    /// Entries that follow the snapshots in the log.
     pub entries: u64,
-    /// Those of them that are not applied.
+    /// The part of `entries` that is not applied yet.
     pub left: u64,
-    /// Some of these are of a group that is led here, so its commands wait.
+    /// Whether a group that is led here has such entries left, so that its commands wait.
     pub holds_commands: bool,
 }
 
@@ -41,7 +41,7 @@ impl CatchingUp {
         Self { snapshot, logged, goal: Index::ZERO, awaits_goal: true }
     }
 
-    /// A leader says that the log is committed up to `index`.
+    /// Takes a leader's commit index as the goal, if it is the first one since the start.
     pub(crate) fn told(&mut self, index: Index) {
         if std::mem::take(&mut self.awaits_goal) {
             self.goal = index;
@@ -53,7 +53,7 @@ impl CatchingUp {
         self.logged = self.logged.min(raft.last_index());
     }
 
-    /// Entries that are still to be applied, from the own log or from the leader.
+    /// How many entries are still to be applied, from the replica's own log or from the leader.
     pub(crate) fn behind(&self, raft: &Raft) -> u64 {
         self.logged.max(self.goal).0.saturating_sub(raft.applied_index().0)
     }
@@ -63,7 +63,7 @@ impl CatchingUp {
         self.behind(raft) > FEW
     }
 
-    /// Adds this replica's share to its core's.
+    /// Adds this replica's entries to its core's `replay`.
     pub(crate) fn add_to(&self, replay: &mut Replay, raft: &Raft, leads: bool) {
         let left = self.logged.0.saturating_sub(raft.applied_index().0);
         replay.entries += self.logged.0.saturating_sub(self.snapshot.0);

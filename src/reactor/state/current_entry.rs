@@ -18,7 +18,8 @@ use crate::convert;
 thread_local! {
     static ENTRY: Cell<Option<EntryId>> = const { Cell::new(None) };
     static POSITION: Cell<Option<u32>> = const { Cell::new(None) };
-    /// Read only while there is an entry: a thread's first use registers a destructor, which allocates.
+    /// The entry's payload. Read only while there is an entry, because a thread's first use
+    /// registers a destructor, which allocates.
     static PAYLOAD: Cell<Bytes> = const { Cell::new(Bytes::new()) };
 }
 
@@ -29,27 +30,28 @@ pub struct CurrentEntry {
     payload: Bytes,
 }
 
-/// The thread applies an entry until this is dropped.
+/// A guard: the thread counts as applying an entry until this is dropped.
 pub(crate) struct Entered(());
 
 impl CurrentEntry {
-    /// That of this thread, once. Only [`describe`](Self::describe) allocates.
+    /// Takes the entry that this thread is applying, if any. Only [`describe`](Self::describe)
+    /// allocates.
     pub fn take() -> Option<Self> {
         let id = ENTRY.take()?;
         Some(Self { id, position: POSITION.get(), payload: PAYLOAD.take() })
     }
 
-    /// Whose entry it is.
+    /// The group of the entry.
     pub const fn group(&self) -> GroupId {
         self.id.group
     }
 
-    /// Its index, as `applied_index` in the status counts.
+    /// The entry's index, counted like `applied_index` in the status.
     pub const fn index(&self) -> Index {
         self.id.index
     }
 
-    /// The log time at which it was written.
+    /// The log time at which the entry was written.
     pub const fn timestamp(&self) -> WallTime {
         self.id.timestamp
     }
@@ -60,7 +62,7 @@ impl CurrentEntry {
         Some(CommandId { entry: self.id, position: self.position?, transaction })
     }
 
-    /// That command's name and keys.
+    /// The name and keys of the command that was being executed.
     pub fn describe(&self) -> Option<String> {
         self.with_operation(|operation| operation.describe())
     }
@@ -83,7 +85,8 @@ impl CurrentEntry {
 }
 
 impl Entered {
-    /// `position`: the command in which the entry was suspended, if it was.
+    /// Marks the thread as applying an entry. `position`: the command in which the entry was
+    /// suspended, if it was.
     pub(crate) fn new(id: EntryId, payload: &Bytes, position: Option<u32>) -> Self {
         PAYLOAD.set(payload.clone());
         POSITION.set(position);
@@ -99,7 +102,7 @@ impl Drop for Entered {
     }
 }
 
-/// The command that is executed from now on, if any.
+/// Records the command that this thread executes from now on, if any.
 #[inline]
 pub(crate) fn set_position(position: Option<u32>) {
     POSITION.set(position);
@@ -109,14 +112,15 @@ pub(crate) fn position() -> Option<u32> {
     POSITION.get()
 }
 
-/// Applies an entry without commands. Keys expire in it all the same.
+/// Applies an entry without commands. Its timestamp still expires keys.
 pub(crate) fn apply_empty(machine: &mut Machine, index: Index, term: Term, timestamp: WallTime) {
     let id = EntryId { group: machine.group(), index, timestamp };
     let _entered = Entered::new(id, &Bytes::new(), None);
     machine.begin_entry(index, term, timestamp);
 }
 
-/// The nonce of the transaction, if this is one of the steps that any node sends to finish it.
+/// The transaction's nonce, if `operation` is one of the steps that any node may send to finish a
+/// transaction.
 fn transaction_ended_by(operation: Operation<'_>) -> Option<u64> {
     let Operation::Call { mut call, .. } = operation else { return None };
     take_argument(&mut call).filter(|&name| name == CROSS)?;

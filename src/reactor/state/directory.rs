@@ -1,8 +1,8 @@
 //! Where each group is, as far as this core knows: its members, and who leads.
 //!
 //! A core answers for groups it has no replica of: clients ask any node for the shard map, and are
-//! sent on when they ask the wrong one. The shard map says who founded a group; what became of its
-//! members, the groups themselves tell:
+//! redirected when they ask the wrong one. The shard map says who founded a group. Later members
+//! and leaders are announced by the groups themselves:
 //!
 //! ```text
 //!  group's leader ──Whereabouts──▶ home core of every other node that is up ─┐
@@ -11,14 +11,16 @@
 //!
 //! In a large cluster the hubs relay this between strangers (`peers::strangers`).
 //!
-//! Only what is committed is told, and of two stories the newer one counts: of the members the one told
-//! when more was committed, of the leader the one of the later term. So stories may come late, twice
-//! and in any order. One that is lost is asked for by whoever suffers from it: a replica that stands
-//! for election tells all nodes its own, and is answered with a newer one.
+//! Only committed configurations are announced, and the newer of two announcements counts: for the
+//! members the one with the later commit, for the leader the one with the later term. So
+//! announcements may come late, twice and in any order. A node that suffers from a lost one asks
+//! for it: a replica that stands for election sends what it knows to all nodes, and any that knows
+//! better answers.
 //!
-//! A story settles what stands in a replica's log up to the entry that was committed when it was told, and
-//! also what was begun after that place in an earlier term: terms never fall along a log, so that can be
-//! committed no more. A node that was added by such an entry learns from it that it is no member.
+//! An announcement settles a replica's log up to the entry that was committed when it was made. It
+//! also settles later entries of an earlier term: terms never fall along a log, so those can no
+//! longer be committed. A node that was added by such an entry learns from this that it is no
+//! member.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Term};
@@ -27,23 +29,23 @@ use sunstar_placement::ShardMap;
 use crate::convert::map::first_configuration;
 use crate::messages::whereabouts::Whereabouts;
 
-/// All groups.
+/// The members and the leader of every group, as far as this core knows them.
 #[derive(Debug)]
 pub(crate) struct Directory {
     groups: VecMap<GroupId, Whereabouts>,
-    /// Rises with every change.
+    /// A counter that rises with every change.
     revision: u64,
 }
 
 impl Directory {
-    /// What a map says: of each group its founders.
+    /// The directory that a map alone gives: each group with its founders.
     pub(crate) fn new(map: &ShardMap) -> Self {
         let mut directory = Self { groups: VecMap::new(), revision: 0 };
         directory.follow(map);
         directory
     }
 
-    /// A newer map: groups have been founded, or forgotten.
+    /// Follows a newer map: adds the groups that were founded, and drops those that were forgotten.
     pub(crate) fn follow(&mut self, map: &ShardMap) {
         self.revision += 1;
         self.groups.retain(|&group, _| map.group(group).is_some());
@@ -57,7 +59,7 @@ impl Directory {
         }
     }
 
-    /// Takes a story in; returns whether it tells anything new of a group that there is.
+    /// Takes in an announcement. Returns whether it has news of a known group.
     pub(crate) fn learn(&mut self, group: GroupId, told: &Whereabouts) -> bool {
         let Some(known) = self.groups.get_mut(&group) else { return false };
         let (moved, elected) = (told.committed > known.committed, told.term > known.term);
@@ -71,18 +73,19 @@ impl Directory {
         moved || elected
     }
 
-    /// While this is the same nothing has changed.
+    /// A counter that rises with every change of the directory.
     pub(crate) const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Where `group` is, if there is such a group.
+    /// The members and the leader of `group`, if there is such a group.
     pub(crate) fn find(&self, group: GroupId) -> Option<&Whereabouts> {
         self.groups.get(&group)
     }
 
-    /// Whether `node` is out of `group`, whatever the configuration says that stands at `place` in its
-    /// replica's log, by term and index: that need not be committed, what is known here is.
+    /// Whether `node` is certainly no member of `group`, whatever the configuration at `place`
+    /// (term and index) in its replica's log says. That one may be uncommitted, while the
+    /// directory's is committed.
     pub(crate) fn excludes(&self, group: GroupId, node: NodeId, place: (Term, Index)) -> bool {
         let known = self.groups.get(&group).filter(|known| known.committed >= place);
         known.is_some_and(|known| !known.configuration.is_member(node))

@@ -3,31 +3,32 @@
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft::Raft;
 
-/// How often leadership is looked at, in fractions of an election timeout; also how long requests
-/// wait where nobody is known to lead.
+/// How often leadership is reviewed in one election timeout. Requests wait one such interval while
+/// no leader is known.
 const LOOKS_PER_TIMEOUT: u64 = 4;
 
-/// After so many failed attempts the pause before the next grows no longer.
+/// How often the pause between failed attempts at a handover doubles, at most.
 const PAUSE_DOUBLINGS_MAX: u32 = 6;
 
 /// What a replica remembers of who leads. Advanced with every step of its Raft.
 #[derive(Debug, Default)]
 pub(crate) struct Leadership {
-    /// Since when this replica leads; nothing while it does not.
+    /// Since when this replica leads; `None` while it does not.
     leads_since: Option<Time>,
-    /// Whether somebody is known to lead.
+    /// Whether the group's leader is known.
     known: bool,
-    /// Somebody was known until just now: until when requests wait for the next.
+    /// After the leader was lost: until when requests wait for the next one.
     waits_until: Option<Time>,
-    /// How often this replica tried to give it back to the preferred node since it leads.
+    /// How often this replica has tried to hand over since it began to lead.
     attempts: u32,
-    /// How often it was handed over since the node stops.
+    /// How often this replica has handed over since its node began to stop.
     pub leaving_attempts: u32,
-    /// No attempt at giving it back to the preferred node, or away from a full disk, before.
+    /// The earliest time of the next attempt to hand over to a preferred or better connected node,
+    /// or away from a full disk.
     next_attempt_at: Time,
-    /// Whom this leader has asked to take over since its disk is full.
+    /// The voters that this leader has asked to take over since its disk became full.
     asked: Vec<NodeId>,
-    /// Of a group with several leaders: which members miss another.
+    /// The members that have said that they are unfit to lead, and whether this one is.
     pub broken_links: BrokenLinks,
 }
 
@@ -50,17 +51,17 @@ impl Leadership {
         self.known = known;
     }
 
-    /// Whether a leader may be known in a moment.
+    /// Whether requests wait, because a new leader may be known in a moment.
     pub(crate) fn waits(&self) -> bool {
         self.waits_until.is_some()
     }
 
-    /// Ends a wait that took too long. Returns whether it did.
+    /// Ends the wait for a new leader if it has timed out. Returns whether it did.
     pub(crate) fn expire(&mut self, now: Time) -> bool {
         self.waits_until.take_if(|until| *until <= now).is_some()
     }
 
-    /// Whether this replica has led for so long.
+    /// Whether this replica has led for at least `steady`.
     pub(crate) fn is_steady(&self, now: Time, steady: Micros) -> bool {
         self.leads_since.is_some_and(|since| now.since(since) >= steady)
     }
@@ -75,24 +76,25 @@ impl Leadership {
         self.asked.contains(&node)
     }
 
-    /// `node` is asked to take over from a full disk.
+    /// Notes that `node` is asked to take over from a full disk.
     pub(crate) fn asked(&mut self, node: NodeId) {
         self.asked.push(node);
     }
 
-    /// Everybody was asked, in vain.
+    /// Notes that no voter has taken over. All are asked again after a pause.
     pub(crate) fn all_declined(&mut self, now: Time, pause: Micros) {
         self.asked.clear();
         self.attempted(now, pause);
     }
 
-    /// An attempt begins: the next comes later, and later each time.
+    /// Notes an attempt to hand over, and sets the pause before the next, which doubles each time.
     pub(crate) fn attempted(&mut self, now: Time, pause: Micros) {
         self.next_attempt_at = now + Micros(pause.0 << self.attempts.min(PAUSE_DOUBLINGS_MAX));
         self.attempts += 1;
     }
 
-    /// `node` says that it cannot reach another member.
+    /// Notes that `node` says it is unfit to lead: it cannot reach another member, or is catching
+    /// up.
     pub(crate) fn link_broken(&mut self, node: NodeId, now: Time) {
         self.broken_links.tell(node, now);
     }
@@ -102,12 +104,13 @@ pub(crate) fn patience(election_timeout: Micros) -> Micros {
     Micros(election_timeout.0 / LOOKS_PER_TIMEOUT)
 }
 
-/// Which members of a lane miss another one.
+/// Which members of a lane cannot reach another member.
 #[derive(Debug, Default)]
 pub(crate) struct BrokenLinks {
-    /// Since when this one does.
+    /// Since when this replica cannot reach some voter.
     pub since: Option<Time>,
-    /// Who else said so, and when last. It is believed for an election timeout, and said four times as often.
+    /// The other members that have reported a broken link, and when each last did. A report counts
+    /// for an election timeout, and is repeated four times as often.
     told: Vec<(NodeId, Time)>,
 }
 
@@ -117,7 +120,8 @@ impl BrokenLinks {
         self.told.push((node, now));
     }
 
-    /// Whether `node` misses a member, or catches up after its start.
+    /// Whether `node` has lately reported that it cannot reach a member, or catches up after its
+    /// start.
     pub(crate) fn concern(&self, node: NodeId, timeout: Micros, now: Time) -> bool {
         self.told.iter().any(|&(other, at)| other == node && now < at + timeout)
     }

@@ -12,26 +12,28 @@ use crate::convert::map::{
 /// The shard master, in a replica of group 0; empty in any other.
 #[derive(Default)]
 pub(crate) struct MasterState {
-    /// The shard master, of group 0: as of `machine.applied()`, and in its annex.
+    /// The shard master as of `machine.applied()`. The machine's annex holds the same, encoded.
     pub master: Option<Box<Master>>,
-    /// What became of requests to the shard master that were applied this turn.
+    /// The results of the requests to the shard master that were applied in this turn.
     pub decisions: Vec<Decision>,
     /// The founder has asked for the slots to be gathered, and the log has not tried yet. No part of the state: only
     /// leaders act on it, and a snapshot forgets it.
     pub is_to_gather: bool,
-    /// Likewise the policy that the founder has asked for.
+    /// The policy that the founder has asked for, until the log sets one. Like `is_to_gather`, it
+    /// is no part of the state.
     pub founding: Option<Choices>,
 }
 
 impl MasterState {
-    /// As the annex of `machine` has it.
+    /// Reads the shard master from the annex of `machine`.
     pub(crate) fn of(machine: &Machine) -> Self {
         let mut state = Self::default();
         state.reload(machine);
         state
     }
 
-    /// Another machine takes the place of the replica's. Decisions that are not answered yet remain.
+    /// Reads the shard master anew, after `machine` has replaced the replica's state. Unanswered
+    /// decisions remain.
     pub(crate) fn reload(&mut self, machine: &Machine) {
         (self.is_to_gather, self.founding) = (false, None);
         self.master = master_of(machine).expect("an annex is read where it is taken in");
@@ -42,12 +44,12 @@ impl MasterState {
         self.master.as_ref().map(|master| master.latest().epoch)
     }
 
-    /// The users, once the shard master has begun.
+    /// The table of users, once the shard master has begun.
     pub(crate) fn users(&self) -> Option<&UserTable> {
         self.master.as_deref().map(Master::users)
     }
 
-    /// The shard master takes a table of users, or refuses.
+    /// Applies a new table of users, which the shard master may refuse.
     pub(crate) fn set_users(&mut self, machine: &mut Machine, version: u64, table: &[u8]) {
         let is_valid = machine.rules().has_users() && table.len() <= USER_TABLE_MAX;
         let Some(master) = self.master.as_mut().filter(|_| is_valid) else { return };
@@ -55,7 +57,7 @@ impl MasterState {
         self.decide(machine, result.map(Some));
     }
 
-    /// The shard master begins with this map, unless there is one.
+    /// Begins the shard master with `map`, unless it has begun already.
     pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8], balances: Option<bool>) {
         if self.master.is_some() {
             return;
@@ -71,7 +73,8 @@ impl MasterState {
         }
     }
 
-    /// The shard master obeys a command, or refuses. An empty one is a question.
+    /// Applies a command, which the shard master may refuse. An empty command is a query, and
+    /// changes nothing.
     pub(crate) fn obey(&mut self, machine: &mut Machine, command: &[u8]) {
         let Some(master) = self.master.as_mut() else { return };
         let (index, _, at) = machine.applied();
@@ -85,7 +88,7 @@ impl MasterState {
                 Ok(command) if exceeds_version(master, &command, machine.version()) => {
                     Err(Refusal::TooManyNodes)
                 }
-                // Older programs cannot read it, and pass it over.
+                // Older programs cannot read this command, and skip it.
                 Ok(command) if command.needs_version_5() && !machine.rules().has_policy() => {
                     return;
                 }
@@ -110,19 +113,20 @@ impl MasterState {
         self.decide(machine, result);
     }
 
-    /// Whether it was recovered, and the groups are not reconciled yet.
+    /// Whether the shard master was recovered by force, and the groups are not reconciled yet.
     pub(crate) fn is_recovered(&self) -> bool {
         self.master.as_ref().is_some_and(|master| master.recovered().is_some())
     }
 
-    /// The log of group 0 may have lost entries.
+    /// Applies a recovery by force, after which the log of group 0 may have lost entries.
     pub(crate) fn recover(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
         let Some(master) = self.master.as_mut() else { return };
         master.recover(abandoned);
         self.keep(machine);
     }
 
-    /// The shard master takes note of a census, or refuses: see `Master::reconcile`.
+    /// Applies the outcome of a reconciliation, which the shard master may refuse: see
+    /// `Master::reconcile`.
     pub(crate) fn reconcile(
         &mut self,
         machine: &mut Machine,
@@ -157,19 +161,19 @@ fn exceeds_version(master: &Master, command: &Command, version: ClusterVersion) 
     is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
 }
 
-/// What became of an entry that asked something of the shard master.
+/// The result of an entry that asked something of the shard master.
 #[derive(Debug)]
 pub(crate) struct Decision {
     pub(crate) term: Term,
     pub(crate) index: Index,
-    /// Nothing was to change, or the epoch or version of the users that began, or why none did.
+    /// The new epoch or version of the users, `None` if nothing was to change, or the refusal.
     pub(crate) result: Result<Option<u64>, Refusal>,
 }
 
-/// The shard master that the state of group 0 holds; none of any other group, and before it began.
+/// The shard master in the state of group 0; `None` for any other group, and before it has begun.
 ///
 /// # Errors
-/// If the annex is none of this version's.
+/// If this program cannot decode the annex.
 pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
     let annex = machine.annex();
     if machine.group() != META || annex.is_empty() {

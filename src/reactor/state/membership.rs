@@ -5,23 +5,23 @@ use sunstar_base::{Index, NodeId, Term, Time};
 /// Whether one replica belongs here, and where the map places its group.
 #[derive(Default)]
 pub(crate) struct Membership {
-    /// Whether it is here; see there.
+    /// Whether the replica is on this core, or about to leave it.
     pub presence: Presence,
-    /// What it was last decided on whether it belongs here.
+    /// The inputs from which `presence` was last decided.
     pub judged_on: Option<Grounds>,
-    /// What was told last of where the group is: the configuration's index, the leader's term, and that of
-    /// the last committed entry.
+    /// What the replica last announced of its group: the configuration's index, the leader's term,
+    /// and the term of the last committed entry.
     pub told: (Index, Term, Term),
     /// When all nodes were last asked where the group is.
     pub asked_at: Time,
-    /// Since which epoch the map names the members that it does.
+    /// The epoch since which the map names the group's present members.
     pub epoch: u64,
-    /// Those members, ascending; nobody if there is no such group any more.
+    /// The members that the map names, ascending; empty if it no longer lists the group.
     pub placed: Vec<NodeId>,
 }
 
 impl Membership {
-    /// Whether it is here and not about to leave.
+    /// Whether the replica is here and not about to leave.
     pub(crate) fn stays(&self) -> bool {
         self.presence == Presence::Here
     }
@@ -31,41 +31,42 @@ impl Membership {
         self.epoch
     }
 
-    /// It has left, but its snapshot files are not deleted yet.
+    /// Notes that the replica has left, but its snapshot files are not deleted yet.
     pub(crate) fn become_going(&mut self) {
         self.presence = Presence::Going;
     }
 
-    /// Only its term and vote are here.
+    /// Notes that only the replica's term and vote are left here.
     pub(crate) fn become_absent(&mut self) {
         self.presence = Presence::Absent;
     }
 }
 
-/// Whether a replica is here.
+/// Whether a replica is on this core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// It is.
+    /// The replica is here, and a member of its group.
     #[default]
     Here,
-    /// It is, but is no member of its group, and goes unless that changes.
+    /// The replica is here but no member of its group, and goes unless that changes.
     Leaving {
-        /// Since when no leader wrote to it: one that is being brought up to date is not about to leave.
+        /// When a leader last wrote to the replica: one that is being brought up to date is not
+        /// about to leave.
         since: Time,
     },
-    /// It is not: the disk is being told.
+    /// The replica has left. Its retirement is being logged, and its snapshot files removed.
     Going,
-    /// It is not: the group's place in the tables is kept, with term and vote.
+    /// The replica is gone. Its place in the tables is kept, with its term and vote.
     Absent,
 }
 
-/// What decides whether a replica belongs here, once its group's members are certain. It changes with elections and
-/// with members, while replicas have something to do in every turn.
+/// The inputs that decide whether a replica belongs here, once its configuration is committed. They
+/// change only with elections and members, so comparing them spares the decision in most turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Grounds {
-    /// Where the configuration in force stands in the log: it is committed.
+    /// The index of the configuration in force, which is committed.
     pub configuration: Index,
     pub leads: bool,
-    /// The directory's, which follows the shard map.
+    /// The revision of the directory, which follows the shard map.
     pub directory: u64,
 }

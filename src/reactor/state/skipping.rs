@@ -4,8 +4,9 @@
 //! from outside, as a setting of every node. Only the one command is skipped: others of its entry may have been answered.
 //! Its session remembers the refusal, so a copy in a later entry is not executed either.
 //!
-//! A replica without the setting aborts as before, and so never gets to another state. One that has skipped writes a
-//! snapshot and sends that in place of the entry (`storage::skipped`), so later members need no setting.
+//! A replica without the setting aborts as before, and so never gets to another state. One that has
+//! skipped the command writes a snapshot and sends that in place of the entry (`storage::skipped`),
+//! so later members need no setting.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,9 +18,10 @@ use sunstar_base::{GroupId, Index, WallTime};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandId {
     pub(crate) entry: EntryId,
-    /// Within the entry; of an atomic batch, that of its first command.
+    /// The command's position in the entry; for an atomic batch, that of its first command.
     pub(crate) position: u32,
-    /// The nonce of the transaction across groups that it was to end. Nodes would send such a step again by themselves.
+    /// The nonce of the transaction across groups that the command was to end. Nodes would send
+    /// such a step again by themselves.
     pub(crate) transaction: Option<u64>,
 }
 
@@ -28,20 +30,20 @@ pub struct CommandId {
 pub(crate) struct EntryId {
     pub group: GroupId,
     pub index: Index,
-    /// Tells it from an entry of that index in another cluster, or after a forced quorum.
+    /// Tells the entry from one with that index in another cluster, or after a forced quorum.
     pub timestamp: WallTime,
 }
 
-/// A text is no [`CommandId`].
+/// The error for a text that is no [`CommandId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not the ID of a command: copy it whole from the log of a node that aborted")]
 pub struct NotACommandId(String);
 
-/// What a core is to skip.
+/// The commands that a core is to skip.
 #[derive(Default)]
 pub(crate) struct Skips {
     commands: Vec<CommandId>,
-    /// Those that no snapshot here is known to cover. `storage::skipped` removes them.
+    /// The commands that no snapshot here is known to cover. `storage::skipped` removes them.
     pub uncovered: Vec<CommandId>,
 }
 
@@ -61,7 +63,8 @@ impl Skips {
 }
 
 impl CommandId {
-    /// The same command. Skipping it by this ID lets nodes finish the transaction that it was a step of.
+    /// The command's ID without the nonce. Skipping by this ID lets nodes finish the transaction
+    /// that the command was a step of.
     #[must_use]
     pub const fn without_transaction(self) -> Self {
         Self { transaction: None, ..self }
@@ -86,7 +89,7 @@ impl CommandId {
     }
 }
 
-/// Allocates nothing: it is written when a process crashes.
+/// Formats the ID without allocating, because it is written when a process crashes.
 impl fmt::Display for CommandId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let EntryId { group, index, timestamp } = self.entry;

@@ -36,72 +36,75 @@ use sunstar_raft::Configuration;
 
 use crate::planted::{Mistake, makes};
 
-/// A question that is not answered by all is repeated so often before the next one takes its place.
+/// How often a leader repeats a question that some member has not answered, before it asks about a
+/// newer entry.
 const ROUNDS_MAX: u32 = 10;
 
 /// One group's comparisons, as one replica sees them.
 #[derive(Debug, Default)]
 pub(crate) struct Hashes {
-    /// What this replica asks while it leads.
+    /// The question that this replica is asking as leader.
     question: Option<Question>,
-    /// The entry whose hash is to be noted, if it is yet to be applied. Of several asked for the last.
+    /// The entry after which the hash is to be noted, until that entry is applied. A later request
+    /// replaces an earlier one.
     wanted: Option<Index>,
     /// The hash noted last, and after which entry.
     noted: Option<(Index, u64)>,
     /// Members that this replica, leading, knows to hold another state than the majority.
     distrusted: Vec<NodeId>,
-    /// The last entry after which all members that answered had the same hash, as far as this replica
-    /// knows by having asked.
+    /// The last entry after which all members that answered had the same hash. Only this replica's
+    /// own questions advance it.
     agreed: Index,
-    /// The last difference that was found, or told of.
+    /// The last difference between members that this replica found, or that its leader reported.
     difference: Option<Difference>,
 }
 
-/// What a leader asks.
+/// A leader's request for the members' hashes after one entry.
 #[derive(Debug)]
 struct Question {
     /// The leader's term: the question ends with it.
     term: Term,
-    /// After which entry.
+    /// The entry after which the members note their hashes.
     index: Index,
-    /// How often it was asked.
+    /// How often the leader has sent the question.
     rounds: u32,
-    /// Hashes by member, this one's among them.
+    /// The hashes that have arrived, by member, the leader's included.
     hashes: VecMap<NodeId, u64>,
     /// Members that cannot answer because they are known to be wrong.
     quarantined: Vec<NodeId>,
-    /// What was made of the hashes so far.
+    /// The judgement of the hashes that have arrived so far.
     judgement: Judgement,
 }
 
-/// Replicas that differ.
+/// The hashes of replicas whose states differ after the same entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
-    /// After which entry.
+    /// The entry after which the hashes differ.
     pub index: Index,
-    /// What each is known to have had.
+    /// The hash of each member, as far as it is known.
     pub hashes: VecMap<NodeId, u64>,
 }
 
-/// What hashes say of those that have them.
+/// The result of comparing the members' hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Judgement {
-    /// They are equal as far as they are known.
+    /// All known hashes are equal.
     #[default]
     Equal,
-    /// A majority of the voters has one hash; these members have another.
+    /// A majority of the voters has one hash, and some members have another.
     Wrong {
-        /// The majority's.
+        /// The majority's hash.
         right: u64,
-        /// In order.
+        /// The members with another hash, ascending.
         members: Vec<NodeId>,
     },
-    /// They differ, and no hash has a majority.
+    /// The hashes differ, and none has a majority of the voters.
     Undecided,
 }
 
 impl Hashes {
-    /// A round of a leader: what to ask, and whom; nothing if there is nothing to compare.
+    /// Returns the entry that a leader asks about next, and the members that have not answered;
+    /// `None` if there is nothing to compare.
     pub(crate) fn ask(
         &mut self,
         term: Term,
@@ -130,13 +133,14 @@ impl Hashes {
         self.question.as_ref().is_none_or(|asked| asked.term != term || asked.index < last)
     }
 
-    /// What was found counts no more: members are asked again though nothing is new.
+    /// Drops the last question, so that the members are asked again although the log has no new
+    /// entry.
     pub(crate) fn forget_question(&mut self) {
         self.question = None;
     }
 
-    /// A hash is wanted after `index`; `applied` has the one after the entry applied last. Returns the
-    /// hash if it is known.
+    /// Requests the hash after the entry `index`, and returns it if it is known already. `applied`:
+    /// the last applied entry and the hash after it.
     pub(crate) fn want(&mut self, index: Index, applied: (Index, u64)) -> Option<u64> {
         if applied.0 == index {
             self.noted = Some(applied);
@@ -160,7 +164,7 @@ impl Hashes {
         self.noted = Some((index, hash));
     }
 
-    /// The state is another one now: what was noted was of the one before.
+    /// Forgets all hashes and questions, because the replica's state was replaced.
     pub(crate) fn begin_anew(&mut self) {
         (self.wanted, self.noted, self.question) = (None, None, None);
     }
@@ -170,8 +174,8 @@ impl Hashes {
         self.noted.filter(|noted| noted.0 == index).map(|(_, hash)| hash)
     }
 
-    /// A member's hash; nothing for one that is quarantined already. Members that are not up are not
-    /// waited for. Returns what is to be made of all hashes, if that is news.
+    /// Records a member's hash, which is `None` for a quarantined member. Returns the judgement of
+    /// all hashes if it has changed. Members that are down are not waited for.
     pub(crate) fn hear(
         &mut self,
         from: NodeId,
@@ -193,7 +197,7 @@ impl Hashes {
             self.agreed = index;
         }
         if judgement == Judgement::Undecided && !complete {
-            // Whoever has not answered may decide it.
+            // A member that has not answered yet may still make a majority.
             return None;
         }
         self.distrusted.clone_from(&question.quarantined);
@@ -209,7 +213,7 @@ impl Hashes {
         Some(judgement)
     }
 
-    /// A difference that the leader tells of.
+    /// Records a difference that the leader has reported.
     pub(crate) fn told(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
         self.difference = Some(Difference { index, hashes });
     }
@@ -219,18 +223,18 @@ impl Hashes {
         self.distrusted.contains(&member)
     }
 
-    /// The last difference.
+    /// The last difference between members that is known here.
     pub(crate) fn difference(&self) -> Option<&Difference> {
         self.difference.as_ref()
     }
 
-    /// See the field.
+    /// The last entry after which this replica, as leader, found all hashes equal.
     pub(super) fn agreed(&self) -> Index {
         self.agreed
     }
 }
 
-/// The hashes, for people.
+/// Lists each member with its hash, for the log.
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, (node, hash)) in self.hashes.iter().enumerate() {
@@ -258,7 +262,7 @@ impl Question {
     }
 }
 
-/// What the hashes of a group's members say.
+/// Compares the hashes of a group's members. Only voters count towards a majority.
 fn judge(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> Judgement {
     let mut support: VecMap<u64, usize> = VecMap::new();
     for (node, &hash) in hashes {

@@ -1,45 +1,48 @@
 //! How often a quarantined replica asks its leader for the state: less and less often.
 //!
-//! Each attempt sends a whole state over the network and writes it to the disk. Where attempts come to
-//! nothing (no room on the disk, a state that comes too late to go on from) or do not help (memory that
-//! changes again), asking on as before would burden the group's healthy members for nothing. So each
-//! attempt is followed by a pause, twice as long as the one before up to a bound, and what is written to
-//! the log gets louder. The replica never gives up: what kept it from healing may end.
+//! Each attempt sends a whole state over the network and writes it to the disk. Attempts may fail
+//! (the disk is full, or the state arrives too late to catch up from) or not help (the memory is
+//! corrupted again). Repeating them at full rate would burden the group's healthy members for
+//! nothing. So each attempt is followed by a pause, twice as long as the one before up to a bound,
+//! and the log's warnings become errors. The replica never gives up, because the obstacle may go
+//! away.
 
 use sunstar_base::{Micros, Time};
 
-/// The first pause.
+/// The pause after the first attempt, in election timeouts.
 const PAUSE_TIMEOUTS: u64 = 1;
 
-/// The longest pause is the first one doubled so often.
+/// How often the pause doubles, at most.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// After so many attempts somebody had better look.
+/// The attempts that healing may normally take. Further ones are logged as errors.
 const ATTEMPTS_EXPECTED: u32 = 3;
 
 /// One replica's attempts to take over its leader's state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Healing {
-    /// How often it asked, in this quarantine and in those shortly before.
+    /// How often the replica has asked for the state, in this quarantine and in those shortly
+    /// before.
     attempts: u32,
-    /// It is not to ask again before: the end of the pause. Put off while an attempt is under way.
+    /// The earliest time of the next request. It is postponed while an attempt is in flight.
     ask_at: Time,
 }
 
 impl Healing {
-    /// A quarantine begins. Unless the last one was long ago, it goes on counting.
+    /// Notes that a quarantine begins. The count of attempts goes on, unless the last one was long
+    /// ago.
     pub(crate) fn begin(&mut self, now: Time, timeout: Micros) {
         if now.since(self.ask_at) >= pause(DOUBLINGS_MAX, timeout) {
             *self = Self::default();
         }
     }
 
-    /// An attempt is under way: the pause begins when it is over.
+    /// Postpones the next request while an attempt is in flight: the pause counts from its end.
     pub(crate) fn put_off(&mut self, now: Time, timeout: Micros) {
         self.ask_at = now + pause(self.attempts, timeout);
     }
 
-    /// Whether to ask now; notes that it was asked.
+    /// Returns whether to ask for the state now, and counts the attempt if so.
     pub(crate) fn ask(&mut self, now: Time, timeout: Micros) -> bool {
         if now < self.ask_at {
             return false;
@@ -49,18 +52,19 @@ impl Healing {
         true
     }
 
-    /// See the field.
+    /// How often the replica has asked for the state, in this quarantine and in those shortly
+    /// before.
     pub(crate) fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// Whether it takes more than it ought to.
+    /// Whether healing has taken more attempts than it normally does.
     pub(crate) fn is_hopeless(&self) -> bool {
         self.attempts > ATTEMPTS_EXPECTED
     }
 }
 
-/// The pause after so many attempts.
+/// The pause that follows attempt number `attempts`.
 fn pause(attempts: u32, timeout: Micros) -> Micros {
     let doublings = attempts.saturating_sub(1).min(DOUBLINGS_MAX);
     Micros(timeout.0.saturating_mul(PAUSE_TIMEOUTS << doublings))

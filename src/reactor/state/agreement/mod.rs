@@ -13,15 +13,15 @@ use super::snapshots::Install;
 /// Whether one replica's state agrees with its group's.
 #[derive(Default)]
 pub(crate) struct Agreement {
-    /// After which entry a hash was noted this turn.
+    /// The entry after which a hash was noted in this turn, until the leader is told.
     pub noted: Option<Index>,
-    /// Whether it is on the core's list of those with something to compare.
+    /// Whether the replica is in the core's list `Comparisons::pending`.
     pub compares: bool,
-    /// Its state is known to be wrong.
+    /// Set while the replica's state is known to be wrong, or cannot go on.
     pub quarantine: Option<Box<Quarantine>>,
-    /// How often it asked for another.
+    /// The replica's attempts to get its leader's state.
     pub healing: Healing,
-    /// How its state compares with the others'.
+    /// The comparisons of the replica's state hash with the other members'.
     pub hashes: Hashes,
 }
 
@@ -31,7 +31,7 @@ impl Agreement {
         self.hashes.distrusts(member)
     }
 
-    /// The last entry after which this replica, leading, found all states equal.
+    /// The last entry after which this replica, as leader, found all states equal.
     pub(crate) fn agreed(&self) -> Index {
         self.hashes.agreed()
     }
@@ -48,7 +48,8 @@ impl Agreement {
 
 /// A replica whose state is wrong, or cannot go on.
 pub(crate) struct Quarantine {
-    /// The right state, durable here, while it is yet to be brought up to where this replica is.
+    /// The leader's state, durable here, until it has caught up with this replica and replaces the
+    /// wrong one.
     pub healing: Option<(SnapshotMeta, Install)>,
     /// When the group was last seen to have a leader.
     pub led_at: Time,

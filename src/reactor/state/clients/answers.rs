@@ -25,7 +25,7 @@ pub(crate) struct Counters {
     pub deduplicated: u64,
     /// Keys that expired in groups led here at the time.
     pub expired: u64,
-    /// The same of those that were evicted.
+    /// Keys that were evicted in groups led here at the time.
     pub evicted: u64,
 }
 
@@ -66,7 +66,7 @@ impl Context {
 }
 
 impl Answers {
-    /// Answers a waiter with one value that was not read from a key.
+    /// Answers a request with one value that was not read from a key.
     pub(super) fn give(
         &mut self,
         waiting: Waiting,
@@ -80,7 +80,7 @@ impl Answers {
         replies.send_values(waiting.origin, &head, &mut self.builder);
     }
 
-    /// Tells a waiter that its frame did not and will not happen.
+    /// Replies to a request with an `outcome` that has no answers, such as a refusal.
     pub(crate) fn refuse(
         &mut self,
         waiting: Waiting,
@@ -93,7 +93,7 @@ impl Answers {
         replies.send_refusal(waiting.origin, (&head, detail), &mut self.builder);
     }
 
-    /// Refuses a frame, some of whose slots other groups are to be asked for.
+    /// Refuses a frame, and names the groups to ask for those of its slots that are `elsewhere`.
     pub(crate) fn refuse_and_send_on(
         &mut self,
         waiting: Waiting,
@@ -108,10 +108,11 @@ impl Answers {
     }
 }
 
-/// What says who has a slot that is not here.
+/// A group's slots and the shard map, which together tell whom to ask for a slot that the group
+/// does not serve.
 type Signpost<'a> = (&'a GroupState, &'a ShardMap);
 
-/// The number of a `WrongSlot`: the group to ask instead, 0 if that is not known.
+/// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
 fn whom_to_ask((slots, map): Signpost<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
     slot.map_or(0, |slot| slots.whom_to_ask((group, slot), map).0.into())
 }

@@ -2,16 +2,18 @@
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
-/// Keys that are followed at once. One with more than this part of the commands is nearly sure to be among them.
+/// How many candidates for hot keys are tracked. A key that gets more than one in `KEYS` commands
+/// is nearly sure to be among them.
 const KEYS: usize = 256;
 
-/// Bytes of a key that are kept.
+/// The most bytes of a key that are kept.
 pub(crate) const SHOWN_MAX: usize = 128;
 
-/// Counts since they were last taken. Each sample stands for the commands since the one before.
+/// Commands by slot and by key since the last reading. Each sample stands for all commands since
+/// the previous sample.
 #[derive(Debug, Default)]
 pub(crate) struct Heat {
-    /// By slot; empty until the first sample.
+    /// Commands by slot; empty until the first sample.
     slots: Vec<u32>,
     keys: Vec<Candidate>,
 }
@@ -21,15 +23,16 @@ pub(crate) struct Heat {
 struct Candidate {
     key: Vec<u8>,
     slot: Slot,
-    /// Its commands, less those of other keys, since it was chosen.
+    /// The key's commands since it was chosen, less those of other keys.
     lead: u32,
-    /// Its samples and commands since then.
+    /// The key's samples and commands since it was chosen.
     samples: u32,
     commands: u32,
 }
 
 impl Heat {
-    /// `key`: empty if the command names none.
+    /// Records a sample that stands for `commands` commands. `key` is empty if the command names
+    /// none.
     pub(super) fn note(&mut self, slot: Slot, key: &[u8], commands: u32) {
         if self.slots.is_empty() {
             (self.slots, self.keys) =
@@ -51,7 +54,7 @@ impl Heat {
         known.commands = known.commands.saturating_add(commands);
     }
 
-    /// The commands of a slot.
+    /// The estimated number of commands on `slot`.
     pub(crate) fn of(&self, slot: Slot) -> u32 {
         self.slots.get(slot.position()).copied().unwrap_or(0)
     }

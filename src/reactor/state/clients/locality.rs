@@ -12,10 +12,10 @@ const SAMPLE_EVERY: usize = 16;
 /// Bytes of a call in which a sample looks for its key.
 const SEARCHED_MAX: usize = 16 << 10;
 
-/// Of 2⁶⁴: its multiples are spread evenly.
+/// 2⁶⁴ divided by the golden ratio, whose multiples are spread evenly.
 const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Counts since the core started.
+/// How a core's commands were distributed over slots since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Locality {
     /// Calls that used keys of several slots, declared or not.
@@ -39,7 +39,7 @@ impl Locality {
         }
     }
 
-    /// Positions are scattered, because pipelines repeat a pattern.
+    /// Samples one of a frame's commands. Its position varies, because pipelines repeat a pattern.
     #[expect(clippy::cast_possible_truncation, reason = "a frame is short")]
     fn sample(&mut self, mut operations: Operations<'_>, heat: &mut Heat) {
         let position = self.samples.wrapping_mul(GOLDEN_RATIO) >> 32;

@@ -33,7 +33,8 @@ use crate::messages::requests::{Draft, Origin, Waiting};
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// Whether clients were told that its changes are named; `None`: nothing was said.
+    /// What caching clients were last told: whether this replica reports every change. `None`
+    /// before they were told.
     pub names_changes: Option<bool>,
     /// Commands not yet in the log.
     pub queue: Queue,
@@ -49,7 +50,7 @@ impl Requests {
         !self.queue.is_empty()
     }
 
-    /// Takes the oldest commands out, for another lane to propose.
+    /// Takes the oldest proposal out of the queue, for another lane to propose.
     pub(crate) fn take_draft(&mut self) -> Option<Draft> {
         self.queue.pop()
     }
@@ -105,7 +106,7 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// Applies a command entry that nobody awaits, to its end however long that takes.
+    /// Applies a command entry that no client awaits, to its end however long that takes.
     pub(crate) fn apply_whole(
         &mut self,
         mut hosted: Hosted<'_>,
@@ -134,7 +135,7 @@ impl Outbox {
         }
     }
 
-    /// Whether the turn has answered with as many values as it may.
+    /// Whether the turn's replies hold as many bytes of values as one turn may send.
     pub(crate) fn is_full(&self) -> bool {
         self.replies.is_full()
     }
@@ -144,12 +145,12 @@ impl Outbox {
         self.replies.buffer(Origin { core: None, connection }).frames.extend_from_slice(bytes);
     }
 
-    /// The same for a local connection.
+    /// Passes another core's replies on to a connection of this core's gateway.
     pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
         self.replies.buffer(Origin { core: None, connection }).local.extend(replies);
     }
 
-    /// Hands the turn's replies out.
+    /// Moves the turn's replies to `effects`.
     pub(crate) fn take(&mut self, undelivered: Option<RangeInclusive<u64>>, effects: &mut Effects) {
         self.replies.take(undelivered, effects);
     }
@@ -162,7 +163,8 @@ impl Outbox {
         self.answers.counters
     }
 
-    /// Tells all who wait that what they asked for did not happen here, or that nobody can tell.
+    /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome
+    /// is unknown.
     pub(crate) fn refuse_all(&mut self, waiting: &[Waiting], outcome: Outcome, context: Context) {
         for &waiting in waiting {
             self.answers.refuse(waiting, outcome, None, context, &mut self.replies);

@@ -1,4 +1,4 @@
-//! Notices that a group is busy with long calls, so that those who wait for it do not take it for dead.
+//! Notices that a group is busy with long calls, so that waiting clients do not take it for dead.
 //!
 //! A notice is a reply to request 0 with the outcome `Overloaded`. Clients of earlier releases pass over it.
 
@@ -10,15 +10,17 @@ const INTERVAL: Micros = Micros::from_millis(500);
 /// When a replica's next notice is due.
 #[derive(Default)]
 pub(crate) struct Notices {
-    /// When and in which turn it was last seen with a suspended call.
+    /// When, and in which turn, the replica was last seen with a suspended call.
     seen: Option<(Time, u64)>,
     due: Time,
 }
 
 impl Notices {
-    /// The replica has a suspended call. Returns whether a notice is to be given.
+    /// Notes that the replica has a suspended call. Returns whether its clients are to get a
+    /// notice.
     pub(crate) fn note_busy(&mut self, now: Time, turn: u64) -> bool {
-        // On a starved machine one turn can take that long, and its clients need the notice most.
+        // On a starved machine one turn can take a whole interval, and then clients need the notice
+        // most.
         let is_long_ago = |(at, then): (Time, u64)| now.since(at) >= INTERVAL && turn > then + 1;
         let has_rested = self.seen.replace((now, turn)).is_none_or(is_long_ago);
         let is_due = !has_rested && now >= self.due;

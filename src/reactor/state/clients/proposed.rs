@@ -1,20 +1,21 @@
-//! Entries that were proposed here, and who awaits what becomes of them.
+//! Entries that were proposed here, and the requests that await their outcome.
 //!
-//! What becomes of an entry shows when its index is applied: it was that entry, or another took its place. Indices
-//! ascend within a term only. A leader that loses the end of its log and leads again gives the same indices anew,
-//! while who awaits the lost entries still waits: another node may have them, and lead next.
+//! An entry's outcome shows when its index is applied: either it is that entry, or another took its
+//! place. Indices ascend within a term only. A leader that loses the end of its log and leads again
+//! uses the same indices anew, while the requests for the lost entries still wait: another node may
+//! have those entries, and lead next.
 
 use std::collections::VecDeque;
 
 use sunstar_base::{Index, Term};
 
-/// Who awaits entries, in the order in which they were proposed.
+/// The requests that await entries, in the order in which the entries were proposed.
 #[derive(Debug)]
 pub(crate) struct Proposed<T> {
     awaited: VecDeque<Awaited<T>>,
 }
 
-/// An entry, and who awaits it.
+/// A proposed entry, and the request that awaits it.
 #[derive(Debug)]
 pub(crate) struct Awaited<T> {
     pub term: Term,
@@ -37,14 +38,14 @@ impl<T> Proposed<T> {
         self.awaited.iter().map(|awaited| &awaited.by)
     }
 
-    /// `by` awaits what was proposed just now.
+    /// Notes that `by` awaits the entry that was just proposed.
     pub(crate) fn push(&mut self, term: Term, index: Index, by: T) {
         self.awaited.push_back(Awaited { term, index, by });
     }
 
-    /// Takes out the first one at `index` or before it.
+    /// Takes out the oldest request whose entry stands at `index` or before it.
     pub(crate) fn take_upto(&mut self, index: Index) -> Option<Awaited<T>> {
-        // What has the term of the last one has indices that ascend from there on.
+        // Indices ascend within the newest term, so the search can stop at its first entry.
         let last_term = self.awaited.back()?.term;
         let first = self.awaited.iter().position(|it| it.index <= index || it.term == last_term)?;
         if self.awaited[first].index > index {
@@ -53,7 +54,7 @@ impl<T> Proposed<T> {
         self.awaited.remove(first)
     }
 
-    /// Takes out the first one.
+    /// Takes out the oldest request.
     pub(crate) fn take_first(&mut self) -> Option<Awaited<T>> {
         self.awaited.pop_front()
     }

@@ -1,14 +1,15 @@
 //! Commands on their way into the log.
 //!
 //! ```text
-//! client frame ──▶ draft (entry in the making) ──propose──▶ proposed ──apply──▶ reply
+//! client frame ──▶ proposal (the next entry) ──propose──▶ proposed ──apply──▶ reply
 //! ```
 //!
 //! Frames of one turn for one group share an entry; the entry's payload is the frames as they came.
 //!
-//! A frame is copied into a buffer of its own once, here or for its way from another core. If it is alone in its draft,
-//! that buffer is the payload. Small frames are appended to the one before; large ones are joined when the draft is
-//! taken, because a growing buffer would move them again and again.
+//! A frame is copied into a buffer of its own once, here or for its way from another core. If it is
+//! alone in its proposal, that buffer is the payload. Small frames are appended to the one before;
+//! large ones are joined when the proposal is taken, because a growing buffer would move them again
+//! and again.
 
 use std::collections::VecDeque;
 
@@ -16,21 +17,22 @@ use sunstar_base::AlignedBuf;
 
 use crate::messages::requests::{Draft, Waiting};
 
-/// Bytes of drafts one group may hold, at most; past it clients are told to come back later.
+/// The most bytes of proposals that one group may queue; past it clients are told to come back
+/// later.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// Room for the allowance that ends an entry, so that a draft of one frame is not moved for it.
+/// Room for the allowance that ends an entry, so that a proposal of one frame is not moved for it.
 const ALLOWANCE_BYTES: usize = 48;
 
 /// Bytes of the smallest frame that is not appended to the one before.
 const LARGE_BYTES: usize = 4 << 10;
 
-/// A draft whose payload is in parts: `earlier`, then that of `draft`.
+/// A proposal whose payload is in parts: `earlier`, then that of `proposal`.
 #[derive(Debug, Default)]
 struct Parts {
     earlier: Vec<AlignedBuf>,
     draft: Draft,
-    /// Of all parts.
+    /// Bytes of all parts together.
     bytes: usize,
 }
 
@@ -65,7 +67,7 @@ pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
     payload
 }
 
-/// One group's drafts, oldest first.
+/// One group's proposals, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     drafts: VecDeque<Parts>,
@@ -81,7 +83,7 @@ impl Queue {
         self.drafts.iter().flat_map(|parts| &parts.draft.waiting)
     }
 
-    /// Bytes of all drafts.
+    /// Bytes of all queued proposals.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -91,14 +93,16 @@ impl Queue {
         self.bytes + length > QUEUE_BYTES_MAX
     }
 
-    /// Adds a frame to the newest draft, or to a new one if that would grow past `entry_max` bytes.
+    /// Adds a frame to the newest proposal, or to a new one if that would grow past `entry_max`
+    /// bytes.
     pub(crate) fn push(&mut self, waiting: Waiting, frame: &[u8], entry_max: usize) {
         self.push_unawaited(frame, entry_max);
         let parts = self.drafts.back_mut().expect("pushed to just now");
         parts.draft.waiting.push(waiting);
     }
 
-    /// Adds a frame whose fate nobody awaits. Either all of a queue's are awaited or none.
+    /// Adds a frame whose outcome no client awaits. Either all frames of a queue are awaited, or
+    /// none.
     pub(crate) fn push_unawaited(&mut self, frame: &[u8], entry_max: usize) {
         let parts = self.make_room(frame.len(), entry_max);
         if parts.appends(frame.len()) {
@@ -108,7 +112,7 @@ impl Queue {
         }
     }
 
-    /// Adds frames in a buffer of their own: another core's frame, or another queue's draft.
+    /// Adds frames in a buffer of their own: another core's frame, or another queue's proposal.
     pub(crate) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf, entry_max: usize) {
         let parts = self.make_room(frames.len(), entry_max);
         if parts.appends(frames.len()) {
@@ -119,14 +123,14 @@ impl Queue {
         parts.draft.waiting.extend_from_slice(waiting);
     }
 
-    /// Takes the oldest draft.
+    /// Takes the oldest proposal.
     pub(crate) fn pop(&mut self) -> Option<Draft> {
         let parts = self.drafts.pop_front()?;
         self.bytes -= parts.bytes;
         Some(parts.join())
     }
 
-    /// The draft that takes `length` bytes more, which are counted.
+    /// Counts `length` more bytes, and returns the proposal that takes them.
     fn make_room(&mut self, length: usize, entry_max: usize) -> &mut Parts {
         if self.drafts.back().is_none_or(|last| last.bytes + length > entry_max) {
             self.drafts.push_back(Parts::default());

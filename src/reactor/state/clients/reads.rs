@@ -4,8 +4,9 @@
 //! read frame ─▶ gathering ──Raft::read──▶ asked ──ReadState──▶ confirmed ──applied──▶ answered
 //! ```
 //!
-//! A round begins after its reads have arrived: what is committed by then is what they must see. One that meets a key
-//! that is due, but not by the log yet, waits until the log's time has come so far (`expiring`).
+//! A round begins after its reads have arrived, and they must see all that is committed by then. A
+//! read that meets a key which is due, but not yet by the log's time, waits until that time has
+//! caught up (`expiring`).
 //!
 //! Source: Ongaro's thesis, section 6.4.
 
@@ -15,8 +16,8 @@ use sunstar_base::{AlignedBuf, GroupId, Index, WallTime};
 
 use crate::messages::requests::Waiting;
 
-/// Rounds one group may have under way. Reads that come meanwhile gather for the next one, so that
-/// rounds grow under load instead of multiplying.
+/// The most rounds that one group may have in flight. Reads that come meanwhile gather for the next
+/// one, so that rounds grow under load instead of multiplying.
 const ROUNDS_MAX: usize = 2;
 
 /// Bytes of read frames one group may hold, at most.
@@ -27,13 +28,13 @@ const BYTES_MAX: usize = 8 << 20;
 pub(crate) struct Round {
     pub frames: AlignedBuf,
     pub waiting: Vec<Waiting>,
-    /// How many of `waiting` were answered, the first ones.
+    /// How many requests at the start of `waiting` are answered.
     pub answered: usize,
-    /// Where in `frames` theirs end.
+    /// Where the answered requests end in `frames`.
     pub answered_bytes: usize,
-    /// The lane that was asked, unless it was the group's own.
+    /// The lane that was asked for the read index, unless it was the group's first.
     through: Option<GroupId>,
-    /// The next one is to be answered once the log's time is so late.
+    /// The log time that the next frame has to wait for, because it met a key that is due.
     pub due: WallTime,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct Round {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     gathering: Round,
-    /// Rounds under way, by context, oldest first.
+    /// Rounds that wait for their read index, each with its context, oldest first.
     asked: VecDeque<(u64, Round)>,
     /// Rounds whose index is not applied yet.
     confirmed: VecDeque<(Index, Round)>,
@@ -56,7 +57,7 @@ impl Reads {
         self.gathering.frames.len() + length > BYTES_MAX
     }
 
-    /// Bytes of all frames held.
+    /// Bytes of the frames of all unanswered reads.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -67,13 +68,14 @@ impl Reads {
         self.gathering.waiting.push(waiting);
     }
 
-    /// Whether a round ought to begin: its context, if so.
+    /// The context for a new round, if one ought to begin.
     pub(crate) fn wants_round(&self) -> Option<u64> {
         let wanted = !self.gathering.waiting.is_empty() && self.asked.len() < ROUNDS_MAX;
         wanted.then_some(self.context + 1)
     }
 
-    /// The round `context` has begun with all reads gathered so far; `through`: another lane than the group's own.
+    /// Notes that the round `context` has begun, with all reads gathered so far. `through`: the
+    /// lane that was asked, unless it is the group's first.
     pub(crate) fn begun(&mut self, context: u64, through: Option<GroupId>) {
         assert_eq!(context, self.context + 1, "rounds begin in order");
         self.context = context;
@@ -88,22 +90,23 @@ impl Reads {
         }
     }
 
-    /// The round `context` failed: its reads.
+    /// Takes out the round `context`, which Raft could not confirm.
     pub(crate) fn failed(&mut self, context: u64) -> Option<Round> {
         let round = self.remove(context)?;
         self.bytes -= round.frames.len();
         Some(round)
     }
 
-    /// A failed round's reads wait for the next: nobody was told anything of them.
+    /// Adds a failed round's reads to the next round. That is safe, because no client has had a
+    /// reply.
     pub(crate) fn ask_again(&mut self, round: Round) {
         self.bytes += round.frames.len();
         self.gathering.frames.extend_from_slice(&round.frames);
         self.gathering.waiting.extend(round.waiting);
     }
 
-    /// A round that may be answered, if there is one; `sees`: whether all up to an index of the lane that was asked
-    /// is part of the state. `clock`: the log's time in that state.
+    /// Takes out a round that may be answered. `sees` tells whether the state includes a lane's log
+    /// up to an index, and `clock` is the log's time in that state.
     pub(crate) fn pop_confirmed(
         &mut self,
         clock: WallTime,
@@ -117,7 +120,7 @@ impl Reads {
         Some(round)
     }
 
-    /// A round whose index is applied was not answered to its end.
+    /// Puts back a confirmed round that is only partly answered.
     pub(crate) fn put_back(&mut self, round: Round) {
         self.bytes += round.frames.len();
         self.confirmed.push_front((Index::ZERO, round));
@@ -128,19 +131,20 @@ impl Reads {
         !self.confirmed.is_empty()
     }
 
-    /// Whether a round may be answered whose index is applied.
+    /// Whether some round can be answered, with the log applied up to `applied` and its time at
+    /// `clock`.
     pub(crate) fn has_applied(&self, applied: Index, clock: WallTime) -> bool {
         self.confirmed.iter().any(|(index, round)| *index <= applied && round.due <= clock)
     }
 
-    /// All reads not yet asked for: there is no one to ask.
+    /// Takes out the reads that have no round yet, when there is no leader to ask.
     pub(crate) fn take_gathering(&mut self) -> Round {
         self.bytes -= self.gathering.frames.len();
         std::mem::take(&mut self.gathering)
     }
 
-    /// All reads there are: nothing will come of them. Answers to their rounds may come yet: no later one has the
-    /// number of one of them.
+    /// Takes out all reads, to refuse them. Raft may still answer their rounds, which is harmless
+    /// because no context is used twice.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Round> {
         self.bytes = 0;
         let asked = self.asked.drain(..).map(|(_, round)| round);

@@ -18,14 +18,16 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     buffers: BTreeMap<Origin, Buffer>,
-    /// Those of earlier turns, each with the number of the last message that is to arrive before them.
+    /// Replies of earlier turns that wait for Pub/Sub messages, each with the number of the last
+    /// message that must arrive first.
     withheld: VecDeque<(u64, BTreeMap<Origin, Buffer>)>,
     closes: Vec<Close>,
     /// Bytes of replies with values read.
     values: usize,
 }
 
-/// What one connection is told. One of the two stays empty.
+/// One connection's replies of a turn: frames for a socket, or values for the local gateway. The
+/// other field stays empty.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
     /// Whole frames, for a socket.
@@ -48,7 +50,7 @@ impl Replies {
         }
     }
 
-    /// The same of answers with values read.
+    /// Like `send`, for answers with values read, which count against the turn's limit.
     pub(super) fn send_values(
         &mut self,
         origin: Origin,
@@ -59,7 +61,8 @@ impl Replies {
         self.send(origin, head, builder);
     }
 
-    /// Replies without answers, and drops those of `builder`. `detail` is for people, so a gateway does without.
+    /// Replies without answers, and drops those of `builder`. `detail` is for people, so the local
+    /// gateway does not get it.
     pub(super) fn send_refusal(
         &mut self,
         origin: Origin,
@@ -83,7 +86,7 @@ impl Replies {
         }
     }
 
-    /// Whether the turn has answered with as many values as it may.
+    /// Whether the turn's replies hold as many bytes of values as one turn may send.
     pub(super) fn is_full(&self) -> bool {
         self.values >= ANSWER_BYTES_MAX
     }
@@ -97,8 +100,9 @@ impl Replies {
         self.buffers.is_empty() && self.closes.is_empty()
     }
 
-    /// Hands the turn's answers out, unless these messages of scripts are on their way. A client that had its reply could
-    /// publish again through another core, and that message could arrive first.
+    /// Moves the turn's replies to `effects`, but withholds them while scripts' Pub/Sub messages
+    /// are `undelivered`. A client that had its reply could publish again through another core, and
+    /// that message could arrive first.
     pub(super) fn take(&mut self, undelivered: Option<RangeInclusive<u64>>, effects: &mut Effects) {
         if undelivered.is_some() || !self.withheld.is_empty() {
             self.withhold(undelivered.filter(|_| self.closes.is_empty()));
@@ -122,7 +126,8 @@ impl Replies {
         self.values = 0;
     }
 
-    /// Leaves in the buffers what may go. Each connection's replies keep their order.
+    /// Withholds the replies that must wait, and leaves in the buffers those that may go. Each
+    /// connection's replies keep their order.
     #[cold]
     fn withhold(&mut self, undelivered: Option<RangeInclusive<u64>>) {
         let (first, last) = undelivered.map_or((u64::MAX, 0), RangeInclusive::into_inner);

@@ -9,7 +9,7 @@ use super::notices::Notices;
 use super::reads::Round;
 use crate::messages::requests::Waiting;
 
-/// A core's share of this topic.
+/// What a core knows of its groups' long calls.
 #[derive(Default)]
 pub(crate) struct LongCalls {
     /// Counts turns.
@@ -20,20 +20,20 @@ pub(crate) struct LongCalls {
     pub notices_due: Vec<GroupId>,
 }
 
-/// A replica's.
+/// A replica's suspended work.
 #[derive(Default)]
 pub(crate) struct Suspension {
-    /// There is some exactly while the machine is suspended.
+    /// The suspended entry or read. Set exactly while the machine is suspended.
     pub work: Option<Box<Work>>,
     /// The turn in which the last suspended work ended.
     pub ended_in: Option<u64>,
-    /// That was an entry, so reads come before the next one.
+    /// The last suspended work was an entry, so reads are answered before the next entry.
     pub has_reads_first: bool,
     pub notices: Notices,
 }
 
 impl Suspension {
-    /// Who awaits the suspended work.
+    /// The requests that await the suspended work.
     pub(super) fn waiting(&self) -> &[Waiting] {
         match self.work.as_deref() {
             Some(Work::Entry { waiting, .. }) => waiting,

@@ -1,7 +1,8 @@
 //! The connections of clients that wait for an element or a lock.
 //!
-//! Waiters are part of a group's state. Only the way to their clients is kept here, by the replica that answered their
-//! last call. If it is lost, a client learns its result with its next renewal.
+//! Waiters are part of a group's state. Only the route to each one's client is kept here, by the
+//! replica that answered its last call. If the route is lost, the client learns its result with its
+//! next renewal.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::messages::requests::Origin;
 /// Marks the frames by which a leader suspends waiters. No client is ever given this session.
 pub(crate) const SUSPENDING: SessionId = SessionId(u64::MAX);
 
-/// A route that was not renewed for so long belongs to a wait that has ended or gone elsewhere.
+/// How long a route is kept without renewal. After that its wait has ended or gone elsewhere.
 const KEPT_FOR: Micros = Micros::from_secs(5);
 
 #[derive(Default)]
@@ -38,8 +39,8 @@ pub(crate) struct Route {
 }
 
 impl Waits {
-    /// Notes where the call came from that left the waiter of `token` waiting, at log time `now`. Returns false if
-    /// the call is no wait: a script can reply anything.
+    /// Records the connection of the call that left the waiter `token` waiting, at log time `now`.
+    /// Returns false if the call is no wait: a script can reply anything.
     pub(super) fn add(
         &mut self,
         (group, token): (GroupId, u64),

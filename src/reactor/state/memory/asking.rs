@@ -6,30 +6,33 @@ use sunstar_wire::peer::{RoomAsk, Verdict};
 
 use super::offers::Offers;
 
-/// What a replica has asked for in one term, and got.
+/// The memory that a proposer has asked its group's members to reserve in one term, and their
+/// answers.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(crate) struct Asking {
     pub term: Term,
-    /// The configuration whose members are asked; nothing while entries have no allowances, and only this node is asked.
+    /// The index of the configuration whose members are asked; `None` while entries have no
+    /// allowances, and only this node is asked.
     pub members_of: Option<Index>,
     pub offers: Offers,
     /// The last request, and when it was sent first and last.
     pub ask: RoomAsk,
     pub opened_at: Time,
     pub asked_at: Time,
-    /// Some member has yet to answer it.
+    /// Some member has yet to answer the last request.
     pub is_open: bool,
-    /// It is on behalf of a command that was stopped.
+    /// The last request is for a command that was stopped for want of memory.
     pub is_for_command: bool,
-    /// The last one that was answered got less than it wanted.
+    /// The last answered request got less than it wanted.
     pub is_short: bool,
-    /// The part of it that is for commands; the rest is for slots.
+    /// The size of the state that the last request wants for commands; the rest of it is for
+    /// arriving slots.
     pub ceiling: u64,
 
-    /// The size that all members have room for.
+    /// The size of the state that all members have room for.
     pub offered: u64,
-    /// What entries get of that.
+    /// The part of `offered` that entries may use.
     pub allowance: u64,
     pub refusal: Option<Refusal>,
     /// The member that has refused evicts keys for the request.
@@ -37,32 +40,33 @@ pub(crate) struct Asking {
     /// Slots are about to leave the member that has refused (`memory::relief`).
     pub awaits_relief: bool,
     pub relief: Option<Relief>,
-    /// The frame that says all that.
+    /// The encoded allowance that ends each new entry.
     pub frame: AlignedBuf,
-    /// While the state and what waits stay below, there is nothing to decide; 0 if there is.
+    /// While the state and the queued commands stay below this size, there is nothing to decide; 0
+    /// if there is.
     pub calm_below: u64,
-    /// A state below has freed so much that the reservation is lowered.
+    /// A state below this size has freed so much that the reservation is lowered.
     pub lower_below: u64,
 
-    /// The size that a command had reached when it was stopped, and until when that counts.
+    /// The size that the state had reached when a command was stopped, and until when that counts.
     pub need: Option<(u64, Time)>,
-    /// That command is known to need little or nothing more.
+    /// The stopped command is known to need little or nothing beyond `need`.
     pub is_need_bounded: bool,
     /// Headroom for commands that grow the state by far more than their own bytes. Doubles whenever one is stopped.
     pub boost: u64,
     /// Bytes that arriving slots were promised.
     pub promised: u64,
-    /// More can be promised than when that was last asked.
+    /// More memory can be promised to arriving slots than at the last look.
     pub has_more_for_slots: bool,
-    /// Commands wait for the answers.
+    /// Commands wait for the members' answers.
     pub is_holding: bool,
 }
 
-/// A member has no more to give.
+/// A member's answer that it has no more memory to reserve.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusal {
     pub at: Time,
-    /// What this node's other states took then.
+    /// The bytes of this node's other states at the time.
     pub others: u64,
 }
 
@@ -82,26 +86,28 @@ impl Asking {
         self.need.map_or(0, |(least, _)| least.saturating_sub(self.allowance))
     }
 
-    /// Whether keys may be evicted for the command that was stopped, at a state of `size`. They would go for nothing if it
-    /// turned out to need far more, or if one member could not hold it at all.
+    /// Whether keys may be evicted for the command that was stopped, at a state of `size`. They
+    /// would go for nothing if the command turned out to need far more, or if one member could not
+    /// hold it at all.
     pub(crate) fn is_worth_evicting(&self, size: u64) -> bool {
         let growth = self.need.map_or(0, |(least, _)| least.saturating_sub(size));
         self.is_need_bounded && self.offers.sponsors().all(|(_, memory)| growth < memory)
     }
 
-    /// The size at which half of the headroom is used.
+    /// The size of the state at which half of the headroom is used.
     pub(crate) fn half_used(&self) -> u64 {
         self.allowance - self.allowance.saturating_sub(self.ask.size) / 2
     }
 
-    /// Forgets a need that is met or old. Returns whether there was such a one.
+    /// Forgets a stopped command's need if it is met or outdated. Returns whether it did.
     pub(crate) fn forget_need(&mut self, now: Time, size: u64) -> bool {
-        // Its command may be among those that wait.
+        // The stopped command may be among those that wait.
         let is_old = |until| until <= now && !self.is_holding;
         self.need.take_if(|&mut (least, until)| least <= size || is_old(until)).is_some()
     }
 
-    /// Keys were evicted, so the size that a refused command has reached says nothing of what it needs now.
+    /// Forgets a refusal after keys were evicted: the size that the refused command had reached
+    /// says nothing of what it needs now.
     pub(crate) fn forget_refusal(&mut self) {
         if self.refusal.take().is_some() {
             self.need = None;
@@ -109,7 +115,8 @@ impl Asking {
         }
     }
 
-    /// Goes by the offers, and ends the request if nobody is awaited. `refusal`: what stands then if a member is exhausted.
+    /// Updates the allowance from the offers, and ends the request once all members have answered.
+    /// `refusal` is recorded if one of them is out of memory.
     pub(crate) fn conclude(&mut self, refusal: Refusal) {
         if self.is_open && self.offers.awaited(self.ask.number).next().is_none() {
             self.is_open = false;
@@ -145,7 +152,7 @@ impl Asking {
         self.refusal.is_some() && !self.awaits_eviction && !self.awaits_relief
     }
 
-    /// Empty while entries have no allowances.
+    /// Encodes an allowance as a frame; empty while entries have no allowances.
     pub(crate) fn frame_of(
         &self,
         bytes_max: u64,

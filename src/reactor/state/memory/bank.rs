@@ -6,20 +6,20 @@
 //!                              ──Portion──▶ what it holds, what it lacks if that is free, and a part of the rest
 //! ```
 //!
-//! No memory is in two places: a core lets go before it reports, and gets more only out of what all have reported.
-//! Messages between cores are neither lost nor reordered.
+//! No memory is in two places: a core gives up its unused share before it reports, and gets more
+//! only out of what all have reported. Messages between cores are neither lost nor reordered.
 
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::messages::memory::{Portion, Tally, Usage};
 
-/// From the end of a round to the next, at least: a full node under load would do nothing else.
+/// The shortest pause between two rounds. Without it a full node under load would do nothing else.
 const ROUND_PAUSE: Micros = Micros::from_millis(1);
 
-/// The rounds of a node.
+/// The rounds in which core 0 divides the node's memory.
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
-    /// By core, while a round is under way.
+    /// The cores' reports while a round is in flight; empty between rounds.
     tallies: Vec<Option<Tally>>,
     /// Whether another round is wanted.
     is_wanted: bool,
@@ -45,7 +45,7 @@ impl Bank {
         is_due
     }
 
-    /// Takes a core's report. Returns those of all cores if it was the last.
+    /// Takes a core's report. Returns the reports of all cores once the last has arrived.
     pub(crate) fn take(&mut self, now: Time, from: CoreId, tally: Tally) -> Option<Vec<Tally>> {
         *self.tallies.get_mut(usize::from(from.0))? = Some(tally);
         if self.tallies.iter().any(Option::is_none) {
@@ -56,7 +56,8 @@ impl Bank {
     }
 }
 
-/// Divides `memory`, and `overdrawn`: what the states may come to by entries that nothing was reserved for.
+/// Divides the node's `memory` among its cores, and likewise `overdrawn`: the size that the states
+/// may reach through entries for which nothing was reserved.
 pub(crate) fn divide(tallies: &[Tally], memory: u64, overdrawn: u64) -> Vec<Portion> {
     let add = |sum: Usage, tally: &Tally| sum.combine(tally.usage, u64::saturating_add);
     let total = tallies.iter().fold(Usage::default(), add);
@@ -77,7 +78,7 @@ pub(crate) fn divide(tallies: &[Tally], memory: u64, overdrawn: u64) -> Vec<Port
         is_outranked |= lack.needed > 0;
         is_squeezed |= lack.needed > free;
         portion.bytes += take(&mut free, lack.needed);
-        // A part of it would help nobody.
+        // A stalled entry needs all that it lacks, so a part would not help.
         if lack.stalled <= spare {
             portion.state_max += take(&mut spare, lack.stalled);
         }
@@ -98,9 +99,10 @@ pub(crate) fn divide(tallies: &[Tally], memory: u64, overdrawn: u64) -> Vec<Port
     portions
 }
 
-/// Divides `memory` for people, so that each core is about as full as the node.
+/// Divides `memory` for the status, so that each core looks about as full as the node.
 fn show(portions: &mut [Portion], tallies: &[Tally], memory: u64) {
-    /// This part of the memory counts as used, in equal parts: an empty core has a share too.
+    /// One part in `EVEN_PART` of the memory counts as used evenly by all cores, so that an empty
+    /// core has a share too.
     const EVEN_PART: u64 = 16;
     let state: u64 = tallies.iter().map(|tally| tally.usage.state).sum();
     let even = if state > memory { 0 } else { (memory / EVEN_PART / tallies.len() as u64).max(1) };
@@ -115,7 +117,7 @@ fn show(portions: &mut [Portion], tallies: &[Tally], memory: u64) {
     }
 }
 
-/// Takes `bytes` out of `from`, as far as they are there.
+/// Takes up to `bytes` out of `from`, and returns how many it took.
 fn take(from: &mut u64, bytes: u64) -> u64 {
     let taken = bytes.min(*from);
     *from -= taken;

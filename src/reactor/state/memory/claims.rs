@@ -1,33 +1,34 @@
-//! What a replica has reserved, and for whom (`memory::claims`).
+//! The memory that a replica has reserved, and for which proposer (`memory::reservations`).
 
 use sunstar_base::{Index, NodeId, Term, Time};
 use sunstar_wire::peer::{RoomAsk, Verdict};
 
-/// What a replica has reserved.
+/// The sizes that a replica has reserved for its state.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
-    /// One for each node that proposes commands, or did.
+    /// One reservation for each node that proposes commands, or did.
     pub by_node: Vec<Claim>,
-    /// What entries in flight may still use of reservations that were lowered.
+    /// The former sizes of lowered reservations, which entries in flight may still use.
     pub fading: Vec<Fading>,
-    /// The largest of all those.
+    /// The largest size in `by_node` and `fading`.
     pub bytes: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub node: NodeId,
-    /// The term in which it asked.
+    /// The term in which the proposer asked.
     pub term: Term,
     pub ask: RoomAsk,
     /// The size that is reserved.
     pub bytes: u64,
-    /// What was answered last; nothing while the request is unanswered.
+    /// The last answer to the proposer; `None` while its request is unanswered.
     pub verdict: Option<Verdict>,
-    /// The round of the cores that the answer waits for, if it has to.
+    /// The round of `bank` that the answer waits for, if it has to.
     pub round: Option<u64>,
-    /// Until when other groups are waited for, and when that is forgotten. It outlasts the request: room that was
-    /// not given back is not waited for again and again.
+    /// Until when the request waits for other groups to give memory back, and when that deadline is
+    /// forgotten. It outlasts the request, so that the same memory is not waited for again and
+    /// again.
     pub patience: Option<(Time, Time)>,
 }
 
@@ -39,9 +40,9 @@ pub(crate) struct Fading {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// This entry is applied, or one of a later term.
+    /// Until this entry is applied, or one of a later term.
     Applied(Term, Index),
-    /// Entries of other lanes have no place here before they are merged: they get time.
+    /// Until this time, for entries of other lanes: they have no index here before they are merged.
     Time(Time),
 }
 
@@ -55,12 +56,12 @@ impl Claims {
         !self.fading.is_empty() || self.by_node.iter().any(|claim| claim.has_lapsed(term))
     }
 
-    /// A node is another process, which numbers its requests anew.
+    /// Notes that `node` has restarted, and numbers its requests anew.
     pub(crate) fn forget_numbers(&mut self, node: NodeId) {
         self.by_node.iter_mut().filter(|it| it.node == node).for_each(|it| it.ask.number = 0);
     }
 
-    /// The size that is reserved and not fading.
+    /// The largest reservation, without the fading ones.
     pub(crate) fn standing(&self) -> u64 {
         self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
@@ -71,7 +72,8 @@ impl Claims {
 }
 
 impl Claim {
-    /// Whether all entries of its leader are applied, given the term of the last one that is.
+    /// Whether all entries of the leader that asked are applied. `applied`: the term of the last
+    /// applied entry.
     pub(crate) fn has_lapsed(&self, applied: Term) -> bool {
         self.ask.fence.is_some() && self.term < applied
     }

@@ -2,15 +2,15 @@
 
 use sunstar_base::{GroupId, Micros, NodeId, Slot};
 
-/// An image that nobody has read for so long is not waited for.
+/// Writes wait for an image only if it has been read within this time.
 pub(crate) const READ_WITHIN: Micros = Micros::from_secs(2);
 
-/// Who holds an image of a group.
+/// What an image of a group is kept for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
     /// A snapshot on its way to the disk.
     Disk,
-    /// One on its way to a member.
+    /// A snapshot on its way to a member.
     Member(NodeId),
     /// A slot on its way to another group.
     Move(Slot),
@@ -18,14 +18,14 @@ pub(crate) enum Holder {
     Backup(u64),
 }
 
-/// An image, as its topic reports it.
+/// The memory that one image costs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     pub group: GroupId,
     pub holder: Holder,
-    /// What it costs now, and at most.
+    /// The bytes that only the image holds now, and the most that it may come to hold.
     pub bytes: u64,
     pub bytes_max: u64,
-    /// Whether it is to be waited for rather than dropped.
+    /// Whether writes are to wait for the image, rather than the image being dropped.
     pub is_kept: bool,
 }

@@ -1,10 +1,10 @@
-//! What lets a committed entry be applied (`memory::applying`).
+//! Whether memory lets a committed entry be applied (`memory::applying`).
 
 use sunstar_base::Time;
 use sunstar_kv::{Allowance, DataLimit, Evictable, Machine};
 use sunstar_wire::allowance::AllowanceView;
 
-/// What keeps a replica from applying.
+/// The shortages of memory that keep a replica from applying entries.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     pub stall: Option<Stall>,
@@ -16,14 +16,15 @@ pub(crate) struct Gate {
 pub(crate) struct Stall {
     /// The size that the next entries may give the state.
     pub bytes_max: u64,
-    /// When to say so, or to look for a way out, next.
+    /// When the stall is next reviewed: declared, and a way out looked for.
     pub review_at: Time,
-    /// It lasts: a shorter one only waits for the other cores.
+    /// The stall has lasted an election timeout. A shorter one only waits for the other cores.
     pub is_declared: bool,
 }
 
-/// Bounds a command entry by its allowance. One that names none puts off all that grows the state, to be sent again: its
-/// leader did not know yet by which rules it would be applied.
+/// Bounds a command entry by its allowance. In an entry without one, every command that grows the
+/// state is put off, to be sent again: its leader did not know yet by which rules the entry would
+/// be applied.
 #[inline]
 pub(crate) fn allow(machine: &mut Machine, payload: &[u8]) {
     let named = AllowanceView::of_entry(payload);

@@ -22,19 +22,20 @@ use self::pressure::{Evicting, Pressure};
 use self::share::Share;
 use crate::config::ReactorConfig;
 
-/// What a core knows of its node's memory, and who waits for some.
+/// What a core knows of its node's memory, and which groups wait for some.
 pub(crate) struct Memory {
     pub share: Share,
     pub pressure: Pressure,
-    /// Groups with a claim that is not answered conclusively, in the order in which they came.
+    /// Groups with a request for memory that has no final answer yet, in the order in which they
+    /// came.
     pub waiting: Vec<GroupId>,
     /// Groups whose next entry waits for room.
     pub stalled: VecSet<GroupId>,
     /// When groups have something to do though nothing arrives. Being early does no harm.
     pub alarms: BTreeSet<(Time, GroupId)>,
-    /// Unused reservations are not asked for again before.
+    /// The earliest time at which unused reservations are asked back again.
     pub reclaim_at: Time,
-    /// Replicas in the core's tables.
+    /// How many replicas are in the core's tables.
     pub replicas: u64,
     /// Bytes that only this core's images hold, about (`images`).
     pub image_bytes: u64,
@@ -57,13 +58,13 @@ impl Memory {
         }
     }
 
-    /// When a turn is wanted.
+    /// When the core next needs a turn for its memory.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let alarm = self.alarms.first().map(|&(at, _)| at);
         alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.deadline()).min()
     }
 
-    /// The core's tables have another replica.
+    /// Counts another replica in the core's tables.
     pub(crate) const fn add_replica(&mut self) {
         self.replicas += 1;
     }
@@ -74,20 +75,22 @@ impl Memory {
     }
 }
 
-/// A replica's part in all that.
+/// One replica's reservations and requests for memory.
 #[derive(Default)]
 pub(crate) struct Room {
-    /// What it has reserved, and for whom.
+    /// The memory that the replica has reserved, and for which proposers.
     pub claims: Claims,
-    /// What it has asked of the members, if it proposes commands or takes slots in.
+    /// What the replica has asked the members to reserve, if it proposes commands or takes slots
+    /// in.
     pub asking: Option<Box<Asking>>,
     pub gate: Gate,
     pub evicting: Evicting,
     /// The largest size of the state since it last got a snapshot for having shrunk.
     pub peak: u64,
-    /// The log that it started from goes by rules with allowances, though the state may not have come so far.
+    /// The log that the replica started from has allowances, though its state may not have reached
+    /// that version yet.
     pub expects_allowances: bool,
-    /// As it stands in `Memory::alarms`.
+    /// The replica's entry in `Memory::alarms`.
     pub alarm: Option<Time>,
 }
 
@@ -97,7 +100,7 @@ impl Room {
         self.claims.bytes()
     }
 
-    /// Has the replica of `group`, whose this is, looked at by then.
+    /// Has this replica, which belongs to `group`, reviewed no later than `at`.
     pub(crate) fn wake(&mut self, memory: &mut Memory, group: GroupId, at: Time) {
         if self.alarm.is_none_or(|alarm| at < alarm) {
             if let Some(later) = self.alarm.replace(at) {
@@ -108,7 +111,7 @@ impl Room {
     }
 }
 
-/// Bytes that a replica holds; or all of a core's.
+/// The bytes that one replica holds, or all replicas of a core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holdings {
     /// Data and working memory.
@@ -132,7 +135,7 @@ pub(crate) struct Holdings {
 }
 
 impl Holdings {
-    /// A replica that held `before` holds `after`.
+    /// Updates a core's totals for a replica that held `before` and now holds `after`.
     pub(crate) fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);

@@ -1,10 +1,11 @@
-//! What the members of a group have answered to the one that asks them for room.
+//! The members' answers to a proposer that asks them to reserve memory.
 
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_wire::peer::{RoomOffer, Verdict};
 
-/// A member that has never answered is waited for this part of an election timeout, and others for a whole one. The
-/// former is mostly the leader before, whose silence has cost clients an election already.
+/// A member that has never answered is waited for an election timeout divided by this, and any
+/// other for a whole one. Such a member is mostly the previous leader, whose silence has already
+/// cost clients an election.
 const FIRST_PATIENCE_PART: u64 = 4;
 
 /// The members' offers.
@@ -14,16 +15,17 @@ pub(crate) struct Offers(Vec<Member>);
 #[derive(Debug)]
 struct Member {
     node: NodeId,
-    /// Its last answer, lowered to what was asked for since. Nothing before the first, and once it is left out.
+    /// The member's last answer, lowered to what was asked for since. `None` before the first, and
+    /// once the member is left out.
     offer: Option<RoomOffer>,
-    /// Since when it has said nothing, though it was asked.
+    /// Since when the member has left a request unanswered.
     silent_since: Option<Time>,
-    /// It is down or silent: the group goes on without it until it answers.
+    /// The member is down or silent: the group goes on without it until it answers.
     is_left_out: bool,
 }
 
 impl Offers {
-    /// These are the members from now on.
+    /// Replaces the list of members, keeping the offers of those that stay.
     pub(crate) fn set_members(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let mut before = std::mem::take(&mut self.0);
         for node in nodes {
@@ -36,13 +38,14 @@ impl Offers {
         self.0.iter().map(|member| member.node).collect()
     }
 
-    /// A node is down or another process: what it had reserved is gone. Returns whether it is a member.
+    /// Forgets the offer of a node that is down or has restarted, whose reservation is gone.
+    /// Returns whether it is a member.
     pub(crate) fn forget(&mut self, node: NodeId, is_up: bool) -> bool {
         let member = self.0.iter_mut().find(|member| member.node == node);
         member.map(|member| *member = Member { is_left_out: !is_up, ..Member::new(node) }).is_some()
     }
 
-    /// All are asked anew, and keep no more than `ceiling` for sure.
+    /// Notes a new request to all members, after which none is sure to keep more than `ceiling`.
     pub(crate) fn asked(&mut self, now: Time, ceiling: u64, is_up: impl Fn(NodeId) -> bool) {
         for member in &mut self.0 {
             member.silent_since.get_or_insert(now);
@@ -53,7 +56,7 @@ impl Offers {
         }
     }
 
-    /// A member answers. Only an answer to the request `number` says what is reserved.
+    /// Takes a member's answer. Only an answer to the request `number` says what is reserved.
     pub(crate) fn hear(&mut self, now: Time, node: NodeId, offer: RoomOffer, number: u64) {
         let Some(member) = self.0.iter_mut().find(|member| member.node == node) else { return };
         let is_current = offer.number == number;
@@ -63,7 +66,7 @@ impl Offers {
         member.silent_since = (!member.has_answered(number)).then_some(now);
     }
 
-    /// Leaves out who has been silent for too long.
+    /// Leaves out the members that have been silent for too long.
     pub(crate) fn leave_out_silent(&mut self, now: Time, timeout: Micros) {
         for member in &mut self.0 {
             let part = if member.offer.is_some() { 1 } else { FIRST_PATIENCE_PART };
@@ -73,18 +76,19 @@ impl Offers {
         }
     }
 
-    /// Who has yet to say its last word on the request `number`.
+    /// The members that owe a final answer to the request `number`.
     pub(crate) fn awaited(&self, number: u64) -> impl Iterator<Item = NodeId> {
         self.counted().filter(move |it| !it.has_answered(number)).map(|it| it.node)
     }
 
-    /// The size that all have room for; one that has not said yet is taken to have `standing`.
+    /// The size that all members have room for. One that has not answered yet is taken to have
+    /// `standing`.
     pub(super) fn least(&self, standing: u64) -> u64 {
         let offered = self.counted().map(|it| it.offer.map_or(standing, |offer| offer.bytes));
         offered.min().unwrap_or(standing)
     }
 
-    /// The same if each of `lenders` gives `1 / part` of its memory beyond what it has offered.
+    /// Like `least`, if each of `lenders` gives `1 / part` of its memory beyond its offer.
     pub(crate) fn least_on_loan(&self, standing: u64, lenders: &[NodeId], part: u64) -> u64 {
         let offered = self.counted().map(|it| {
             let loan =
@@ -94,14 +98,14 @@ impl Offers {
         offered.min().unwrap_or(standing)
     }
 
-    /// What the member that offers least says; of several, the one that gives least hope.
+    /// The verdict of the member that offers least; of several, the least favourable.
     pub(super) fn least_verdict(&self) -> Option<Verdict> {
         let offers = self.0.iter().filter_map(|member| member.offer);
         let hope = |verdict| (verdict != Verdict::Exhausted, verdict != Verdict::Evicting);
         offers.min_by_key(|offer| (offer.bytes, hope(offer.verdict))).map(|offer| offer.verdict)
     }
 
-    /// Who has made an offer, each with its memory.
+    /// The members that have made an offer, each with its `--memory`.
     pub(crate) fn sponsors(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
     }

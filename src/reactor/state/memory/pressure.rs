@@ -6,25 +6,25 @@ use sunstar_kv::Evictable;
 
 use crate::messages::memory::{Quota, Report, Shortfall};
 
-/// A core's part.
+/// A core's state of eviction and `maxmemory`.
 #[derive(Debug, Default)]
 pub(crate) struct Pressure {
-    /// The cluster's settings.
+    /// The cluster's eviction policy and `maxmemory`.
     pub rule: Option<Eviction>,
     pub maxmemory: Option<u64>,
-    /// They are new, and the replicas have not been told.
+    /// The settings have changed, and the replicas have not been told.
     pub is_changed: bool,
-    /// When there is something to do next.
+    /// When eviction next has something to do.
     pub review_at: Option<Time>,
     /// Core 0 wants a survey that this core has not begun.
     pub is_surveyed: bool,
-    /// The core's groups that it is asking.
+    /// This core's part of the survey in flight.
     pub survey: Option<Survey>,
-    /// What core 0 has decided, until the leaders are told.
+    /// The quotas that core 0 has decided, until the groups' leaders are told.
     pub quotas: Vec<Quota>,
     /// The node's evictable bytes that commands were using at the last survey, and until when that counts.
     pub spared: (u64, Time),
-    /// Used on core 0 only.
+    /// The survey of the whole node. Used on core 0 only.
     pub canvass: Canvass,
 }
 
@@ -32,25 +32,25 @@ pub(crate) struct Pressure {
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub number: u64,
-    /// No answer is awaited beyond this.
+    /// When the core stops waiting for answers.
     pub until: Time,
     /// The groups whose leaders have not answered.
     pub awaited: Vec<GroupId>,
     pub reports: Vec<Report>,
 }
 
-/// The surveys of a whole node. One is under way at a time.
+/// Core 0's state of the surveys of a whole node. One is in flight at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Canvass {
-    /// The largest one that the next survey is to mend.
+    /// The largest shortfall that the next survey is to make room for.
     pub shortfall: Option<Shortfall>,
-    /// The one that the current survey is to mend.
+    /// The shortfall that the current survey is to make room for.
     pub current: Option<Shortfall>,
     /// How many cores have yet to report; 0 between surveys.
     pub awaited: u16,
     /// The reports that have arrived, by core.
     pub reports: Vec<(CoreId, Vec<Report>)>,
-    /// No survey begins before.
+    /// The earliest time of the next survey.
     pub next_at: Time,
 }
 
@@ -66,7 +66,7 @@ impl Pressure {
         Evictable::under(self.rule.map(|rule| rule.policy))
     }
 
-    /// Has eviction looked at by then.
+    /// Has eviction reviewed no later than `at`.
     pub(crate) fn wake(&mut self, at: Time) {
         self.review_at = Some(self.review_at.map_or(at, |earlier| earlier.min(at)));
     }
@@ -76,17 +76,18 @@ impl Pressure {
     }
 }
 
-/// A leader's part.
+/// A leader's state of eviction in its group.
 #[derive(Debug, Default)]
 pub(crate) struct Evicting {
-    /// What members have asked for, and no entry names yet.
+    /// The eviction that members have asked for, and that no entry names yet.
     pub quota: Option<Quota>,
     /// The last entry that names victims, and their bytes.
     pub proposed: ((Term, Index), u64),
-    /// The sample that members were last told of, and until when it serves. Members that have the same come to the same choice.
+    /// The sample of ranks that members were last sent, and until when it is reused. Members that
+    /// get the same sample come to the same choice.
     pub ranks: Option<(Vec<(u64, u64)>, Time)>,
-    /// While one entry cannot name enough: the least size that the data has had.
+    /// While one entry cannot name enough victims: the smallest size that the data has had.
     pub behind_at: Option<u64>,
-    /// The data has grown beyond that, so commands wait.
+    /// The data has grown beyond `behind_at`, so commands wait for eviction.
     pub holds_commands: bool,
 }

@@ -6,17 +6,18 @@ use sunstar_kv::LEAST_RANK;
 
 use crate::messages::memory::{Quota, Report, Shortfall};
 
-/// One survey takes at most this part of what may be evicted. Members decide apart, so their errors of sampling add up.
+/// One survey evicts at most the evictable bytes divided by this. Members decide separately, so
+/// their errors of sampling add up.
 const STEP_PART: u64 = 4;
 
-/// What a node goes by.
+/// The limits by which a node decides how much to evict.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms {
-    /// The data that it may hold.
+    /// The most bytes of data that the node may hold.
     pub limit: u64,
-    /// What is to be free once a command has its memory.
+    /// The bytes that are to be free once a command has its memory.
     pub margin: u64,
-    /// `maxmemory-samples`: victims come from this part of the keys, as in Redis.
+    /// `maxmemory-samples`: victims come from the coldest `1 / samples` of the keys, as in Redis.
     pub samples: u64,
 }
 
@@ -31,7 +32,7 @@ pub(crate) fn quotas(
     let excess = data.saturating_sub(sum(|it| it.unsure)).saturating_sub(terms.limit);
     let freeable = evictable.saturating_sub(sum(|it| it.spared));
     let lack = shortfall.map_or(0, |it| it.bytes.saturating_sub(it.data.saturating_sub(data)));
-    // Nothing goes for a command that would not fit even then.
+    // Nothing is evicted for a command that would not fit even then.
     let for_command = if (1..=freeable).contains(&lack) { lack + terms.margin } else { 0 };
 
     let mut keys = Vec::new();

@@ -7,28 +7,30 @@ use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::messages::memory::{Lack, MemoryWord, Portion, Tally, Usage, Word};
 
-/// The core that holds the rounds.
+/// The core that divides the node's memory.
 pub(crate) const BANK: CoreId = CoreId(0);
 
 /// What a core may hold, and what it knows of the others.
 #[derive(Debug)]
 pub(crate) struct Share {
-    /// Of the last round, but for what was given up in one that is under way.
+    /// The core's portion from the last round, less what it has given up in a round in flight.
     pub portion: Portion,
-    /// What it reported last.
+    /// The core's last report.
     pub told: Tally,
-    /// It is to report at the end of the turn: by then those who waited have used the last portion.
+    /// The core is to report at the end of the turn. By then the waiting groups have used the last
+    /// portion.
     pub is_collected: bool,
-    /// What its replicas lack.
+    /// The memory that the core's replicas lack.
     pub lack: Lack,
-    /// How many reports it has made, and how many of those rounds have ended.
+    /// How many reports the core has made, and how many of their rounds have ended.
     pub reported: u64,
     pub settled: u64,
-    /// The round that it has asked for last.
+    /// The last round that the core has asked for.
     pub asked: u64,
-    /// The portion is new, and those who wait have not been told.
+    /// The portion is new, and the waiting groups have not been served from it.
     pub is_news: bool,
-    /// So many bytes more were refused last for want of memory, and the node has not had them since.
+    /// The growth in bytes that was last refused for want of memory, until the node has that much
+    /// free.
     pub refused: Option<u64>,
     pub bank: Bank,
     sends: Vec<CoreSend>,
@@ -67,7 +69,7 @@ impl Share {
         self.portion.others
     }
 
-    /// Whether groups of another core come first among those that wait.
+    /// Whether the waiting groups of another core are served before this core's.
     pub(crate) const fn is_outranked(&self) -> bool {
         self.portion.is_outranked
     }
@@ -77,7 +79,7 @@ impl Share {
         self.settled >= round
     }
 
-    /// Hands out what is to be said to other cores.
+    /// Moves the messages for other cores to `sends`.
     pub(crate) fn take(&mut self, sends: &mut Vec<CoreSend>) {
         if !self.sends.is_empty() {
             sends.append(&mut self.sends);

@@ -10,22 +10,24 @@ use sunstar_raft::SnapshotMeta;
 use crate::messages::lanes::Standing;
 use crate::messages::requests::Waiting;
 
-/// What the replica of a lane has in the place of a state.
+/// What the replica of a further lane has instead of a state: its end of the exchange with the
+/// group's state.
 #[derive(Debug)]
 pub(crate) struct Outlet {
     pub wants: Wants,
-    /// Up to here the state is durable.
+    /// The last entry of the lane that a durable snapshot of the state covers.
     pub covered: SnapshotMeta,
-    /// The log may go on behind this entry: the state has what is before it.
+    /// The lane's log may skip to this entry, because the state includes all up to it.
     pub may_skip: Index,
-    /// As far as other lanes are.
+    /// The timestamp that other lanes have reached, and that this lane's leader is to write up to.
     pub up_to: WallTime,
     pub clock: HybridClock,
     /// Read rounds that are yet to begin.
     pub rounds: Vec<u64>,
-    /// What became of others.
+    /// Read rounds that have ended, each with its read index or `None` if it failed, until the
+    /// state is told.
     pub read: Vec<(u64, Option<Index>)>,
-    /// What was said last of how the lane is.
+    /// The lane's standing as last reported to the state.
     pub told: Option<Standing>,
     /// When the state was asked for a snapshot.
     pub crowded_at: Option<Time>,
@@ -34,11 +36,11 @@ pub(crate) struct Outlet {
 /// Which entries the state wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wants {
-    /// It has not said yet, or wants what is not here: all are kept.
+    /// The state has not said yet, or wants entries that are not here. All entries are kept.
     Unknown,
-    /// None: it is not here.
+    /// No entries, because the state is not on this node.
     Nothing,
-    /// Those from `next` on.
+    /// The entries from `next` on, for the request numbered `asked`.
     Entries { asked: u64, next: Index },
 }
 
@@ -57,12 +59,12 @@ impl Outlet {
         }
     }
 
-    /// What became of a read round.
+    /// Records the read index of a round, or `None` if the round failed.
     pub(crate) fn read(&mut self, round: u64, index: Option<Index>) {
         self.read.push((round, index));
     }
 
-    /// The last entry that may leave memory, `applied` being the last one that is committed.
+    /// The last entry that may leave memory, given that the lane is committed up to `applied`.
     pub(super) fn let_go_of(&self, applied: Index) -> Index {
         match self.wants {
             Wants::Unknown => Index::ZERO,
@@ -72,46 +74,46 @@ impl Outlet {
     }
 }
 
-/// What the core of a state knows of one lane, and what it has asked of it.
+/// What the core of a group's state knows of one lane, and has asked of it.
 #[derive(Debug, Default)]
 pub(crate) struct Inlet {
     pub standing: Standing,
     pub wanted: Wanted,
-    /// Up to where the lane was told that the state is durable.
+    /// The entry up to which the lane was told that the state is durable.
     pub covered: Index,
-    /// As far as it was told that others are.
+    /// The timestamp that the lane was last told to write up to.
     pub up_to: WallTime,
-    /// Who awaits entries that are not merged yet, in their order.
+    /// The requests that await entries of the lane which are not merged yet, in order.
     pub waiting: VecDeque<(Index, Vec<Waiting>)>,
-    /// Read rounds under way there: the number that each has for the lane, and the context that it has here.
+    /// Read rounds in flight at the lane: the number that each has there, and its context here.
     pub rounds: Vec<(u64, u64)>,
 }
 
-/// What was asked for of a lane's entries.
+/// Which of a lane's entries the state has asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// Nothing yet, or of a state that has gone.
+    /// The state has not asked yet, or was replaced since.
     #[default]
     Unsaid,
-    /// Nothing: there is no state.
+    /// No entries, because there is no state.
     Nothing,
-    /// Those behind what is merged, under this number.
+    /// The entries after the merged ones, under this request number.
     Entries(u64),
-    /// What is to be merged next is not there, but those from this one on are.
+    /// The lane lacks the entry that is to be merged next. Its log begins at this index.
     Lacking(Index),
 }
 
-/// All other lanes of one group.
+/// The inlets of all further lanes of one group.
 pub(crate) type Inlets = VecMap<GroupId, Inlet>;
 
 impl Inlet {
-    /// Who awaits the entry at `index`, which is merged now.
+    /// Takes out the requests that await the entry at `index`, which has just been merged.
     pub(crate) fn settle(&mut self, index: Index) -> Vec<Waiting> {
         let found = self.waiting.pop_front_if(|(first, _)| *first == index);
         found.map(|(_, waiting)| waiting).unwrap_or_default()
     }
 
-    /// Those who await entries up to `index`, which are not merged here.
+    /// Takes out the requests that await entries up to `index`, which will not be merged here.
     pub(crate) fn give_up(&mut self, index: Index) -> Vec<Waiting> {
         let mut given_up = Vec::new();
         while let Some((_, waiting)) = self.waiting.pop_front_if(|(first, _)| *first <= index) {
@@ -120,11 +122,12 @@ impl Inlet {
         given_up
     }
 
-    /// Whether nobody waits for anything there.
+    /// Whether no write or read waits for the lane.
     pub(super) fn is_quiescent(&self) -> bool {
         self.waiting.is_empty() && self.rounds.is_empty()
     }
 }
 
-/// Clocks that are further ahead are not followed. Nothing but waiting depends on it.
+/// How far ahead of this node's clock another lane's timestamps are followed. Only waiting depends
+/// on it.
 pub(super) const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);

@@ -24,9 +24,9 @@ const CONFIG: MergeConfig =
 
 /// A replica's part in a group with several lanes; empty in a group with one.
 pub(crate) struct Lanes {
-    /// Of a group with several lanes: what makes one order of their logs, and where the state is in it.
+    /// For a group with several lanes: the merge of their logs, and the state's position in it.
     pub merging: Option<Box<Merging>>,
-    /// Of a lane that is not its group's first: what it has in the place of a state.
+    /// For a lane that is not its group's first: its link to the group's state.
     pub outlet: Option<Box<Outlet>>,
 }
 
@@ -35,7 +35,7 @@ impl Lanes {
         Self { merging: None, outlet: (group.lane() > 0).then(|| Box::new(Outlet::new())) }
     }
 
-    /// Whether this is a lane other than its group's first: it has a log, but no state.
+    /// Whether this is a lane other than its group's first, which has a log but no state.
     pub(crate) fn is_stateless(&self) -> bool {
         self.outlet.is_some()
     }
@@ -72,19 +72,20 @@ impl Lanes {
     }
 }
 
-/// What the replica of a group with several lanes has besides its state.
+/// The merge of a group's lanes, on the replica that has the state.
 #[derive(Debug)]
 pub(crate) struct Merging {
     pub merge: Merge,
     /// How many merged entries the newest durable snapshot covers.
     pub covered: Index,
-    /// The place of that snapshot; nothing if it was taken when there was one lane.
+    /// Where the newest durable snapshot stands in each lane; `None` if it was taken when the group
+    /// had one lane.
     pub durable: Option<Cut>,
-    /// The lanes have not heard of it yet.
+    /// The lanes have not been told of the newest durable snapshot yet.
     pub has_covered: bool,
-    /// The state is another one than the lanes heard of last.
+    /// The state was replaced since the lanes were last told what it wants.
     pub is_new: bool,
-    /// The last entry applied of the group's own log, and the last stamp in it, when that was looked at last.
+    /// The applied index and the last timestamp of the group's own log, at the last merge.
     pub saw: (Index, WallTime),
     /// How long entries waited for other lanes, in sixteenths of a microsecond: a mean in which each counts for a
     /// sixteenth.
@@ -94,55 +95,56 @@ pub(crate) struct Merging {
 /// What this core's lanes and states have to say to each other.
 #[derive(Debug, Default)]
 pub(crate) struct Merges {
-    /// What is known of the lanes, but the first, of the groups whose states are at home here.
+    /// The inlets of the further lanes, for each group whose state lives on this core.
     pub inlets: VecMap<GroupId, Inlets>,
-    /// Groups of whose lanes one has something new.
+    /// Groups for which some lane has something new to merge.
     pub due: VecSet<GroupId>,
-    /// Lanes here that have something to say: where they are in the tables.
+    /// The positions of the lanes here that have something to report to their states.
     pub telling: VecSet<usize>,
-    /// What states here said to lanes here.
+    /// Messages from states on this core to lanes on this core, until they are delivered.
     pub said: VecDeque<(GroupId, ToLane)>,
     /// Groups whose lanes wait for a durable snapshot of the state.
     pub crowded: VecSet<GroupId>,
 }
 
 impl Merges {
-    /// Whether a turn is wanted at once.
+    /// Whether lanes or states have work that needs a turn at once.
     pub(crate) fn is_due(&self) -> bool {
         !(self.due.is_empty() && self.telling.is_empty() && self.said.is_empty())
     }
 
-    /// Whether nobody waits for entries of lanes, or for their read indices.
+    /// Whether no request waits for a lane's entry or read index.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.said.is_empty()
             && self.inlets.values().flat_map(VecMap::values).all(Inlet::is_quiescent)
     }
 
-    /// The replica of a lane may have something to say.
+    /// Notes that the lane at position `i` may have something to report.
     pub(crate) fn tell(&mut self, i: usize) {
         self.telling.insert(i);
     }
 
-    /// Something about a group has changed that its lanes do not tell.
+    /// Has `group` merged again, after a change that its lanes do not report.
     pub(crate) fn look_at(&mut self, group: GroupId) {
         if self.inlets.contains_key(&group) {
             self.due.insert(group);
         }
     }
 
-    /// What is known of a lane.
+    /// The inlet of `lane`, which is created if there is none.
     pub(crate) fn inlet(&mut self, lane: GroupId) -> &mut Inlet {
         self.inlets.entry(lane.base()).or_default().entry(lane).or_default()
     }
 
-    /// A lane is here no more.
+    /// Drops the inlet of a lane that has left this node.
     pub(crate) fn forget(&mut self, lane: GroupId) {
         if let Some(inlets) = self.inlets.get_mut(&lane.base()) {
             inlets.remove(&lane);
         }
     }
 
-    /// Whether all lanes of a group but the first are heard of, and hear all that happens to them.
+    /// Whether every further lane of `group` has reported that its replica here receives all of its
+    /// entries.
     pub(crate) fn hear_all(&self, lanes: &Lanes, group: GroupId) -> bool {
         let Some(merging) = &lanes.merging else { return true };
         let inlets = self.inlets.get(&group);
@@ -153,7 +155,7 @@ impl Merges {
 }
 
 impl Merging {
-    /// The state is that of `cut`, by a snapshot that is durable.
+    /// A merge that goes on from a durable snapshot taken at `cut`.
     pub(crate) fn restored(cut: Cut) -> Self {
         let (covered, durable) = (cut.index, Some(cut.clone()));
         Self { durable, ..Self::new(cut, covered) }
@@ -165,7 +167,7 @@ impl Merging {
         Self { merge, covered, durable: None, has_covered: false, is_new: true, saw, waits: 0 }
     }
 
-    /// Another state takes the place of the one before.
+    /// Restarts the merge at `cut`, after a snapshot has replaced the state.
     pub(crate) fn replace(&mut self, cut: Cut) {
         if self.merge.install(cut.clone()) {
             (self.covered, self.durable, self.is_new) = (cut.index, Some(cut), true);
@@ -174,21 +176,21 @@ impl Merging {
         }
     }
 
-    /// Whether a state of that moment is older than the snapshot from which the logs go on.
+    /// Whether a state taken at `cut` is older than the snapshot from which the logs go on.
     pub(crate) fn has_passed(&self, cut: Option<&Cut>) -> bool {
         cut.is_none_or(|cut| cut.index < self.covered)
     }
 
-    /// How long entries waited for other lanes of late.
+    /// How long entries have lately waited for other lanes, in µs.
     const fn wait_us(&self) -> u64 {
         self.waits / 16
     }
 
-    /// How the lanes are, for people.
+    /// The status of each lane, for `/status`.
     fn statuses(&self) -> Vec<LaneStatus> {
         let status = |view: LaneView| LaneStatus {
             lane: view.lane,
-            // Whoever has all replicas adds that.
+            // Filled in by the reactor, which sees all replicas.
             leader: None,
             frontier_us: view.frontier.0,
             lag_us: view.lag.0,
@@ -197,7 +199,7 @@ impl Merging {
         self.merge.views().map(status).collect()
     }
 
-    /// The last entry of the group's own log that it has taken.
+    /// The last entry of the group's own log that the merge has taken.
     fn took(&self, group: GroupId) -> Index {
         self.merge.next_index(group).map_or(Index::ZERO, Index::previous)
     }
@@ -212,8 +214,8 @@ impl Merging {
     }
 }
 
-/// What a lane's place says as Raft has it; nothing if it is not known who held the lane there. `info`: who did at
-/// first.
+/// Converts a position in a lane to Raft's `SnapshotMeta`; `None` if the lane's members there are
+/// not known. `info` supplies the founders, for a position before any configuration entry.
 pub(crate) fn meta_of(point: &Point, info: Option<&GroupInfo>) -> Option<SnapshotMeta> {
     let Point { index, term, timestamp, ref configuration } = *point;
     let configuration = if configuration.is_empty() {
@@ -224,7 +226,7 @@ pub(crate) fn meta_of(point: &Point, info: Option<&GroupInfo>) -> Option<Snapsho
     Some(SnapshotMeta { index, term, timestamp, configuration })
 }
 
-/// An entry of a lane's log as the merge knows it.
+/// Converts an entry of a lane's log to the merge's form.
 pub(crate) fn entry_of(entry: &raft::Entry) -> Entry {
     let raft::Entry { index, term, timestamp, kind, ref payload } = *entry;
     let content = match kind {
@@ -238,10 +240,11 @@ pub(crate) fn entry_of(entry: &raft::Entry) -> Entry {
     Entry { index, term, timestamp, content }
 }
 
-/// The lane that takes part from an entry on, if that is what it says.
+/// The lane that an entry adds to the merge, if its payload is an `AddLane` order.
 pub(crate) fn lane_added(payload: &[u8]) -> Option<GroupId> {
     let frame = scan_trusted(payload)?;
-    // It stands alone. That is looked at first: other orders are long.
+    // That order is alone in its entry. This is checked first, because other orders are long to
+    // parse.
     if frame.kind != FrameKind::Order || frame.bytes.len() < payload.len() {
         return None;
     }

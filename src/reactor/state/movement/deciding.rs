@@ -15,7 +15,7 @@ use super::state::{Verdict, runs_of};
 use super::view::View;
 
 impl Moves {
-    /// Does what is to be done about the group's slots.
+    /// Takes the next steps in moving the group's slots, and returns their effects.
     pub(crate) fn go_on(
         &mut self,
         view: View<'_>,
@@ -42,7 +42,7 @@ impl Moves {
         doings
     }
 
-    /// The leader of another group, or of group 0, says something to this one.
+    /// Handles a message from the leader of another group, or of group 0, and returns its effects.
     pub(crate) fn told(
         &mut self,
         view: View<'_>,
@@ -54,7 +54,8 @@ impl Moves {
         match message {
             Message::Census { round } => view.counted(round, &mut doings),
             Message::Award(award) => view.awarded(award, &mut doings),
-            // What it would answer may be a verdict that it has given otherwise, and forgotten.
+            // A halted group stays silent: it might contradict a verdict that it has given and
+            // forgotten.
             _ if is_halted => {}
             Message::Transition { epoch, gained, lost } => {
                 let next = view.slots.goes_on_to(epoch);
@@ -125,7 +126,8 @@ impl Moves {
 }
 
 impl View<'_> {
-    /// Asks what the next epoch means for the group, unless it is the first and that is known here.
+    /// Begins the first epoch if its map is known here. Otherwise asks the shard master which slots
+    /// the next epoch moves.
     fn begin_next_epoch(self, map: &ShardMap, again: bool, doings: &mut Doings) {
         let Some(info) = map.group(self.group) else { return };
         let (group, born) = (self.group, self.slots.is_born());
@@ -139,7 +141,7 @@ impl View<'_> {
     }
 }
 
-/// The slots that the map of the first epoch gives a group: nobody had them.
+/// The slots that the map of the first epoch gives a group. They have no former owner.
 pub(crate) fn first_slots(map: &ShardMap, group: GroupId) -> Vec<SlotRun> {
     runs_of(map.owned(group).iter().map(|slot| (slot, META)))
 }

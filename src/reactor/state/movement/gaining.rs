@@ -5,11 +5,13 @@
 //!           ◀── piece ────── through our log ── next + 1 … ── the last of a frozen source ──▶ Served ── Taken ──▶
 //! ```
 //!
-//! What is asked for next is what the state says is missing, so nothing here need outlive a leader: the next
-//! one asks again. So does this one, if there is no answer for a while, and then by all ways (`ways`).
+//! The leader asks for the piece that the state says is missing, so nothing here need outlive it:
+//! the next leader asks again. So does this one if there is no answer for a while, and then by all
+//! paths (`paths`).
 //!
-//! Whatever is asked for has been promised room (`room`), and the old owner freezes nothing that has not. What it has
-//! frozen already, be it for a leader before this one, is fetched at once and in any case.
+//! A slot is asked for only once it has been promised room (`room`), and the old owner freezes no
+//! slot without that. A slot that is frozen already, even for an earlier leader, is fetched at once
+//! and in any case.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +29,7 @@ use super::state::{NOBODY, Verdict, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{Mistake, makes};
 
-/// Large and small slots fetched at a time.
+/// How many slots are fetched at a time: if they are large, and if they are small.
 const SLOTS_MAX: (usize, usize) = (32, 128);
 
 /// What a leader knows of the slots on their way in.
@@ -36,11 +38,12 @@ pub(crate) struct Gaining {
     /// The slots being fetched: `SLOTS_MAX` at most, and those that are served by nobody.
     pulls: VecMap<Slot, Pull>,
     small_pieces: SmallPieces,
-    /// Those behind it have their turn next.
+    /// The last slot whose fetch was begun. The slots after it have their turn next.
     cursor: Slot,
     /// Groups that did not answer for some slot: they are down, or have not got all that they are thought to have.
     silent: VecSet<GroupId>,
-    /// What those have offered since. Their other slots take nobody's turn.
+    /// The slots that silent groups have offered since. Their other slots are not fetched, so that
+    /// they take no slot's turn.
     offered: BTreeSet<Slot>,
 }
 
@@ -50,7 +53,7 @@ impl View<'_> {
         self.machine.rules().skips_epochs() && !makes(Mistake::EpochsOneByOne)
     }
 
-    /// Those of these slots whose freeze of that number has this verdict.
+    /// The part of `slots` whose freeze with this `number` has this `verdict`.
     pub(super) fn judged(self, slots: &[SlotRun], number: u64, verdict: Verdict) -> Vec<SlotRun> {
         let has_it = |slot: &Slot| self.slots.verdict(*slot, number, self.machine) == verdict;
         runs_of(slots_of(slots).filter(has_it).map(|slot| (slot, self.group)))
@@ -58,7 +61,7 @@ impl View<'_> {
 }
 
 impl Gaining {
-    /// Asks for what is missing, and tells the old owners what has come.
+    /// Asks for missing pieces, and tells the old owners which slots have arrived.
     pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
         self.tell_taken(view, doings);
         self.fill_up(view);
@@ -81,7 +84,8 @@ impl Gaining {
         }
     }
 
-    /// A group offers slots. Returns whether they would not have been asked for otherwise.
+    /// Notes that `holder` offers `slots`. Returns whether they would not have been fetched
+    /// otherwise.
     pub(super) fn offered(&mut self, holder: GroupId, slots: &[SlotRun]) -> bool {
         let was_silent = self.silent.contains(&holder);
         if was_silent {
@@ -90,7 +94,8 @@ impl Gaining {
         was_silent
     }
 
-    /// A piece came, of a handover of `epoch`. It is given to the log if it is the one that was asked for.
+    /// Takes a piece of a slot, sent for a handover of `epoch`, and proposes it if it is the one
+    /// that was asked for.
     pub(super) fn piece(&mut self, view: View<'_>, epoch: u64, bytes: &[u8], doings: &mut Doings) {
         let Ok(PiecePlace { slot, arrival, number, completes, is_final }) = PiecePlace::of(bytes)
         else {
@@ -112,7 +117,8 @@ impl Gaining {
         }
     }
 
-    /// The old owner has so much more of a slot, and waits until there is room for it.
+    /// Handles the old owner's request for `bytes` of room for a slot. It sends nothing until that
+    /// is promised.
     pub(super) fn room_wanted(
         &mut self,
         view: View<'_>,
@@ -128,7 +134,7 @@ impl Gaining {
         }
     }
 
-    /// The old owner's leader knows nothing of the arrival's beginning: it begins anew.
+    /// Restarts a slot's arrival, because the old owner's leader does not know its earlier pieces.
     pub(super) fn unknown(
         &self,
         view: View<'_>,
@@ -145,8 +151,8 @@ impl Gaining {
         }
     }
 
-    /// The old owner has frozen these slots, and nobody asks it for them. Those that are not here yet have their
-    /// turn at once, whatever else is being fetched: nobody serves them.
+    /// Fetches at once those of `slots` that have not arrived, whatever else is being fetched. The
+    /// old owner has frozen them, so no group serves them.
     pub(super) fn hurry(
         &mut self,
         view: View<'_>,
@@ -185,18 +191,19 @@ impl Gaining {
         self.pulls.values().map(|pull| pull.from)
     }
 
-    /// Bytes that each slot was promised.
+    /// The bytes of room promised to each slot that is being fetched.
     pub(crate) fn promised(&self) -> impl Iterator<Item = u64> {
         self.pulls.values().map(Pull::promised)
     }
 
-    /// If slots wait for room: the bytes that the most modest one lacks, and those that all do.
+    /// If slots wait for room: the fewest bytes that one of them lacks, and the bytes that all lack
+    /// together.
     pub(crate) fn lacking(&self) -> Option<(u64, u64)> {
         let lacks = || self.pulls.values().map(Pull::lacking).filter(|&bytes| bytes > 0);
         Some((lacks().min()?, lacks().fold(0, u64::saturating_add)))
     }
 
-    /// Has as many slots fetched as may be, each in its turn.
+    /// Begins to fetch further slots, round robin, up to the limit.
     fn fill_up(&mut self, view: View<'_>) {
         let with_room = self.pulls.values().filter(|pull| pull.promised() > 0).count()
             + view.means.room.spare_slots();
@@ -209,7 +216,7 @@ impl Gaining {
                 break;
             }
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            // One that is still frozen here comes back after it is dropped.
+            // A slot that is still frozen here can come back only after it is dropped.
             let has_place = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
             if from != NOBODY
                 && (!self.silent.contains(&from) || self.offered.contains(&slot))
@@ -224,7 +231,7 @@ impl Gaining {
     }
 }
 
-/// Tells `giver` what is decided about these slots, if it froze them in `epoch`.
+/// Tells `giver` which of `slots`, frozen by it in `epoch`, are taken and which are refused.
 pub(super) fn tell_verdicts(
     view: View<'_>,
     (giver, epoch): (GroupId, u64),
@@ -241,7 +248,7 @@ pub(super) fn tell_verdicts(
     }
 }
 
-/// Takes a slot a step further.
+/// Takes the next step in fetching one slot.
 fn go_on(
     pull: &mut Pull,
     view: View<'_>,

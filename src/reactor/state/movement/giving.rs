@@ -6,17 +6,18 @@
 //!                                                              └─ Refused ──▶ Thaw ──▶ Served
 //! ```
 //!
-//! A slot is written to while it is read out. So after its content come rounds of what changed meanwhile, until
-//! there is so little that it can be sent while nothing is served; a small slot is frozen at once. The new
-//! owner's leader paces it: one piece for each question. What it has been given is remembered here, in
-//! memory: with another leader its arrival begins anew.
+//! A slot is written to while it is exported. So its content is followed by rounds of what changed
+//! meanwhile, until so little is left that it can be sent with the slot frozen; a small slot is
+//! frozen at once. The new owner's leader sets the pace: one piece for each request. What it has
+//! been sent is remembered only in this leader's memory, so with another leader the arrival begins
+//! anew.
 //!
-//! Clients of both groups are served meanwhile, and what is copied goes through a log. So it is copied at a
-//! `pace` that they can bear; only what is frozen waits for nothing.
+//! Clients of both groups are served meanwhile, and every piece goes through a log. So slots are
+//! copied at a `pace` that those clients can bear. Only a frozen slot waits for nothing.
 //!
-//! The new owner says with each question how much it has room for, and is told if it needs more. A round begins when there
-//! is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen only when there is room
-//! for the whole last round.
+//! Each request says how much room the new owner has, and it is told if it needs more. A round
+//! begins when there is room for what the slot has grown by: the rest replaces what has arrived.
+//! The slot is frozen only when there is room for the whole last round.
 
 use std::collections::BTreeSet;
 
@@ -36,101 +37,104 @@ use super::view::{Means, View};
 use crate::planted::{Mistake, makes};
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
-/// After so many rounds the slot is frozen however much there is left: it is written to faster than it is
-/// sent, and that would never end.
+/// The rounds after which a slot is frozen however much is left to send. It is then written to
+/// faster than it is sent, and the rounds would never end.
 const ROUNDS_MAX: u32 = 8;
 
-/// Large and small slots read out at a time; what is frozen is read out whatever else is.
+/// How many slots are exported at a time: if they are large, and if they are small. Frozen slots
+/// are exported beyond this limit.
 const EXPORTS_MAX: (usize, usize) = (64, 512);
 
-/// What nobody asks for for so long is let go.
+/// How long an export is kept without a request for its pieces.
 const KEPT_FOR: Micros = Micros::from_secs(5);
 
-/// How often the new owner is asked whether it serves what is frozen here.
+/// How often the new owners are asked whether they serve the slots that are frozen here.
 const ASK_EVERY: Micros = Micros::from_millis(200);
 
-/// Unanswered so often, the new owner's leader may be another one than is known here.
+/// The unanswered questions after which other nodes are asked who leads the new owner.
 const ASKS_TO_INQUIRE: u32 = 5;
 
 /// What a leader knows of the slots on their way out.
 #[derive(Default)]
 pub(crate) struct Giving {
-    /// The slots being read out.
+    /// The slots being exported.
     exports: VecMap<Slot, Export>,
     pace: Pace,
     small_pieces: SmallPieces,
-    /// When the new owners were asked last what they serve.
+    /// When the new owners were last asked about the frozen slots.
     asked_at: Option<Time>,
-    /// How often since nothing was frozen.
+    /// How often the new owners were asked since the last time that no slot was frozen.
     asked: u32,
     /// Slots whose exports were dropped for their cost.
     dropped: BTreeSet<Slot>,
 }
 
-/// A slot being read out for one arrival.
+/// A slot being exported for one arrival at its new owner.
 struct Export {
-    /// Whose arrival it is.
+    /// The group that fetches the slot.
     taker: GroupId,
-    /// The name of the arrival.
+    /// The index in the taker's log that identifies the arrival.
     arrival: Index,
-    /// The freeze that it was read out under. What was the last of a slot then is not after a thaw.
+    /// The freeze under which the slot was exported, if any. A last piece is not the last any more
+    /// after a thaw.
     freeze: Option<Index>,
-    /// Nothing before the first piece.
+    /// The round being sent; `None` before the first piece.
     round: Option<Round>,
-    /// The piece that is wanted and was not sent yet: first the slot is to be frozen.
+    /// The piece that was requested and not sent yet, because it waits for the freeze or for the
+    /// pace.
     wanted: Option<u64>,
     /// Bytes that the new owner has room for; without bound if it does not say.
     room: u64,
-    /// What it was last told to make room for, until the next round begins.
+    /// The room that the new owner was last told to make, until the next round begins.
     wish: Option<Wish>,
-    /// When it was wanted to be frozen.
+    /// When the order to freeze the slot was last proposed.
     freeze_asked_at: Option<Time>,
-    /// When it was asked for last.
+    /// When a piece was last requested.
     used_at: Time,
     /// When a piece was sent last.
     sent_at: Time,
-    /// Bytes that it held and the state did not, when that was last measured.
+    /// Bytes that the export held and the state did not, at the last measurement.
     cost: u64,
 }
 
-/// Room that the next round needs.
+/// The room that the next round needs at the new owner.
 #[derive(Clone, Copy)]
 struct Wish {
     bytes: u64,
-    /// Whether that is to be the last round.
+    /// Whether the next round is to be the last, with the slot frozen.
     is_to_freeze: bool,
 }
 
-/// A round of pieces.
+/// One round of an export: the slot's content, or its changes since the round before.
 struct Round {
-    /// What it leads to.
+    /// The image of the slot that the new owner has after this round.
     latest: SlotExport,
-    /// Where it stood before the piece that was sent last: that may be asked for again.
+    /// The position before the last piece sent, which may be requested again.
     before: SlotPieces,
-    /// Where it stands.
+    /// The position of the next piece.
     next: SlotPieces,
-    /// Bytes sent of it.
+    /// Bytes sent in this round.
     bytes: u64,
     /// How many rounds there were, this one included.
     number: u32,
 }
 
-/// What is to be done about a wanted piece.
+/// The response to a request for a piece.
 enum Answer {
     Piece(Vec<u8>),
-    /// The slot is to be frozen first. Its last round has about so many bytes.
+    /// The slot is to be frozen first. Its last round has about this many bytes.
     Freeze(u64),
-    /// The new owner has to have room for so much first.
+    /// The new owner must first make room for this many bytes.
     Room(u64),
-    /// It was sent before, and another one was asked for since.
+    /// There is nothing to send, for instance because a later piece was requested since.
     Nothing,
-    /// It is of a round that is not known here.
+    /// The piece belongs to a round that this leader does not know.
     Unknown,
 }
 
 impl Giving {
-    /// Sends what waited for its slot to be frozen, lets go of what nobody wants any more, and asks the new
-    /// owners what they serve.
+    /// Sends the pieces that had to wait, drops exports that are no longer requested, and asks the
+    /// new owners about frozen slots.
     pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
         self.exports.retain(|slot, export| {
             export.is_current(view, *slot) && now < export.used_at + KEPT_FOR
@@ -146,7 +150,7 @@ impl Giving {
         self.ask(view, now, doings);
     }
 
-    /// The new owner's leader asks for a piece.
+    /// Handles a request of the new owner's leader for a piece.
     pub(super) fn pulled(
         &mut self,
         view: View<'_>,
@@ -164,7 +168,8 @@ impl Giving {
             return;
         }
         let room = if room == 0 { u64::MAX } else { room };
-        // One that comes late, for an arrival that began anew since, must not undo the present one.
+        // A late request, for an arrival that has restarted since, must not undo the present
+        // export.
         if self
             .exports
             .get(&slot)
@@ -208,7 +213,7 @@ impl Giving {
         !self.exports.is_empty()
     }
 
-    /// Says what the exports of slots that are still written to cost.
+    /// Adds to `costs` the memory held by the exports of slots that are still written to.
     pub(crate) fn measure(&mut self, now: Time, machine: &Machine, costs: &mut Vec<Cost>) {
         for (&slot, export) in self.exports.iter_mut().filter(|(_, it)| it.freeze.is_none()) {
             let Some(round) = &export.round else { continue };
@@ -225,13 +230,13 @@ impl Giving {
         }
     }
 
-    /// Lets go of an export that costs too much.
+    /// Drops an export that holds too much memory.
     pub(crate) fn drop_dear(&mut self, slot: Slot) {
         self.exports.remove(&slot);
         self.dropped.insert(slot);
     }
 
-    /// The new owner says that it serves these slots: they may go.
+    /// Proposes to drop frozen slots that their new owner now serves.
     pub(super) fn taken(
         &mut self,
         view: View<'_>,
@@ -248,7 +253,7 @@ impl Giving {
         }
     }
 
-    /// It says that it never will: they are served here again.
+    /// Proposes to thaw frozen slots that their new owner has refused for good.
     pub(super) fn refused(view: View<'_>, epoch: u64, slots: &[SlotRun], doings: &mut Doings) {
         if view.skips_epochs() && !makes(Mistake::NeverThaws) {
             for (slot, freeze) in frozen_for(view, epoch, slots) {
@@ -300,7 +305,8 @@ impl Giving {
         export.wanted = None;
     }
 
-    /// Asks what became of the frozen slots. That one is being pulled says nothing: its pieces may be refused.
+    /// Asks the new owners what became of the frozen slots. That a slot is being fetched proves
+    /// nothing, since its pieces may be refused.
     fn ask(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
         let moving = view.machine.moving_slots();
         let frozen = moving.filter(|(_, state)| matches!(state, SlotState::Frozen { .. }));
@@ -344,7 +350,7 @@ impl Giving {
     }
 }
 
-/// The name of the slot's freeze, if it is frozen.
+/// The index that identifies the slot's freeze, if it is frozen.
 fn freeze_of(view: View<'_>, slot: Slot) -> Option<Index> {
     match view.machine.slot_state(slot) {
         SlotState::Frozen { since } => Some(since),
@@ -352,13 +358,14 @@ fn freeze_of(view: View<'_>, slot: Slot) -> Option<Index> {
     }
 }
 
-/// For whom and under which number a slot is frozen, or is to be.
+/// The taker and the freeze number of a slot that is frozen, or is to be.
 fn handover_of(view: View<'_>, slot: Slot) -> Option<Leg> {
     let leaves = view.slots.leaving().contains(&slot) || freeze_of(view, slot).is_some();
     view.slots.handover_of(slot).filter(|_| leaves)
 }
 
-/// Those of these slots that were frozen in `epoch` for the groups that the runs name, and the names of their freezes.
+/// The part of `slots` that was frozen in `epoch` for the groups that the runs name, each slot with
+/// the index of its freeze.
 fn frozen_for(
     view: View<'_>,
     epoch: u64,
@@ -373,13 +380,13 @@ fn frozen_for(
 }
 
 impl Export {
-    /// Whether the slot still goes where it went, and was not thawed.
+    /// Whether the slot still goes to this export's taker, and was not thawed.
     fn is_current(&self, view: View<'_>, slot: Slot) -> bool {
         handover_of(view, slot).is_some_and(|leg| leg.group == self.taker)
             && self.freeze.is_none_or(|freeze| freeze_of(view, slot) == Some(freeze))
     }
 
-    /// What to do about the wanted piece.
+    /// Returns the requested piece, or what must happen before it can be sent.
     fn next(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Some(wanted) = self.wanted else { return Answer::Nothing };
         let Means { piece_bytes, .. } = view.means;
@@ -402,7 +409,7 @@ impl Export {
         self.begin_round(view, slot)
     }
 
-    /// All before is sent: what comes next is a round of its own.
+    /// Begins the next round, once all pieces of the last one are sent.
     fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Ok(latest) = view.machine.export(slot) else { return Answer::Nothing };
         let Means { piece_bytes, .. } = view.means;
@@ -426,14 +433,15 @@ impl Export {
         Answer::Piece(piece)
     }
 
-    /// What must come before round `number` of a slot that is still served and has `size` bytes: more room at the new
-    /// owner, or the freeze. Nothing if the round may begin.
+    /// What must come before round `number` of a slot that is still served and has `size` bytes:
+    /// more room at the new owner, or the freeze. `None` if the round may begin.
     fn room_or_freeze(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Answer> {
         // A round is taken to be as long as the one before.
         let (arrived, length) =
             self.round.as_ref().map_or((0, size), |round| (round.latest.bytes(), round.bytes));
         let is_last = length <= piece_bytes as u64 || number > ROUNDS_MAX;
-        // What was asked for will do: a slot that keeps growing would always need a little more.
+        // The room that was asked for will do: a slot that keeps growing would always need a little
+        // more.
         if let Some(met) = self.wish.filter(|wish| wish.bytes <= self.room) {
             return (met.is_to_freeze && is_last).then_some(Answer::Freeze(length));
         }

@@ -1,34 +1,37 @@
-//! A group's part in the census that follows `recover-quorum` (`master::census`).
+//! A group's part in the reconciliation that follows `recover-quorum` (`master::reconciling`).
 //!
 //! ```text
 //!                 Recovered: it serves nothing either
 //!  moving slots ───────────────────────────────────────▶ halted ── Settle ──▶ moving slots
-//!               └─ Halt, for a census ──────────────────▶  │ ▲
-//!                                                          └─┘ Halt, for another census
+//!               └─ Halt, for a reconciliation ──────────▶  │ ▲
+//!                                                          └─┘ Halt, for another one
 //! ```
 //!
-//! While a group is halted none of its slots changes its state, so what it reports stays true. Its leader reports until
-//! it is settled: no halt is forgotten, whoever leads group 0. A `Settle` names the halt that was reported, and so
-//! comes to nothing once another census has counted on the group.
+//! While a group is halted none of its slots changes its state, so what it reports stays true. Its
+//! leader reports until it is settled: no halt is forgotten, whoever leads group 0. A `Settle`
+//! names the halt that was reported, and so has no effect once another reconciliation has relied on
+//! the group.
 
 use sunstar_base::{GroupId, Index};
 
 use super::legs::{StateError, array};
 
-/// What the annex of a halted group begins with, and the bytes before its groups.
+/// The format number that begins a halted group's annex, and the bytes before its list of abandoned
+/// groups.
 const FORMAT: u32 = 3;
 const HEADER_BYTES: usize = 25;
 
-/// Why none of a group's slots changes its state. Replicated.
+/// A group's halt, during which none of its slots changes its state. Replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Halt {
-    /// The census that asked last; 0 before the first.
+    /// The last round of reconciliation that asked for the halt; 0 before the first.
     pub round: u64,
-    /// The entry that said so: the name of this halt.
+    /// The index of the entry that ordered the halt, which identifies it.
     pub since: Index,
-    /// Whether the group may have lost entries. Its slots may be another's then, so it serves none.
+    /// Whether the group may have lost entries. Its slots may then belong to other groups, so it
+    /// serves none.
     pub is_recovered: bool,
-    /// The groups that were declared lost when it was recovered.
+    /// The groups that were declared lost when this group was recovered.
     pub abandoned: Vec<GroupId>,
 }
 
@@ -43,7 +46,7 @@ impl Halt {
         out.extend(self.abandoned.iter().flat_map(|group| group.0.to_le_bytes()));
     }
 
-    /// The halt that an annex begins with, if it does, and the rest.
+    /// Splits an annex into the halt that it begins with, if any, and the rest.
     pub(super) fn decode(annex: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
         if !annex.starts_with(&FORMAT.to_le_bytes()) {
             return Ok((None, annex));

@@ -3,7 +3,7 @@
 use sunstar_base::{GroupId, SLOT_COUNT, Slot};
 use sunstar_wire::map::SlotRun;
 
-/// The other end of a slot's way.
+/// The group that a slot comes from or goes to, and the epoch of that move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Leg {
     pub group: GroupId,
@@ -15,7 +15,7 @@ pub(super) struct Leg {
 pub(super) struct Legs(Vec<(SlotRun, u64)>);
 
 impl Legs {
-    /// Ascending runs, all of one epoch.
+    /// Builds the legs from ascending runs that all have the same `epoch`.
     pub(super) fn of_runs(runs: &[SlotRun], epoch: u64) -> Self {
         Self(runs.iter().map(|&run| (run, epoch)).collect())
     }
@@ -26,7 +26,7 @@ impl Legs {
         (run.first <= number).then_some(Leg { group: run.group, epoch })
     }
 
-    /// Slot by slot, ascending.
+    /// Each slot with its leg, ascending.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, Leg)> {
         self.0.iter().flat_map(|&(SlotRun { first, last, group }, epoch)| {
             (first..=last).filter_map(Slot::new).map(move |slot| (slot, Leg { group, epoch }))
@@ -54,7 +54,7 @@ impl Legs {
         }
     }
 
-    /// Reads whole runs. `epoch`: that of all of them, if they were written without.
+    /// Decodes whole runs. `epoch`: the epoch of all runs, if they were written without one.
     pub(super) fn decode(bytes: &[u8], epoch: Option<u64>) -> Result<Self, StateError> {
         let mut free_from = 0;
         let run = |bytes: &[u8]| {
@@ -72,7 +72,7 @@ impl Legs {
     }
 }
 
-/// Of ascending slots.
+/// Collects slots into runs. The slots must ascend.
 impl FromIterator<(Slot, Leg)> for Legs {
     fn from_iter<I: IntoIterator<Item = (Slot, Leg)>>(slots: I) -> Self {
         let mut runs: Vec<(SlotRun, u64)> = Vec::new();
@@ -90,26 +90,26 @@ impl FromIterator<(Slot, Leg)> for Legs {
     }
 }
 
-/// The bytes of a number that stands at `at`.
+/// The `N` bytes at offset `at`.
 pub(super) fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("within what was split off")
 }
 
-/// Why an annex says nothing of a group's slots.
+/// Why a group's annex cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StateError {
-    /// It is shorter or longer than what it says is in it.
+    /// The annex is shorter or longer than its header says.
     #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
     Length(usize),
-    /// Another version wrote it.
+    /// The annex has a format that this program does not know.
     #[error("the annex of a group has format {0}; this version reads formats up to 3")]
     Format(u32),
-    /// A run of slots that is none, or not behind the one before it.
+    /// A run of slots is invalid, or does not come after the one before it.
     #[error("the annex of a group has a run of slots {first} to {last}, which cannot be there")]
     Run {
-        /// Its first slot.
+        /// The run's first slot.
         first: u16,
-        /// Its last one.
+        /// The run's last slot.
         last: u16,
     },
 }

@@ -1,6 +1,6 @@
 //! A group's slots: what its log says of them (`state`, `orders`), and what its leader decides.
 //!
-//! Decisions (`deciding`) read a `view` and return `doings`, which `movement::turn` carries out.
+//! Decisions (`deciding`) read a `view` and return `effects`, which `movement::turn` carries out.
 
 pub(crate) mod deciding;
 pub(crate) mod doings;
@@ -27,16 +27,16 @@ use self::offers::Offers;
 use self::pleading::Pleading;
 use self::report::Report;
 
-/// What a leader does about its group's slots. Ends with its leadership.
+/// A leader's state of moving its group's slots. It ends with the leadership.
 #[derive(Default)]
 pub(crate) struct Moves {
-    /// The last term in which this replica led, and had reported how far its group is.
+    /// The last term in which this replica, as leader, began to report its group's progress.
     pub reported_in: Term,
-    /// In which term; nothing while there is nothing to do.
+    /// The term that this state belongs to; `None` while there is nothing to move.
     pub term: Option<Term>,
-    /// The state's count of changes when it was looked at last.
+    /// `GroupState::changes` at the last decision.
     pub seen: u64,
-    /// When to look again, as it stands in `Movement::due`.
+    /// When to decide again: the replica's entry in `Movement::due`.
     pub due: Option<Time>,
     pub gaining: Gaining,
     pub giving: Giving,
@@ -44,19 +44,21 @@ pub(crate) struct Moves {
     pleading: Pleading,
     /// Members whose disks are full, and when they said so first and last.
     pub full: VecMap<NodeId, (Time, Time)>,
-    /// In which epoch it last tried to begin a later one, and when.
+    /// The group's epoch when the leader last tried to begin a later one, and the time of that
+    /// attempt.
     advanced: Option<(u64, Time)>,
     pub report: Report,
 }
 
 impl Moves {
-    /// Nothing is to be done, or the state that this went by is another one.
+    /// Forgets the moves in flight, because nothing is left to move or the replica's state was
+    /// replaced.
     pub(crate) fn forget(&mut self) {
         let Self { due, reported_in, full, .. } = std::mem::take(self);
         *self = Self { reported_in, due, full, ..Self::default() };
     }
 
-    /// The replica leads in another term.
+    /// Forgets the moves of the last term, because the replica leads in a new one.
     pub(crate) fn begin_term(&mut self, term: Option<Term>) {
         let Self { reported_in, due, report, full, .. } = std::mem::take(self);
         *self = Self { reported_in, term, due, full, report, ..Self::default() };

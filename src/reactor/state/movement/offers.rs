@@ -1,7 +1,8 @@
 //! A group's leader follows the newest map: it has its log adopt it, and offers others what that map gives them.
 //!
-//! A new owner guesses from the map's latest handovers who holds a slot, and is right unless somebody skipped epochs.
-//! Only the holder knows for sure. So it says so until the slot is gone, even while its own log takes no entry.
+//! A new owner guesses from the map's latest handovers which group has a slot, and is right unless
+//! some group skipped epochs. Only the group that has the slot knows for sure. So it offers the
+//! slot until that is gone, even while its own log takes no entry.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Slot, Time};
@@ -15,17 +16,17 @@ use super::state::{NOBODY, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{Mistake, makes};
 
-/// The pause between two offers doubles so often, from `RETRY_AFTER` on.
+/// How often the pause between two offers doubles, starting from `RETRY_AFTER`.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// When a leader has offered slots.
+/// The schedule on which a leader offers slots to their new owners.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
-    /// By the map of which epoch.
+    /// The epoch of the map that the offers go by.
     epoch: u64,
-    /// How often by that one.
+    /// How many offers were made for that map.
     count: u32,
-    /// When it does so again.
+    /// When the next offer is due.
     next_at: Time,
 }
 
@@ -37,7 +38,7 @@ impl Offers {
             return;
         }
         if self.epoch != map.epoch {
-            // The owners have to adopt it first.
+            // The new owners have to adopt the map first.
             let soon = now + RETRY_AFTER;
             let next_at = if self.epoch == 0 { soon } else { self.next_at.min(soon) };
             *self = Self { epoch: map.epoch, count: 0, next_at };
@@ -60,9 +61,11 @@ impl Offers {
 }
 
 impl View<'_> {
-    /// The order by which the group goes on to `map`, whatever lies between; none if the map does not list it.
+    /// The order by which the group adopts `map`, skipping any epochs between; `None` if the map
+    /// does not list the group.
     ///
-    /// It fits whichever orders are applied before it: within an epoch a group gets no slot that it does not await.
+    /// The order stays valid whichever orders are applied before it: within an epoch a group gets
+    /// no slot that it does not await.
     pub(super) fn adoption(self, map: &ShardMap) -> Option<Order<'static>> {
         let born = map.group(self.group)?.born;
         let mut here = self.machine.served_slots().clone();
@@ -77,7 +80,8 @@ impl View<'_> {
         Some(Order::Adopt { epoch: map.epoch, born, owned, lost })
     }
 
-    /// `holder` has these slots for this group, by the map of `epoch`. The log is to say so where that is news.
+    /// Proposes to record that `holder` has `slots` for this group by the map of `epoch`, where the
+    /// state expects another source.
     pub(super) fn expect(
         self,
         (holder, epoch): (GroupId, u64),
@@ -90,7 +94,7 @@ impl View<'_> {
         };
         let slots = runs_of(slots_of(slots).filter(is_news).map(|slot| (slot, holder)));
         if !slots.is_empty() && self.skips_epochs() {
-            // Clients find the slots by it.
+            // Logged even on a full disk, because clients are redirected by it.
             doings.order_if(&Order::Expect { slots }, true);
         }
     }

@@ -1,8 +1,8 @@
 //! What orders in a group's log do to its state.
 //!
-//! The same on every replica, whenever it is done: an order that does not fit the state changes nothing. That
-//! is how it ought to be, too: a leader says again what it cannot know to have been done, and one that was
-//! deposed may have said something that has become wrong.
+//! An order has the same effect on every replica, whenever it is applied. One that does not fit the
+//! state changes nothing, and must not: a leader repeats orders that it cannot know to be applied,
+//! and a deposed leader's order may have become wrong.
 
 use sunstar_base::{ClusterVersion, GroupId, Slot, SlotSet};
 use sunstar_kv::{Machine, PiecePlace, SlotError, SlotState};
@@ -18,17 +18,17 @@ use super::state::{GroupState, NOBODY, slots_of};
 use crate::planted::{Mistake, makes};
 use crate::state::master::MasterState;
 
-/// What the entries of a group's log change.
+/// The replicated state that the entries of a group's log change.
 pub(crate) struct Hosted<'a> {
-    /// Whose it is.
+    /// The group whose state this is.
     pub group: GroupId,
     /// Keys, sessions, and the states of slots.
     pub machine: &'a mut Machine,
-    /// How far the group is; the machine's annex says the same.
+    /// The group's epoch and moving slots. The machine's annex holds the same, encoded.
     pub slots: &'a mut GroupState,
-    /// Of group 0: the shard master; the machine's annex says the same.
+    /// The shard master, in group 0. The machine's annex holds the same, encoded.
     pub shard_master: &'a mut MasterState,
-    /// The newest map known here. For answers; the state must not depend on it.
+    /// The newest map known here. Only for redirects: the state must not depend on it.
     pub map: &'a ShardMap,
 }
 
@@ -61,7 +61,7 @@ impl Hosted<'_> {
         Hosted { group: *group, machine, slots, shard_master, map }
     }
 
-    /// Does what an order says, if it fits.
+    /// Applies an order, unless it does not fit the state.
     pub(crate) fn obey(&mut self, frame: &Frame<'_>) {
         let order = parse_order(frame).map_err(Unfit::from);
         let order = order.and_then(|order| order.ok_or(Unfit::Unknown));
@@ -103,7 +103,8 @@ impl Hosted<'_> {
                     return Err(Unfit::NotMoving(slot));
                 }
                 self.machine.take_piece(bytes)?;
-                // That the slot arrives is no news; that more of it is here, is.
+                // The set of arriving slots is unchanged, but the leader must ask for the next
+                // piece.
                 self.slots.touch();
                 Ok(())
             }
@@ -129,7 +130,7 @@ impl Hosted<'_> {
                 self.check_epoch(epoch)?;
                 self.slots.handover_of(slot).ok_or(Unfit::NotMoving(slot))?;
                 self.machine.drop_slot(slot, freeze)?;
-                // It may be on its way back already.
+                // The slot may be on its way back already.
                 if self.slots.arriving().contains(&slot) {
                     self.machine.begin_arrival(slot)?;
                 }
@@ -167,7 +168,7 @@ impl Hosted<'_> {
                 self.machine.evict(victims);
                 Ok(())
             }
-            // Lanes are for the merge to know, which takes them out of the log.
+            // `AddLane` concerns only the merge, which takes it out of the log.
             Order::Govern { .. }
             | Order::FoundMaster { .. }
             | Order::Evict { .. }
@@ -218,7 +219,7 @@ impl Hosted<'_> {
         Ok(())
     }
 
-    /// The group serves what it was awarded, and has nothing of any other slot.
+    /// Ends a halt: the group serves the slots that it was awarded, and discards all others.
     fn settle(&mut self, award: &Award) -> Result<(), Unfit> {
         if !self.slots.is_halted_for(award) {
             return Err(Unfit::OtherHalt);
@@ -236,7 +237,7 @@ impl Hosted<'_> {
         Ok(())
     }
 
-    /// All of it or nothing.
+    /// Begins the next epoch, wholly or not at all.
     fn begin_epoch(
         &mut self,
         epoch: u64,
@@ -268,7 +269,8 @@ impl Hosted<'_> {
         Ok(())
     }
 
-    /// All of it or nothing. An arrival that the map does not want any more ends here: that refuses its freeze.
+    /// Adopts a later epoch, wholly or not at all. An arrival that the map no longer wants ends
+    /// here, which refuses its freeze.
     fn adopt(
         &mut self,
         (epoch, born): (u64, u64),
@@ -306,7 +308,7 @@ impl Hosted<'_> {
         if version <= self.machine.version() {
             return Err(Unfit::Known);
         }
-        // A node may have been added since, whose program nobody has asked.
+        // A node may have been added since, whose program's version is not known.
         let master = self.shard_master.epoch();
         if let Some(present) = master.filter(|&present| present != epoch) {
             return Err(Unfit::OtherEpoch { ordered: epoch, present });

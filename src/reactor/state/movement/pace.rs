@@ -13,34 +13,36 @@ use sunstar_base::{GroupId, Micros, Slot, Time};
 /// Bytes that may be sent per second whatever the delay.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 20;
 
-/// For so long that rate can be saved up: a core's timers are coarse, and its turns may be long.
+/// How long the minimum rate can be saved up: a core's timers are coarse, and its turns may be
+/// long.
 const SAVED_MAX: Micros = Micros::from_millis(20);
 
 /// The delay that a move may cause, beside half of the fastest round trip.
 const DELAY_MAX: Micros = Micros::from_millis(2);
 
-/// The window grows by this part of the bytes that are acknowledged in time.
+/// The window grows by the bytes that are acknowledged in time, divided by this.
 const GROWTH_PART: u64 = 8;
 
 const WINDOW_MAX: u64 = 4 << 20;
 
-/// Up to so many bytes, a piece costs little beside its round trips.
+/// The largest piece that counts as small: it costs little beside its round trips.
 const SMALL_PIECE_BYTES: usize = 4 << 10;
 
-/// A leader's allowance for sending pieces.
+/// The congestion window within which a leader sends pieces.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The bytes that each slot has in flight, and when they were sent; not yet, if it is being frozen for that.
+    /// The bytes that each slot has in flight, and when they were sent; `None` while the slot is
+    /// still being frozen for them.
     flights: BTreeMap<Slot, (u64, Option<Time>)>,
-    /// The sum of their bytes.
+    /// The sum of the bytes in `flights`.
     in_flight: u64,
     /// Bytes that may be in flight without counting against the minimum rate.
     window: u64,
-    /// When it was last halved. What was in flight then does not halve it again.
+    /// When the window was last halved. Pieces that were in flight then do not halve it again.
     halved_at: Time,
     /// The fastest round trip to each new owner.
     fastest: BTreeMap<GroupId, Micros>,
-    /// When the minimum rate allows more.
+    /// When the minimum rate allows the next piece.
     free_at: Time,
 }
 
@@ -55,7 +57,8 @@ impl Pace {
         self.free_at = now;
     }
 
-    /// Counts a slot's next piece, unless it is counted. A frozen slot cannot wait, so it is counted before its freeze.
+    /// Counts a slot's next piece, unless it is counted already. A frozen slot cannot wait, so its
+    /// piece is counted before the freeze.
     pub(super) fn reserve(&mut self, now: Time, slot: Slot, bytes: u64) {
         if self.flights.contains_key(&slot) {
             return;
@@ -69,14 +72,15 @@ impl Pace {
         self.flights.insert(slot, (bytes, None));
     }
 
-    /// A piece is sent. If it was sent before, it is paid for again.
+    /// Records that a piece is sent. A repeated piece counts against the rate again.
     pub(super) fn sent(&mut self, now: Time, slot: Slot, bytes: u64) {
         let first_at = self.land(slot).map_or(now, |(_, sent_at)| sent_at);
         self.reserve(now, slot, bytes);
         self.flights.entry(slot).and_modify(|flight| flight.1 = Some(first_at));
     }
 
-    /// `taker` has the slot's last piece in its log.
+    /// Records that `taker` has logged the slot's latest piece, and adjusts the window by the
+    /// delay.
     pub(super) fn acknowledged(&mut self, now: Time, slot: Slot, taker: GroupId) {
         let Some((bytes, sent_at)) = self.land(slot) else { return };
         let took = now.since(sent_at);
@@ -95,7 +99,7 @@ impl Pace {
         self.in_flight = self.flights.values().map(|flight| flight.0).sum();
     }
 
-    /// Ends the flight of a piece that was sent.
+    /// Stops counting a slot's piece in flight. Returns its bytes and when it was sent.
     fn land(&mut self, slot: Slot) -> Option<(u64, Time)> {
         let &(bytes, Some(sent_at)) = self.flights.get(&slot)? else { return None };
         self.flights.remove(&slot);
@@ -113,7 +117,8 @@ impl SmallPieces {
         self.0 = if bytes <= SMALL_PIECE_BYTES { self.0 + 1 } else { self.0 / 2 };
     }
 
-    /// A piece is overdue. It is asked for again and again, so many slots in flight would swamp a slow core.
+    /// Falls back to the limit for large slots, because a piece is overdue. Overdue pieces are
+    /// requested again and again, so many slots in flight would swamp a slow core.
     pub(super) const fn forget(&mut self) {
         self.0 = 0;
     }

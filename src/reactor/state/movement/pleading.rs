@@ -1,4 +1,4 @@
-//! What the leader of a group says in a census, and until its `halt` is settled.
+//! How the leader of a group reports to a reconciliation, until the group's `halt` is settled.
 
 use sunstar_base::{Index, Micros, Slot, Time};
 use sunstar_kv::SlotState;
@@ -12,7 +12,7 @@ use super::view::View;
 /// How often a halted group reports.
 const REPORT_EVERY: Micros = Micros::from_millis(200);
 
-/// When a halted group's leader reported last, and which halt.
+/// The halt that a group's leader last reported, and when.
 #[derive(Debug, Default)]
 pub(super) struct Pleading(Option<(Index, Time)>);
 
@@ -35,7 +35,8 @@ impl Pleading {
 }
 
 impl View<'_> {
-    /// The leader of group 0 takes a census.
+    /// Answers the leader of group 0, which asks for the group's inventory. The group halts first,
+    /// unless `round` is 0.
     pub(super) fn counted(self, round: u64, doings: &mut Doings) {
         if !self.machine.rules().reconciles() || self.slots.early_recovery().is_some() {
             return;
@@ -47,7 +48,7 @@ impl View<'_> {
         }
     }
 
-    /// It has decided.
+    /// Proposes to settle the halt by the `award` that the leader of group 0 has decided.
     pub(super) fn awarded(self, award: Award, doings: &mut Doings) {
         if self.slots.is_halted_for(&award) {
             doings.order_if(&Order::Settle(award), true);

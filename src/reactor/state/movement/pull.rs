@@ -1,4 +1,5 @@
-//! One slot being fetched: what is asked for, what came, and what was promised room.
+//! One slot being fetched: the piece that is requested, whether it came, and the room promised to
+//! the slot.
 
 use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::Arrival;
@@ -8,62 +9,64 @@ use super::room::{FIRST_MAX, Room};
 use super::view::View;
 use crate::planted::{Mistake, makes};
 
-/// After so long without an answer, or without it having come through the log, a slot is asked for again.
+/// How long a leader waits for an answer, or for a piece to pass through its log, before it asks
+/// again.
 pub(super) const RETRY_AFTER: Micros = Micros::from_millis(100);
 
-/// Unanswered so often, either group's leader may be another one than the other group knows.
+/// The unanswered requests after which other nodes are asked who leads the two groups.
 const TRIES_TO_INQUIRE: u32 = 5;
 
-/// Unanswered so often, others may have a slot's turn.
+/// The unanswered requests after which a slot yields its turn to others.
 const TRIES_TO_YIELD: u32 = 10;
 
-/// Pieces that were in the log so often and do not fit what is here: then it begins anew.
+/// How often a logged piece may fail to fit the state before the arrival begins anew.
 const MISFITS_MAX: u32 = 5;
 
 /// A slot being fetched.
 #[derive(Debug)]
 pub(super) struct Pull {
-    /// Who has it.
+    /// The group that has the slot.
     pub from: GroupId,
-    /// Whether that one has frozen it: nobody serves it.
+    /// Whether the old owner has frozen the slot, so that no group serves it.
     pub frozen: bool,
-    /// The number of the handover that the last piece was of.
+    /// The handover number that the last piece carried.
     pub number: Option<u64>,
-    /// What was asked for: the arrival's name, and the piece's number. Nothing before the first time.
+    /// The requested piece: the index of the arrival, and the piece's number. `None` before the
+    /// first request.
     place: Option<(Index, u64)>,
-    /// When.
+    /// When the piece was last requested.
     asked_at: Time,
-    /// How often, for that piece.
+    /// How often the piece was requested.
     tries: u32,
-    /// Whether it came, and was given to the log.
+    /// Whether the piece came, and was proposed.
     came: bool,
-    /// How often it came, was in the log, and did not fit.
+    /// How often the piece came, was logged, and did not fit.
     misfits: u32,
     /// Bytes still to come, as far as the old owner said.
     wanted: u64,
-    /// Bytes that there is room for, whatever else comes.
+    /// Bytes of room that are set aside for the slot.
     promised: u64,
-    /// Bytes that it was last denied.
+    /// Bytes of room that the slot was last denied.
     lacking: u64,
     /// Bytes of the piece that came, until it is applied.
     landing: u64,
 }
 
-/// What is to be done for a slot next.
+/// The next step in fetching a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing now.
+    /// Nothing is to be done now.
     Wait,
-    /// To ask for the next piece.
+    /// Request the next piece.
     Ask {
-        /// Whether the same was asked before and not answered.
+        /// Whether the piece was requested before without an answer.
         again: bool,
         /// Bytes that there is room for.
         room: u64,
     },
-    /// To begin anew: what comes does not fit.
+    /// Begin the arrival anew, because the pieces do not fit the state.
     Restart,
-    /// To serve it: all of it is here.
+    /// Serve the slot, which has arrived whole.
     Serve,
 }
 
@@ -85,27 +88,28 @@ impl Pull {
         }
     }
 
-    /// Bytes that there is room for, whatever else comes.
+    /// Bytes of room that are set aside for the slot, including the piece that is being applied.
     pub(super) const fn promised(&self) -> u64 {
         self.promised + self.landing
     }
 
-    /// Bytes that it waits for.
+    /// Bytes of room that the slot waits for.
     pub(super) const fn lacking(&self) -> u64 {
         self.lacking
     }
 
-    /// Whether its piece had to be asked for again.
+    /// Whether the slot's piece had to be requested again.
     pub(super) const fn is_overdue(&self) -> bool {
         self.tries > 1
     }
 
-    /// Whether others may have its turn.
+    /// Whether the slot has gone unanswered for long enough to yield its turn.
     pub(super) const fn is_to_yield(&self) -> bool {
         self.tries > TRIES_TO_YIELD
     }
 
-    /// Whether there is room for all that is still to come, as far as that is known.
+    /// Takes from `room` what the rest of the slot is known to need. Returns whether all of that is
+    /// promised.
     fn is_promised(&mut self, room: &mut Room) -> bool {
         let wanted = self.wanted.max(room.first());
         if self.promised < wanted && room.take(wanted - self.promised) {
@@ -115,8 +119,8 @@ impl Pull {
         self.lacking == 0
     }
 
-    /// There has to be room for so much before more comes. Returns whether there is, which is news: then it is to be
-    /// asked for again at once.
+    /// Tries to promise the `bytes` that the old owner needs before it sends more. Returns whether
+    /// they are newly promised: the piece is then to be requested again at once.
     pub(super) fn is_promised_more(&mut self, bytes: u64, room: &mut Room) -> bool {
         let known = self.promised >= bytes;
         self.wanted = bytes;
@@ -127,12 +131,14 @@ impl Pull {
         news
     }
 
-    /// A piece came. Returns whether it is the one that was asked for, which is then given to the log.
+    /// Takes note of a piece. Returns whether it is the requested one, which the caller then
+    /// proposes.
     pub(super) fn comes(&mut self, place: (Index, u64), bytes: u64) -> bool {
         if self.place != Some(place) || std::mem::replace(&mut self.came, true) {
             return false;
         }
-        // A round may be longer than was said. It goes on as long as what it uses up can be promised again.
+        // A round may be longer than announced. It goes on as long as the room that it uses up can
+        // be promised again.
         let unforeseen = bytes.saturating_sub(self.wanted);
         self.wanted = self.wanted.saturating_sub(bytes);
         let kept = self.promised.min(self.wanted.max(FIRST_MAX)).saturating_sub(unforeseen);
@@ -140,7 +146,7 @@ impl Pull {
         true
     }
 
-    /// What is to be done next, the slot having come as far as `arrival` says.
+    /// Decides the next step for a slot that has come as far as `arrival` says.
     pub(super) fn step(
         &mut self,
         view: View<'_>,
@@ -151,13 +157,13 @@ impl Pull {
     ) -> Step {
         let was_denied = self.promised < self.wanted && !self.came;
         if self.is_promised(room) && was_denied {
-            // The old owner waits to hear it.
+            // The old owner waits to hear that there is room.
             self.place = None;
         }
         let has_room = self.promised > 0;
         let is_urgent = self.frozen && !makes(Mistake::FrozenAwaitsMemory);
         if !is_urgent && (!has_room || view.means.disk_full) {
-            // It is looked at again whenever something has come, too.
+            // The slot is also reviewed whenever a piece has come.
             doings.wake(now + RETRY_AFTER);
             return Step::Wait;
         }
@@ -181,7 +187,8 @@ impl Pull {
         doings.wake(now + RETRY_AFTER);
         if self.tries.is_multiple_of(TRIES_TO_INQUIRE) {
             doings.inquire(self.from);
-            // That tells everybody who asks: answers may have gone to who led before.
+            // This announces our own leader to all nodes: answers may have gone to the previous
+            // one.
             doings.inquire(view.group);
         }
         if self.misfits >= MISFITS_MAX {

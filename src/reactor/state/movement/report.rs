@@ -11,24 +11,25 @@ use super::view::View;
 /// How often group 0's leader is told how far a group is, while that changes.
 const REPORT_EVERY: Micros = Micros::from_millis(500);
 
-/// How often it is told the last word, which might be lost.
+/// How often an unchanged report is sent, because it might be lost.
 pub(crate) const LAST_WORDS: u32 = 3;
 
-/// How far a group is: its epoch, that of its members, slots arriving and leaving.
+/// A group's progress: its epoch, the epoch of its members, and how many slots arrive and leave.
 type Progress = (u64, u64, usize, usize);
 
-/// What group 0's leader was told.
+/// What a group's leader has reported to the leader of group 0.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// The last of it, and when that was said.
+    /// The last progress reported, and when.
     pub said: Option<(Progress, Time)>,
-    /// How often it is to be said again.
+    /// How many more times that report is to be sent.
     pub left: u32,
 }
 
 impl Report {
-    /// Says how far the group is: now and then while that changes, and some more times what it came to. That there
-    /// is nothing left to do somebody may wait for: it is said at once.
+    /// Reports the group's progress: at intervals while it changes, and a few more times
+    /// afterwards. The end of all moves is reported at once, because an operator may be waiting for
+    /// it.
     pub(super) fn tell(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
         let present = progress_of(view.slots);
         let news = self.said.is_none_or(|(said, _)| said != present);

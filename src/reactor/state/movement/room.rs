@@ -1,27 +1,28 @@
 //! Room for slots on their way in: in memory, and in the log while the disk is full.
 //!
-//! A slot that is frozen is served by nobody until the new owner has all of it. So the new owner says first how much
-//! it has room for, and keeps that much for it: what is promised is taken in even if memory or the disk is full by
-//! then. Of the disk that is part of the reserve that the log keeps for such times (`disk_full`), and nothing is
-//! promised of it once it is needed.
+//! No group serves a frozen slot until the new owner has all of it. So the new owner first says how
+//! much room it has, and keeps that much: what is promised is taken in even if memory or the disk
+//! is full by then. On the disk, the room is part of the reserve that the log keeps for such times
+//! (`disk_full`), and none of it is promised once the disk is full.
 
-/// What the log has for slots that are promised room, as a part of a segment. While the disk is full half a segment is left
-/// for entries; these are written by members who may be further in theirs.
+/// The log's room for promised slots is a segment divided by this. While the disk is full, half a
+/// segment is left for entries, and other members may have used more of theirs.
 const LOG_PART: u64 = 4;
 
-/// What one slot may have of that, as a part of it: a larger one arrives in rounds, and the last of them is small.
+/// One slot may have the log's room divided by this. A larger slot arrives in rounds, and the last
+/// of them is small.
 const SLOT_PART: u64 = 2;
 
-/// Slots that are to have room at the same time to begin with, most of them being small.
+/// How many slots are to get their first promise at the same time. Most slots are small.
 const SLOTS: u64 = 64;
 
-/// Bytes that a slot is promised to begin with, at most.
+/// The most bytes that a slot is promised at first.
 pub(super) const FIRST_MAX: u64 = 16 << 10;
 
-/// And at least.
+/// The fewest bytes that a slot is promised at first.
 const FIRST_MIN: u64 = 256;
 
-/// Bytes that may be promised.
+/// The bytes of memory and of log that may still be promised to arriving slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Room {
     memory: u64,
@@ -33,7 +34,8 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// `memory`: bytes that every member has reserved, and that are not promised; `segment`: those of a log segment, or none if nothing may be promised of the disk.
+    /// `memory`: the bytes that every member has reserved, and that are not promised. `segment`:
+    /// the bytes of a log segment, or 0 if nothing may be promised of the disk.
     pub(crate) const fn new(memory: u64, segment: u64) -> Self {
         let log = segment / LOG_PART;
         let first = log / SLOTS;
@@ -53,7 +55,7 @@ impl Room {
         usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
-    /// Promises a slot so much, if that is left. Returns whether it is.
+    /// Promises `bytes` to a slot, if they are left. Returns whether it did.
     pub(super) fn take(&mut self, bytes: u64) -> bool {
         let log = bytes.min(self.log_each);
         let fits = self.memory >= bytes && self.log >= log && self.log > 0;
@@ -64,7 +66,7 @@ impl Room {
         fits
     }
 
-    /// What a slot was promised is kept for it in the log, which the core's groups share, whatever is left.
+    /// Deducts an earlier promise from the room in the log, which the core's groups share.
     pub(crate) fn keep(&mut self, bytes: u64) {
         self.log = self.log.saturating_sub(bytes.min(self.log_each));
     }

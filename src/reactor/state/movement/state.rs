@@ -1,7 +1,7 @@
 //! How far a group is: which epoch it has begun, and what that one gives it and takes from it.
 //!
-//! Part of the group's replicated state, changed by its log alone. The state machine keeps it as bytes, its
-//! *annex* (`schema/state.md`); here it is as the reactor works with it.
+//! Part of the group's replicated state, changed by its log alone. The state machine keeps it as
+//! bytes, its *annex* (`schema/state.md`). This is the decoded form that the reactor works with.
 //!
 //! # Who has a frozen slot
 //! A freeze is numbered by the epoch that its group is in. The taker accepts the numbers from the epoch since which it
@@ -27,58 +27,63 @@ use super::halt::Halt;
 use super::legs::{Leg, Legs, StateError, array};
 use crate::planted::{Mistake, makes};
 
-/// Version of the annex of a group that has taken every epoch in its turn, and bytes before its runs.
+/// The format of the annex of a group that has taken every epoch in its turn, and the bytes before
+/// its runs.
 const FIRST_FORMAT: u32 = 1;
 const FIRST_HEADER_BYTES: usize = 28;
 
-/// The same once it has adopted a map.
+/// The format of the annex once the group has adopted a map, and the bytes before its runs.
 const FORMAT: u32 = 2;
 const HEADER_BYTES: usize = 40;
 
-/// The group that slots come from that nobody had: group 0, which serves none.
+/// The source of slots that had no owner: group 0, which serves none.
 pub(crate) const NOBODY: GroupId = META;
 
 /// What a taker says of a slot that another group has frozen for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It serves the slot, or has.
+    /// The taker serves the slot, or has served it.
     Taken,
-    /// It never will by that freeze.
+    /// The taker will never serve the slot by that freeze.
     Refused,
-    /// It is fetching it.
+    /// The taker is fetching the slot.
     Awaited,
-    /// It has not come to the freeze's epoch, as far as is known here.
+    /// The taker has not reached the freeze's epoch, as far as its replica here knows.
     Early,
 }
 
-/// What a group has come to.
+/// A group's epoch, and the slots that it is gaining and losing.
 ///
-/// The fields of the first half are replicated, those of the second half made of them and of the states of
-/// the slots: `arriving` and `leaving` say what is left to do.
+/// The fields up to `halt` are replicated. `arriving` and `leaving` follow from them and from the
+/// states of the slots, and say what is left to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupState {
-    /// The epoch that it has begun: 0 before it was born. Only rises.
+    /// The epoch that the group has begun; 0 before its first. Only rises.
     epoch: u64,
-    /// The last epoch that it took in its turn, all before it being done. Equals `epoch` until it adopts a map.
+    /// The last epoch that the group took in its turn, with all before it done. Equals `epoch`
+    /// until the group adopts a map.
     stepped_to: u64,
-    /// The members of which epoch it has, or had last. Never falls.
+    /// The latest epoch whose members the group has had. Never falls.
     members_epoch: u64,
-    /// What the epoch gives it, of whom, and since which epoch it awaits that.
+    /// The slots that the epoch gives the group, each with its source and the epoch since which it
+    /// is awaited.
     gained: Legs,
-    /// What the epoch takes from it, and for whom.
+    /// The slots that the epoch takes from the group, each with its new owner.
     lost: Legs,
-    /// The last freeze of each slot that it did not serve when the epoch began, and has not thawed: taker and number.
+    /// The last freeze, as taker and number, of each slot that the group did not serve when the
+    /// epoch began, and has not thawed.
     gone: Legs,
-    /// From a recovery or a census until it is settled.
+    /// Set from a recovery or a reconciliation until the group is settled.
     halt: Option<Halt>,
-    /// The groups declared lost by a recovery under rules that know no census, until the log says it again under
-    /// newer ones. Those rules have no place for it in the state: a snapshot forgets it.
+    /// The groups declared lost by a recovery under rules that know no reconciliation, until the
+    /// log repeats the recovery under newer ones. The older rules have no place for this in the
+    /// state, so a snapshot forgets it.
     early_recovery: Option<Vec<GroupId>>,
     /// Slots gained that are not served yet.
     arriving: BTreeSet<Slot>,
     /// Slots lost that are not dropped yet.
     leaving: BTreeSet<Slot>,
-    /// Counts changes in this process's life; for who wants to know whether there was one.
+    /// Counts changes since the process started, so that a leader can tell whether there was one.
     changes: u64,
 }
 
@@ -89,10 +94,10 @@ impl GroupState {
         Self { epoch, stepped_to: epoch, members_epoch: epoch, ..Self::default() }
     }
 
-    /// What the annex of `machine` says.
+    /// Reads a group's state from the annex of `machine`.
     pub(crate) fn of(machine: &Machine) -> Result<Self, StateError> {
         if machine.group() == META {
-            // Its annex is the shard master's.
+            // The annex of group 0 holds the shard master instead.
             return Ok(Self::default());
         }
         let (halt, annex) = Halt::decode(machine.annex())?;
@@ -101,17 +106,17 @@ impl GroupState {
         Ok(state)
     }
 
-    /// The epoch that it has begun.
+    /// The epoch that the group has begun.
     pub(crate) const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Whether it has begun the epoch in which it came to be.
+    /// Whether the group has begun its first epoch.
     pub(crate) const fn is_born(&self) -> bool {
         self.epoch > 0
     }
 
-    /// Whether it was recovered and is not settled yet: it serves nothing.
+    /// Whether the group was recovered and is not settled yet, so that it serves nothing.
     pub(crate) fn is_fenced(&self) -> bool {
         self.halt.as_ref().is_some_and(|halt| halt.is_recovered)
     }
@@ -120,12 +125,12 @@ impl GroupState {
         self.halt.as_ref()
     }
 
-    /// Whether an award is meant for its present halt.
+    /// Whether `award` is meant for the group's present halt.
     pub(super) fn is_halted_for(&self, award: &Award) -> bool {
         self.halt.as_ref().is_some_and(|halt| (halt.round, halt.since) == (award.round, award.halt))
     }
 
-    /// See the field.
+    /// The groups declared lost by a recovery that the log has yet to repeat under newer rules.
     pub(crate) fn early_recovery(&self) -> Option<&[GroupId]> {
         self.early_recovery.as_deref()
     }
@@ -140,29 +145,30 @@ impl GroupState {
         self.changes += 1;
     }
 
-    /// Starts afresh in `epoch`, with nothing on its way. Later freezes have higher numbers than any that it knew.
+    /// Starts afresh in `epoch`, with no slot in transit. Later freezes have higher numbers than
+    /// any that the group knew.
     pub(super) fn settle(&mut self, epoch: u64) {
         let (members_epoch, changes) = (self.members_epoch, self.changes + 1);
         *self = Self { epoch, stepped_to: epoch, members_epoch, changes, ..Self::default() };
     }
 
-    /// Whether it may begin that epoch next.
+    /// Whether the group may begin `epoch` next.
     pub(super) fn goes_on_to(&self, epoch: u64) -> bool {
         let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
         !self.is_born() && epoch > 0 || is_next
     }
 
-    /// Whether it has left the order of epochs.
+    /// Whether the group has adopted a map, instead of taking every epoch in its turn.
     const fn has_adopted(&self) -> bool {
         self.stepped_to < self.epoch
     }
 
-    /// Whether something that began in `epoch` may still be under way.
+    /// Whether a move that began in `epoch` may still be in flight.
     pub(super) fn is_open(&self, epoch: u64) -> bool {
         (self.stepped_to..=self.epoch).contains(&epoch)
     }
 
-    /// The members of which epoch it has, or had last.
+    /// The latest epoch whose members the group has had.
     pub(crate) const fn members_epoch(&self) -> u64 {
         self.members_epoch
     }
@@ -177,7 +183,7 @@ impl GroupState {
         &self.leaving
     }
 
-    /// Whether the epoch has more to do.
+    /// Whether slots are still arriving or leaving in this epoch.
     pub(crate) fn is_pending(&self) -> bool {
         !self.arriving.is_empty() || !self.leaving.is_empty()
     }
@@ -187,45 +193,46 @@ impl GroupState {
         !self.is_pending() || makes(Mistake::EpochBeginsTooSoon)
     }
 
-    /// Counts changes: another number, another state.
+    /// A counter that rises with every change of this state.
     pub(crate) const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Makes as if there had been as many changes as in `other`: for comparing what was read with it.
+    /// Copies the counter of changes from `other`, so that a test can compare the two.
     #[cfg(test)]
     pub(super) fn same_count(&mut self, other: &Self) {
         self.changes = other.changes;
     }
 
-    /// Of whom the epoch gives it `slot`.
+    /// The group from which the epoch gives `slot` to this one.
     pub(super) fn source_of(&self, slot: Slot) -> Option<GroupId> {
         self.gained.get(slot).map(|leg| leg.group)
     }
 
-    /// For whom the epoch takes `slot` from it.
+    /// The group to which the epoch moves `slot` from this one.
     pub(super) fn target_of(&self, slot: Slot) -> Option<GroupId> {
         self.lost.get(slot).map(|leg| leg.group)
     }
 
-    /// Since which epoch it awaits `slot`, if it does.
+    /// The epoch since which the group awaits `slot`, if it does.
     pub(super) fn awaits_since(&self, slot: Slot) -> Option<u64> {
         self.gained.get(slot).filter(|_| self.arriving.contains(&slot)).map(|leg| leg.epoch)
     }
 
-    /// Whether it takes what comes of `slot` under that number.
+    /// Whether the group takes pieces of `slot` under the handover `number`.
     pub(super) fn accepts(&self, slot: Slot, number: u64) -> bool {
         let since = self.awaits_since(slot);
         let since = since.map(|since| if makes(Mistake::RefusedIsTaken) { 0 } else { since });
         since.is_some_and(|since| (since..=self.epoch).contains(&number))
     }
 
-    /// Taker and number of the last freeze of a slot that is not served; of one that is to leave, those it will have.
+    /// The taker and the number of the last freeze of a slot that is not served; for a slot that is
+    /// to leave, those that its freeze will have.
     pub(super) fn handover_of(&self, slot: Slot) -> Option<Leg> {
         self.gone.get(slot).or_else(|| self.lost.get(slot))
     }
 
-    /// What became of the freeze of that number, by another group for this one.
+    /// This group's verdict on the freeze `number` of a slot that another group has frozen for it.
     pub(super) fn verdict(&self, slot: Slot, number: u64, machine: &Machine) -> Verdict {
         if number > self.epoch {
             return Verdict::Early;
@@ -245,8 +252,9 @@ impl GroupState {
     pub(crate) fn whom_to_ask(&self, (group, slot): (GroupId, Slot), map: &ShardMap) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.arriving.contains(&slot));
         if self.has_adopted() {
-            // From taker to taker numbers rise, so that way ends with who has the slot. Who never had it sends back
-            // through the map's former owners, to one who had.
+            // Freeze numbers rise from taker to taker, so following takers ends at the slot's
+            // holder. A group that never had the slot redirects through the map's former owners, to
+            // one that had.
             let taker = self.handover_of(slot).map(|leg| leg.group);
             let may_have = |other: &GroupId| {
                 *other != NOBODY && (map.epoch < self.epoch || map.group(*other).is_some())
@@ -255,14 +263,14 @@ impl GroupState {
             let owner = Some(map.group_of(slot)).filter(|&owner| owner != group);
             return known.or_else(|| map.owner_before(slot, group)).or(owner).unwrap_or(NOBODY);
         }
-        // Once it is gone it may have gone further, and be on its way back here.
+        // Once the slot is dropped here it may have moved on, and be on its way back.
         let leaves = self.leaving.contains(&slot) || map.epoch < self.epoch;
         let target = || self.target_of(slot).filter(|_| leaves);
         let owner = || map.whom_to_ask(slot, (group, self.epoch));
         source.or_else(target).or_else(owner).unwrap_or(NOBODY)
     }
 
-    /// Goes on to the next epoch. Nothing of the one before is left to do.
+    /// Begins the next epoch. Nothing may be left to do of the one before.
     pub(super) fn begin(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
         assert!(!self.is_pending(), "epoch {} has more to do", self.epoch);
         if !self.is_born() {
@@ -273,8 +281,9 @@ impl GroupState {
         self.changes += 1;
     }
 
-    /// Goes on to a later epoch, whatever is left of this one. `owned`: all slots that it gives the group, each with
-    /// who may hold it; `lost`: whose others are, among them all that are in `machine`.
+    /// Begins a later epoch, whatever is left of this one. `owned`: all slots that it gives the
+    /// group, each with its likely holder. `lost`: the owners of other slots, among them all that
+    /// are in `machine`.
     pub(super) fn adopt(&mut self, epoch: u64, (owned, lost): (&Legs, &Legs), machine: &Machine) {
         assert!(epoch > self.epoch, "epoch {epoch} adopted in {}", self.epoch);
         let is_away = |(slot, _): &(Slot, Leg)| !machine.served_slots().contains(*slot);
@@ -298,7 +307,7 @@ impl GroupState {
         self.look_at_all(machine);
     }
 
-    /// Those of these slots that it gains are held by the groups named.
+    /// Corrects the source of those gained slots that `slots` names.
     pub(super) fn expect(&mut self, slots: &[SlotRun]) {
         let holders = Legs::of_runs(slots, self.epoch);
         let corrected = |(slot, leg): (Slot, Leg)| {
@@ -308,12 +317,13 @@ impl GroupState {
         self.changes += 1;
     }
 
-    /// A frozen slot is served again. Its next freeze is one of the epoch that the group is in then.
+    /// Notes that a frozen slot is served again. Its next freeze is numbered by the epoch that the
+    /// group is in then.
     pub(super) fn thaw(&mut self, slot: Slot) {
         self.gone = self.gone.iter().filter(|(other, _)| *other != slot).collect();
     }
 
-    /// The group has the members of `epoch`. Returns whether that is news.
+    /// Notes that the group has the members of `epoch`. Returns whether that is new.
     pub(super) fn settle_members(&mut self, epoch: u64) -> bool {
         let news = epoch > self.members_epoch;
         if news {
@@ -323,12 +333,13 @@ impl GroupState {
         news
     }
 
-    /// Something has changed that only the machine knows: more of a slot is here, or other rules hold.
+    /// Counts a change that only the machine holds: more of a slot has arrived, or other rules
+    /// apply.
     pub(super) const fn touch(&mut self) {
         self.changes += 1;
     }
 
-    /// The state of `slot` may have changed.
+    /// Updates `arriving` and `leaving` after the state of `slot` may have changed.
     pub(super) fn look_at(&mut self, slot: Slot, machine: &Machine) {
         let state = machine.slot_state(slot);
         let arrives = self.source_of(slot).is_some() && state != SlotState::Served;
@@ -338,7 +349,8 @@ impl GroupState {
         self.changes += 1;
     }
 
-    /// Finds out what is left to do of an epoch that has just begun, or was read.
+    /// Computes `arriving` and `leaving` for an epoch that has just begun, or was read from the
+    /// annex.
     pub(super) fn look_at_all(&mut self, machine: &Machine) {
         let other_than = |legs: &Legs, done| {
             let slots = legs.iter().map(|(slot, _)| slot);
@@ -348,7 +360,7 @@ impl GroupState {
         self.leaving = other_than(&self.lost, SlotState::Absent);
     }
 
-    /// As the annex has it.
+    /// Encodes the replicated fields as the machine's annex.
     pub(crate) fn encode(&self) -> Bytes {
         let has_adopted = self.has_adopted();
         let mut out = Vec::with_capacity(HEADER_BYTES);
@@ -370,7 +382,7 @@ impl GroupState {
         Bytes::copy_of(&out)
     }
 
-    /// Before its first epoch a group has no annex.
+    /// Decodes an annex without its halt. Before its first epoch a group's annex is empty.
     fn decode(annex: &[u8]) -> Result<Self, StateError> {
         if annex.is_empty() {
             return Ok(Self::default());
@@ -412,7 +424,7 @@ pub(crate) fn slots_of(runs: &[SlotRun]) -> impl Iterator<Item = Slot> {
     runs.iter().flat_map(|run| run.first..=run.last).filter_map(Slot::new)
 }
 
-/// Slots, ascending, as runs that are as long as can be.
+/// Joins ascending slots into runs that are as long as possible.
 pub(crate) fn runs_of(slots: impl IntoIterator<Item = (Slot, GroupId)>) -> Vec<SlotRun> {
     let mut runs: Vec<SlotRun> = Vec::new();
     for (slot, group) in slots {

@@ -6,28 +6,28 @@ use sunstar_kv::Machine;
 use super::room::Room;
 use super::state::GroupState;
 
-/// What a leader goes by.
+/// The state that a leader reads to decide about its group's slots.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub group: GroupId,
     pub machine: &'a Machine,
     pub slots: &'a GroupState,
-    /// Whether orders are on their way through the log: what they say is about to be so.
+    /// Whether orders are on their way through the log, so that the state is about to change.
     pub in_flight: bool,
-    /// What the core lets it use.
+    /// What the core lets the group's moves use.
     pub means: Means,
 }
 
-/// What movements may use.
+/// The room and settings that a core gives to one group's moves.
 #[derive(Clone, Copy)]
 pub(crate) struct Means {
-    /// What may be promised to slots besides those that were promised some.
+    /// The room that may still be promised to arriving slots.
     pub room: Room,
-    /// Whether the disk is full: only what nobody serves comes in.
+    /// Whether the disk is full, so that only frozen slots are fetched.
     pub disk_full: bool,
-    /// Whether what is read out holds so much memory that it is to be sent without pauses.
+    /// Whether images hold so much memory that exports are to be sent without pauses.
     pub is_hurried: bool,
-    /// Bytes of a piece, about; and as many may be sent while a slot is served by nobody.
+    /// Bytes of a piece, about. A slot is frozen once no more than this is left to send.
     pub piece_bytes: usize,
     /// The group's log time.
     pub time: WallTime,

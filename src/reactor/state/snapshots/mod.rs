@@ -34,7 +34,7 @@ impl Reception {
         self.receiving.is_some()
     }
 
-    /// Bytes of memory that it takes.
+    /// Bytes of memory that the incoming snapshot takes.
     pub(crate) fn bytes(&self) -> u64 {
         self.receiving.as_deref().map_or(0, Receiving::held)
     }
@@ -44,24 +44,24 @@ impl Reception {
 #[derive(Default)]
 pub(crate) struct Snapshots {
     pub making: Option<Making>,
-    /// Whether the piece before is written and the next one is due.
+    /// Whether the last piece of `making` is written and the next one is due.
     pub piece_due: bool,
-    /// No snapshot is begun before: the disk had no room for the last one.
+    /// The earliest time of the next snapshot, after the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
     installs: VecDeque<(GroupId, SnapshotMeta, Install)>,
-    /// Groups of which pieces of received snapshots wait to be restored, each once, in turn.
+    /// The groups whose received pieces wait to be restored, each once, served in turn.
     pub restoring: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
     pub sendings: Sendings,
-    /// Groups whose snapshot files are to go.
+    /// Groups whose snapshot files are to be removed.
     removals: Vec<GroupId>,
     /// Snapshots finished since start, for the status.
     finished: u64,
 }
 
 impl Snapshots {
-    /// When a turn is wanted: at once while received pieces wait to be restored.
+    /// When snapshots next need a turn: at once while received pieces wait to be restored.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if !self.restoring.is_empty() {
             return Some(Time(0));
@@ -74,7 +74,7 @@ impl Snapshots {
         self.sendings.send(peers);
     }
 
-    /// Pieces on their way to `node` may be lost: they are sent again.
+    /// Has the pieces in flight to `node` sent again, because they may be lost.
     pub(crate) fn link_reset(&mut self, node: NodeId) {
         self.sendings.reset(node);
     }
@@ -84,7 +84,7 @@ impl Snapshots {
         self.sendings.check(now)
     }
 
-    /// Has the states freed that finished transfers held on to.
+    /// Passes the states that finished transfers held to `remains`, to be freed.
     pub(crate) fn discard_ended(&mut self, remains: &mut Remains) {
         for stream in self.sendings.take_ended() {
             remains.add_snapshot(stream.into_contents());
@@ -96,7 +96,7 @@ impl Snapshots {
         self.removals.extend_from_slice(groups);
     }
 
-    /// Hands the turn's removals out.
+    /// Moves the turn's removals of snapshot files to `effects`.
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         effects.snapshot_removals.append(&mut self.removals);
     }
@@ -105,24 +105,25 @@ impl Snapshots {
         self.finished
     }
 
-    /// A received state wants to be written and installed.
+    /// Queues a received state to be written and installed.
     pub(crate) fn install_wanted(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
         self.installs.push_back((group, meta, install));
     }
 
-    /// Whether a snapshot of `group` is in the making or about to be.
+    /// Whether a snapshot of `group` is being written, or queued for that.
     pub(crate) fn is_under_way(&self, group: GroupId) -> bool {
         self.making.as_ref().is_some_and(|making| making.group == group)
             || self.installs.iter().any(|install| install.0 == group)
     }
 
-    /// Whether a snapshot may be begun: none is in the making, and the disk may have room.
+    /// Whether a snapshot may be begun: none is being written, and the disk may have room.
     pub(crate) fn can_make(&mut self, now: Time) -> bool {
         self.paused_until.take_if(|until| *until <= now);
         self.making.is_none() && self.paused_until.is_none()
     }
 
-    /// Bytes of state that snapshots under way hold on to, as far as it is written over meanwhile.
+    /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
+    /// overwritten meanwhile.
     pub(crate) fn frozen_bytes(&self) -> u64 {
         let making = self.making.as_ref().map_or(0, |making| making.stream.frozen_bytes());
         making + self.sendings.frozen_bytes()
@@ -133,17 +134,18 @@ impl Snapshots {
         self.making.is_some() || !self.sendings.is_empty()
     }
 
-    /// Measures these pages of them, and says what they cost.
+    /// Measures these `pages` of the snapshots being written or sent, and adds what each costs to
+    /// `costs`.
     pub(crate) fn measure<'a>(
         &mut self,
         now: Time,
         (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
         costs: &mut Vec<Cost>,
     ) {
-        // Nobody writes to a received state.
+        // A received state is not measured, because nothing writes to it.
         if let Some(Making { group, purpose: Purpose::Trim, stream, .. }) = &mut self.making {
             let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
-            // The log cannot be freed without it, and the disk is always reading.
+            // Never dropped: the log cannot be freed without it, and the disk keeps consuming it.
             costs.push(Cost {
                 group: *group,
                 holder: Holder::Disk,
@@ -165,7 +167,8 @@ impl Snapshots {
         self.installs.pop_front()
     }
 
-    /// Hands the next piece of the snapshot in the making to the disk, if the one before is written.
+    /// Hands the next piece of the snapshot being written to the disk, once the one before is
+    /// written.
     pub(crate) fn write_due_piece(&mut self, effects: &mut Effects) {
         let Some(making) = self.making.as_mut().filter(|_| self.piece_due) else { return };
         self.piece_due = false;
@@ -183,7 +186,7 @@ impl Snapshots {
         });
     }
 
-    /// A piece was written. Returns the snapshot once it is whole and durable.
+    /// Notes that a piece was written. Returns the snapshot once it is whole and durable.
     pub(crate) fn piece_written(&mut self, number: u64) -> Option<Making> {
         let ended = |making: &Making| making.ended || makes(Mistake::SnapshotDoneTooSoon);
         let making = self.making.take_if(|making| making.number == number && ended(making));
@@ -192,7 +195,7 @@ impl Snapshots {
         making
     }
 
-    /// A piece found no room on the disk. Returns the snapshot, which will not be.
+    /// Notes that a piece found no room on the disk. Returns the snapshot, which is given up.
     pub(crate) fn piece_failed(&mut self, now: Time, number: u64) -> Option<Making> {
         let making = self.making.take_if(|making| making.number == number)?;
         self.piece_due = false;
@@ -201,7 +204,7 @@ impl Snapshots {
     }
 }
 
-/// A snapshot being written to our disk; one at a time on a core.
+/// A snapshot being written to this node's disk; one at a time on a core.
 pub(crate) struct Making {
     pub number: u64,
     pub group: GroupId,
@@ -212,22 +215,22 @@ pub(crate) struct Making {
     pub ended: bool,
 }
 
-/// Why a snapshot is written to our disk.
+/// Why a snapshot is written to this node's disk.
 pub(crate) enum Purpose {
     /// To free log segments.
     Trim,
-    /// To take the place of our state, which fell behind.
+    /// To replace the replica's state, which has fallen behind or is wrong.
     Install(Box<Install>),
 }
 
-/// A received state that takes the place of ours once it is durable.
+/// A received state that replaces the replica's once it is durable.
 pub(crate) struct Install {
     pub from: NodeId,
-    /// The sending it came by.
+    /// The number of the transfer that brought the state.
     pub transfer: u64,
-    /// Its bytes as they were sent: acknowledged when it is installed.
+    /// The bytes of the transfer, which are acknowledged when the state is installed.
     pub bytes: u64,
     pub machine: Machine,
-    /// Of a group with several lanes: where their logs go on.
+    /// For a group with several lanes: where the state stands in each lane's log.
     pub cut: Option<Cut>,
 }

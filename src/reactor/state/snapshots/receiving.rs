@@ -11,23 +11,24 @@ use crate::messages::chunk::Chunk;
 /// A snapshot on its way in, from the leader of a term. Ends with that term.
 pub(crate) struct Receiving {
     pub sender: Sender,
-    /// The last entry it is said to cover, and its term.
+    /// The index and term of the last entry that the sender says the snapshot covers.
     pub covers: (Index, Term),
     /// Pieces that arrived and are yet to be restored, in order, without gaps.
     pub arrived: VecDeque<Vec<u8>>,
-    /// The state in the making.
+    /// Restores the state from the pieces.
     pub loader: Loader,
     /// Bytes of all pieces restored.
     pub restored: u64,
-    /// Bytes of all pieces that arrived, but the last one of the snapshot.
+    /// Bytes of all pieces that have arrived, except the snapshot's last piece.
     next_offset: u64,
     /// Whether the last piece arrived.
     pub whole: bool,
-    /// Bytes of the state that was made of it and waits to be installed.
+    /// Bytes of the restored state while it waits to be installed.
     pub state_bytes: u64,
 }
 
-/// A leader numbers its sendings in ascending order within its term, being one process for so long.
+/// Identifies one transfer. A leader is one process throughout its term, and numbers its transfers
+/// in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sender {
     pub node: NodeId,
@@ -35,13 +36,13 @@ pub(crate) struct Sender {
     pub transfer: u64,
 }
 
-/// What becomes of a piece.
+/// What becomes of a received piece.
 pub(crate) enum Taken {
-    /// It was the next one: it waits to be restored.
+    /// The piece was the next one, and waits to be restored.
     Waits,
-    /// It is not the next one: this is how much there is.
+    /// The piece is not the next one. This many bytes have arrived.
     Has(u64),
-    /// The snapshot is of no use.
+    /// The snapshot is too large, or not the announced one.
     Useless,
 }
 
@@ -59,13 +60,13 @@ impl Receiving {
         }
     }
 
-    /// Bytes held of it.
+    /// Bytes of memory that the pieces and the restored state take.
     pub(crate) fn held(&self) -> u64 {
         let arrived: usize = self.arrived.iter().map(Vec::len).sum();
         arrived as u64 + self.loader.state_bytes() + self.state_bytes
     }
 
-    /// Takes a piece of this sending, `bytes_max` being the most that is taken of it.
+    /// Takes a piece of this transfer, which may have `bytes_max` bytes in all.
     pub(crate) fn take(&mut self, chunk: &Chunk<'_>, bytes_max: u64) -> Taken {
         if self.whole || chunk.offset != self.next_offset {
             return Taken::Has(self.next_offset);
@@ -90,7 +91,7 @@ impl Receiving {
         Some(piece.len())
     }
 
-    /// Has what there is of the state freed.
+    /// Passes the partly restored state to `remains`, to be freed.
     pub(crate) fn discard(self, remains: &mut Remains) {
         if let Some(restore) = self.loader.into_restore() {
             remains.add_restore(restore);

@@ -6,13 +6,14 @@
 //!              └──────────────── WINDOW_BYTES ──────┘
 //! ```
 //!
-//! Pieces are kept until the follower has them, so that a transfer survives its link: what was on
-//! its way when the link was reset goes again. What the follower says it has is the truth. The
-//! number of transfers bounds the bytes on their way, and the states they are of what they may keep in
-//! memory while it is written over; a follower beyond it asks again by itself.
+//! Pieces are kept until the follower has them, so that a transfer survives its link: pieces that
+//! were in flight when the link was reset go again. The follower's word on what it has is final.
+//! The number of transfers is limited, which bounds the bytes in flight, and so is the size of
+//! their states, which bounds the memory that they keep while it is overwritten. A follower beyond
+//! these limits asks again by itself.
 //!
-//! A turn sends a piece or two, whatever the number of transfers, and a node is sent no more than a window
-//! while it does not answer: what groups say to each other meanwhile waits behind that on the same link.
+//! A turn sends a piece or two, whatever the number of transfers. A node that does not answer is
+//! sent no more than a window, because Raft's messages wait behind those pieces on the same link.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -30,27 +31,28 @@ use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 /// Transfers of one core at once, at most.
 const SENDINGS_MAX: usize = 8;
 
-/// Bytes that one turn sends, about: to make and to send so much takes a fraction of a millisecond.
+/// Bytes that one turn sends, about. Making and sending them takes a fraction of a millisecond.
 const TURN_BYTES: usize = PIECE_BYTES;
 
-/// Bytes on their way to one node after which nothing more is sent to it, until it acknowledges; but of each
-/// transfer a piece.
+/// The unacknowledged bytes to one node after which it is sent no more, except one piece of each
+/// transfer.
 const WINDOW_BYTES: u64 = 4 * PIECE_BYTES as u64;
 
-/// A follower that says nothing for this long lost what was sent, or the link lost its answer.
+/// The silence after which pieces are sent again: the follower has lost them, or the link its
+/// answer.
 const RESEND_AFTER: Micros = Micros::from_secs(1);
 
-/// A follower that says nothing for this long has lost the transfer.
+/// The silence after which a transfer is given up, because the follower has lost it.
 const SILENCE_MAX: Micros = Micros::from_secs(10);
 
-/// What became of a transfer.
+/// The state of a transfer after an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// It goes on.
+    /// The transfer goes on.
     Continues,
-    /// The follower has everything.
+    /// The follower has the whole snapshot.
     Finished,
-    /// It is of no use any more.
+    /// The transfer is given up.
     Failed,
 }
 
@@ -69,28 +71,28 @@ impl Piece {
 
 /// A snapshot on its way to one follower. Ends with the term of the leader that sends it.
 struct Sending {
-    /// Names this sending among all of this process's life.
+    /// Identifies the transfer among all that this process makes.
     transfer: u64,
-    /// The leader's term when it began.
+    /// The leader's term when the transfer began.
     term: Term,
     stream: SnapshotStream,
     /// Where the next piece of the stream goes: the bytes taken out of it so far.
     produced: u64,
     /// Whether the stream's last piece was taken out.
     ended: bool,
-    /// What the follower is not known to have, in order, without gaps up to `produced`.
+    /// The pieces that the follower is not known to have, in order, without gaps up to `produced`.
     pieces: VecDeque<Piece>,
-    /// How many of `pieces`, from the first on, are on their way as far as is known.
+    /// How many of `pieces`, from the first on, are in flight as far as is known.
     sent: usize,
-    /// Where the follower said it lacks a piece, if what follows went again because of that: every
-    /// piece behind a lost one brings the same answer.
+    /// The offset of the last gap that the follower reported and that was resent. Every piece after
+    /// a lost one brings the same report, so it is resent only once.
     lacking: Option<u64>,
-    /// When the follower was last heard, or the sending began.
+    /// When the follower was last heard, or the transfer began.
     heard_at: Time,
 }
 
 impl Sending {
-    /// Everything below was acknowledged; never falls.
+    /// The offset below which the follower has acknowledged everything. Never falls.
     fn acknowledged(&self) -> u64 {
         self.pieces.front().map_or(self.produced, |piece| piece.offset)
     }
@@ -100,7 +102,8 @@ impl Sending {
         self.produced - self.acknowledged()
     }
 
-    /// Whether there is a piece to send now, so many bytes being on their way to the node in all.
+    /// Whether there is a piece to send now, while `unacknowledged` bytes are in flight to the node
+    /// in all.
     fn has_piece(&self, on_their_way: u64) -> bool {
         let may = on_their_way < WINDOW_BYTES || self.pieces.is_empty();
         self.sent < self.pieces.len() || !self.ended && may
@@ -122,10 +125,10 @@ impl Sending {
         self.pieces.get(self.sent - 1)
     }
 
-    /// The follower has everything below `next_offset`, and nothing behind it.
+    /// Takes the follower's word that it has everything below `next_offset`, and nothing after it.
     fn heard(&mut self, next_offset: u64, now: Time) -> Progress {
         if next_offset == 0 && self.acknowledged() > 0 {
-            // It was started anew: what it had is gone on both sides.
+            // The follower has restarted: the pieces that it had are gone on both sides.
             return Progress::Failed;
         }
         if next_offset > self.produced || next_offset < self.acknowledged() {
@@ -142,7 +145,7 @@ impl Sending {
         if finished { Progress::Finished } else { Progress::Continues }
     }
 
-    /// Nothing behind `next_offset` arrived: once, it goes again.
+    /// Resends the pieces from `next_offset` on, once for each gap.
     fn resend_lacking(&mut self, next_offset: u64) {
         if self.lacking != Some(next_offset) {
             self.lacking = Some(next_offset);
@@ -154,21 +157,21 @@ impl Sending {
 /// All transfers of a core's replicas to their followers.
 #[derive(Default)]
 pub(crate) struct Sendings {
-    /// At most `SENDINGS_MAX`.
+    /// The transfers by group and follower; at most `SENDINGS_MAX`.
     under_way: VecMap<(GroupId, NodeId), Sending>,
     /// When silent followers are looked for next; set while there are transfers.
     check_at: Option<Time>,
-    /// Who was sent a piece last: the others come first.
+    /// The transfer that sent the last piece. The others have their turn before it.
     served: Option<(GroupId, NodeId)>,
     /// Whether there is more to send than the last turn could.
     more: bool,
-    /// What is left of transfers that are over.
+    /// The streams of ended transfers, until they are freed.
     ended: Vec<SnapshotStream>,
     /// Transfers that were dropped for their cost, and have not succeeded since.
     dropped: VecSet<(GroupId, NodeId)>,
 }
 
-/// Bytes of state that transfers may hold on to, all together, unless there is only one.
+/// The most bytes of state that all transfers together may hold. A single transfer may exceed it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FrozenMax(pub u64);
 
@@ -177,7 +180,7 @@ impl Sendings {
         self.under_way.is_empty()
     }
 
-    /// Whether no further transfer may begin, of a state of so many bytes.
+    /// Whether the limits forbid another transfer, of a state of `bytes` bytes.
     pub(crate) fn is_full(&self, bytes: u64, FrozenMax(max): FrozenMax) -> bool {
         let too_much = !self.is_empty() && self.frozen_bytes() + bytes > max;
         too_much || self.under_way.len() >= SENDINGS_MAX
@@ -188,7 +191,7 @@ impl Sendings {
         self.under_way.values().map(|sending| sending.stream.frozen_bytes()).sum()
     }
 
-    /// Measures these pages of the transfers' states, and says what they cost.
+    /// Measures these `pages` of the transfers' states, and adds what each costs to `costs`.
     pub(super) fn measure<'a>(
         &mut self,
         now: Time,
@@ -202,7 +205,7 @@ impl Sendings {
         }
     }
 
-    /// Ends a transfer that costs too much.
+    /// Ends a transfer that holds too much memory.
     pub(crate) fn drop_dear(&mut self, key: (GroupId, NodeId)) {
         self.end(|its, _| *its == key);
         self.dropped.insert(key);
@@ -251,7 +254,7 @@ impl Sendings {
         }
     }
 
-    /// The transfer whose turn it is, of those that have a piece to send.
+    /// The next transfer, round robin, that has a piece to send.
     fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
         let may = |(key, sending): (&(GroupId, NodeId), &Sending)| {
             let goes = peers.is_up(key.1) && sending.has_piece(self.on_their_way_to(key.1));
@@ -261,7 +264,7 @@ impl Sendings {
         later.find_map(may).or_else(|| self.under_way.iter().find_map(may))
     }
 
-    /// Bytes of snapshots that were taken out for a node and that it is not known to have.
+    /// Bytes of snapshots that were produced for `node` and that it has not acknowledged.
     fn on_their_way_to(&self, node: NodeId) -> u64 {
         let to_it = self.under_way.iter().filter(|((_, to), _)| *to == node);
         to_it.map(|(_, sending)| sending.on_their_way()).sum()
@@ -282,7 +285,7 @@ impl Sendings {
         data.len()
     }
 
-    /// A follower answered. A transfer that does not go on is over.
+    /// Takes a follower's acknowledgement, and ends the transfer if it has finished or failed.
     pub(crate) fn acknowledged(
         &mut self,
         now: Time,
@@ -306,21 +309,22 @@ impl Sendings {
         progress
     }
 
-    /// The link to a node was reset: what was on its way goes again.
+    /// Has the pieces in flight to `node` sent again, after its link was reset.
     pub(super) fn reset(&mut self, node: NodeId) {
         for (_, sending) in self.under_way.iter_mut().filter(|((_, to), _)| *to == node) {
             sending.sent = 0;
         }
     }
 
-    /// Ends the transfers of a group that were begun in another term than the one it leads in.
+    /// Ends the transfers of `group`, except those begun in the term that its replica here
+    /// `leads_in`.
     pub(crate) fn end_but_of(&mut self, group: GroupId, leads_in: Option<Term>) {
         if !self.is_empty() {
             self.end(|key, sending| key.0 == group && Some(sending.term) != leads_in);
         }
     }
 
-    /// Ends some transfers, and names them.
+    /// Ends the transfers that `ends` selects, and returns their groups and followers.
     fn end(
         &mut self,
         ends: impl Fn(&(GroupId, NodeId), &Sending) -> bool,
@@ -331,12 +335,13 @@ impl Sendings {
         keys
     }
 
-    /// What is left of transfers that are over: it is to be freed.
+    /// Takes out the streams of ended transfers, to be freed.
     pub(super) fn take_ended(&mut self) -> Vec<SnapshotStream> {
         std::mem::take(&mut self.ended)
     }
 
-    /// Sends again to followers that are silent; gives up those that are for long, and names them.
+    /// Resends to silent followers, and gives up on those that have been silent for long. Returns
+    /// the transfers given up.
     pub(super) fn check(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
         if self.check_at.is_none_or(|at| now < at) {
             return Vec::new();

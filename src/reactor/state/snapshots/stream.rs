@@ -1,4 +1,4 @@
-//! Snapshots as streams of bytes, in the making, and as they are found again.
+//! Snapshots as streams of bytes: producing one, and loading one that was stored or received.
 //!
 //! A snapshot is the file of `schema/snapshot.md`, whether it goes to our disk or over a peer link:
 //! the receiver verifies it whole before it believes any of it. Contents come from copy-on-write
@@ -22,13 +22,13 @@ pub(crate) const PIECE_BYTES: usize = 256 << 10;
 
 /// A snapshot as a stream of file bytes.
 pub(crate) struct SnapshotStream {
-    /// Where its group's own log goes on.
+    /// Where the snapshot stands in its group's own log.
     pub meta: SnapshotMeta,
-    /// Of a group with several lanes: where all of their logs do.
+    /// For a group with several lanes: where the snapshot stands in each lane's log.
     pub cut: Option<Cut>,
     writer: SnapshotWriter,
     contents: kv::Snapshot,
-    /// Bytes of the state it is of.
+    /// Bytes of the state when the snapshot was taken.
     frozen_bytes: u64,
     begun: bool,
 }
@@ -48,7 +48,8 @@ impl SnapshotStream {
         Self::at(identity, group, machine, (meta, None))
     }
 
-    /// A snapshot of `machine` as it is now, and where the logs stand that it is made of.
+    /// A snapshot of `machine` as it is now, with its position in the logs that it was applied
+    /// from.
     pub(crate) fn at(
         identity: wal::Identity,
         group: GroupId,
@@ -60,12 +61,13 @@ impl SnapshotStream {
         Self { meta, cut, writer, contents: machine.snapshot(), frozen_bytes, begun: false }
     }
 
-    /// What it still holds of the state, to be freed.
+    /// The part of the state that the stream still holds, to be freed.
     pub(super) fn into_contents(self) -> kv::Snapshot {
         self.contents
     }
 
-    /// Finds out how much of these pages `state` has written over, if that can be looked at. Returns how much of all.
+    /// Measures how much of these `pages` the live `state` has overwritten, if that can be looked
+    /// at. Returns the overwritten bytes of all pages.
     pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> u64 {
         if let Some(machine) = state {
             self.contents.measure(machine, pages.clone());
@@ -73,7 +75,7 @@ impl SnapshotStream {
         self.contents.overwritten_bytes()
     }
 
-    /// Bytes of state that it may hold on to.
+    /// The most bytes of state that the stream may hold.
     pub(crate) fn frozen_bytes(&self) -> u64 {
         self.frozen_bytes
     }
@@ -91,23 +93,23 @@ impl SnapshotStream {
     }
 }
 
-/// What a received or stored snapshot file says.
+/// The contents of a received or stored snapshot file.
 pub(crate) struct Loaded {
     pub group: GroupId,
     pub meta: SnapshotMeta,
     pub machine: Machine,
-    /// Of a group with several lanes: where their logs go on.
+    /// For a group with several lanes: where the snapshot stands in each lane's log.
     pub cut: Option<Cut>,
 }
 
-/// The state that a stored snapshot holds: of a file, it is all that is needed.
+/// The state that a stored snapshot holds, which is all that recovery needs of its file.
 pub struct LoadedSnapshot(pub(crate) Loaded);
 
 impl LoadedSnapshot {
     /// Verifies a whole snapshot file and restores the state in it.
     ///
     /// # Errors
-    /// As those of [`SnapshotLoader::finish`].
+    /// As for [`SnapshotLoader::finish`].
     pub fn load(file: &[u8]) -> Result<Self, RecoverError> {
         let mut loader = SnapshotLoader::default();
         loader.feed(file);
@@ -128,8 +130,8 @@ impl SnapshotLoader {
     /// The state, once all of the file was taken in.
     ///
     /// # Errors
-    /// [`RecoverError::Snapshot`] if it is damaged: its group goes to `Recovered::lose_snapshot`. Others
-    /// if it is not what this version writes.
+    /// [`RecoverError::Snapshot`] if the file is damaged: its group then goes to
+    /// `Recovered::lose_snapshot`. Another error if this program cannot read its contents.
     pub fn finish(self) -> Result<LoadedSnapshot, RecoverError> {
         Ok(LoadedSnapshot(self.0.finish()?))
     }
@@ -158,15 +160,15 @@ pub(crate) enum LoadError {
 #[derive(Default)]
 pub(crate) struct Loader {
     reader: wal::SnapshotReader,
-    /// The state in the making, once it is known of which group.
+    /// The state being restored, once the header has named its group.
     restore: Option<kv::Restore>,
-    /// Why it cannot be used. What is wrong with the contents counts only if the file is as it was
-    /// written: they are read on for that.
+    /// Why the file cannot be used. An error in the contents counts only if the file is undamaged,
+    /// so the rest is still read and verified.
     failed: Option<LoadError>,
 }
 
 impl Loader {
-    /// Takes in the bytes of the file that come next: restores all that is whole of them.
+    /// Takes in the next bytes of the file, and restores the chunks that they complete.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.reader.feed(bytes);
         while !matches!(self.failed, Some(LoadError::File(_))) {
@@ -191,12 +193,12 @@ impl Loader {
         Ok(true)
     }
 
-    /// Bytes of the state in the making.
+    /// Bytes of the state restored so far.
     pub(super) fn state_bytes(&self) -> u64 {
         self.restore.as_ref().map_or(0, kv::Restore::bytes)
     }
 
-    /// The state in the making, to be freed.
+    /// The partly restored state, to be freed.
     pub(super) fn into_restore(self) -> Option<kv::Restore> {
         self.restore
     }

@@ -30,7 +30,7 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Entries of `group` up to `upto` were applied, which take `bytes` of memory.
+    /// Notes that entries of `group` up to `upto` were applied, which take `bytes` of memory.
     pub(crate) fn applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.trailing.applied(group, upto, bytes);
     }
@@ -55,18 +55,20 @@ impl Retention {
 
 /// How much of one replica's log and state is on the disk.
 pub(crate) struct Durable {
-    /// The index the newest durable snapshot covers.
+    /// The last entry that the newest durable snapshot covers.
     pub snapshot_index: Index,
-    /// Everything up to here is durable here, as entries or in a snapshot. Never falls.
+    /// The last entry that is durable here, in the log or in a snapshot. Never falls.
     pub index: Index,
-    /// Entries up to here are not read back for followers (`storage::skipped`). At most `snapshot_index`.
+    /// Entries up to this one are not read back for followers (`storage::skipped`). At most
+    /// `snapshot_index`.
     pub withheld: Index,
-    /// Instructions that entries have taken since its last snapshot began. A restart would take them again.
+    /// Instructions that entries have taken since the replica's last snapshot began. A restart
+    /// would take them again.
     pub replay_work: u64,
 }
 
 impl Durable {
-    /// `raft`: as it was recovered, so that all it has is durable.
+    /// The durable positions of a `raft` that was just recovered, so that all it has is durable.
     pub(crate) fn new(raft: &Raft) -> Self {
         Self {
             snapshot_index: raft.applied_index(),
@@ -80,7 +82,7 @@ impl Durable {
         self.snapshot_index
     }
 
-    /// A received snapshot up to `index` has replaced the state.
+    /// Notes that a received snapshot up to `index` has replaced the state.
     pub(crate) fn installed(&mut self, index: Index) {
         (self.snapshot_index, self.replay_work) = (index, 0);
     }
@@ -90,10 +92,10 @@ impl Durable {
 #[derive(Debug)]
 pub(crate) struct Rewriting {
     pub segment: SegmentId,
-    /// The batches before this one were read.
+    /// The next batch of the segment to be read.
     pub next: BatchNumber,
-    /// Whether a read waits or is under way.
+    /// Whether a read of the segment waits or is in flight.
     pub reads: bool,
-    /// What was read and is not staged yet.
+    /// The entries that were read and are not staged yet.
     pub found: Vec<(GroupId, EntryRecord)>,
 }

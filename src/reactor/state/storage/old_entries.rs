@@ -8,22 +8,22 @@ use sunstar_wal::{BatchNumber, Stretch};
 
 use crate::effects::LogRead;
 
-/// What is to be read.
+/// A request to read entries back from the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wanted {
-    /// Entries of a group from one on, for a follower.
+    /// Entries of a group from the index `from` on, for the follower `to`.
     Entries { group: GroupId, from: Index, to: NodeId },
     /// Entries to be written again, from this batch of the oldest segment on.
     Copies(BatchNumber),
 }
 
-/// What waits to be read and what is being read.
+/// The reads of the log that wait or are in flight.
 #[derive(Debug, Default)]
 pub(crate) struct OldEntries {
     pub waiting: VecDeque<Wanted>,
-    /// By the number of the read.
+    /// The reads in flight, by number.
     pub reading: VecMap<u64, (Wanted, Stretch)>,
-    /// Reads begun since start: numbers them, and is shown in the status.
+    /// Reads begun since the start. It numbers them, and is shown in the status.
     pub count: u64,
 }
 

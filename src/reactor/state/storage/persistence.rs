@@ -26,41 +26,42 @@ const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
 /// How often a segment is asked for again after the disk was full.
 const SEGMENT_RETRY_AFTER: Micros = Micros::from_secs(1);
 
-/// So long after a follower's entries, more are expected. It is the longest that a slow follower delays a commit.
+/// How long after a follower's entries more are expected. It is also the longest that a slow
+/// follower delays a commit.
 const FOLLOWING_FOR: Micros = Micros::from_millis(1);
 
-/// So many bytes of own copies are worth a write.
+/// The bytes of a leader's own copies that are written without waiting for a follower's entries.
 const OWN_BYTES_MAX: usize = 64 << 10;
 
-/// Who stages entries.
+/// The role of the replica that stages entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stager {
-    /// A follower, at this time.
+    /// A follower, with the time at which it stages them.
     Follower(Time),
     /// A leader that has a majority without itself.
     SpareLeader,
     Other,
 }
 
-/// What waits for durability.
+/// An action that waits until a batch is durable.
 #[derive(Debug)]
 pub(crate) enum Release {
-    /// A message that would reveal what is not durable yet.
+    /// Sends a message that would reveal what is not durable yet.
     Message(GroupId, raft::Message),
     /// Tells the group's Raft that its log is durable up to here.
     Appended(GroupId, Term, Index),
-    /// The log has it that the group is not here any more.
+    /// Removes the snapshots of a group, once the log records that it has left this node.
     Retired(GroupId),
 }
 
-/// The core's log and what waits for it.
+/// The core's log, and the actions that wait for its batches.
 #[derive(Debug)]
 pub(crate) struct Persistence {
     log: wal::Log,
     in_flight_max: usize,
-    /// Waits for the records staged now.
+    /// The actions that wait for the records staged now.
     staged: Vec<Release>,
-    /// Waits for a batch that was issued; ascending by batch.
+    /// The actions that wait for each issued batch, ascending by batch.
     issued: VecDeque<(BatchNumber, Vec<Release>)>,
     /// The newest batch issued.
     newest: BatchNumber,
@@ -69,13 +70,13 @@ pub(crate) struct Persistence {
     following_until: Time,
     /// When the window is to be sealed, if it is open.
     seal_at: Option<Time>,
-    /// No spare segment could be made for want of room; what is left of the present one is the
-    /// reserve. Ends when one is ready, or none is wanted any more.
+    /// The disk had no room for a spare segment, so the rest of the present one is the reserve.
+    /// Ends when a spare is ready, or none is wanted any more.
     full: bool,
     /// When to ask for a segment again, after one could not be made.
     retry_at: Option<Time>,
-    /// A snapshot found no room: until one does, spares go back to the disk, and none is asked for
-    /// while there is one.
+    /// A snapshot found no room. Until one succeeds, spare segments are removed, and none is asked
+    /// for while one is left.
     gives_way: bool,
     /// Segments to remove.
     removals: Vec<wal::SegmentId>,
@@ -86,7 +87,7 @@ pub(crate) struct Persistence {
     bytes: u64,
     /// Waits for segments since start, for the status.
     waits: SegmentWaits,
-    /// The segment that was said to be waited for.
+    /// The last segment that the disk was told to hurry.
     hurried: Option<wal::SegmentId>,
 }
 
@@ -134,14 +135,15 @@ impl Persistence {
         self.full
     }
 
-    /// Whether the disk is full and so much of the reserve used that the rest is for what no group
+    /// Whether the disk is full and half of the reserve is used. The rest is kept for what no group
     /// can do without: terms and votes.
     pub(crate) fn is_reserve_low(&self) -> bool {
         let free = self.log.free_bytes().saturating_sub(self.log.staged_bytes() as u64);
         self.full && free < self.log.segment_bytes() / 2
     }
 
-    /// Stages what a step wants durable, and what waits for it. Empties those parts of `output`.
+    /// Stages the records that a Raft step wants durable, and the actions that wait for them.
+    /// Empties those parts of `output`.
     pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, by: Stager) {
         if let Some(hard_state) = output.hard_state.take() {
             let raft::HardState { term, vote } = hard_state;
@@ -168,7 +170,7 @@ impl Persistence {
         }
     }
 
-    /// Stages that a group is not here any more.
+    /// Stages the record that `group` has left this node.
     pub(crate) fn stage_retirement(&mut self, group: GroupId) {
         self.log.stage_retirement(group);
         self.staged.push(Release::Retired(group));
@@ -197,13 +199,14 @@ impl Persistence {
         self.watch_segments(now, effects);
     }
 
-    /// A write is durable: returns what may be released by it.
+    /// Notes that a write is durable, and returns the actions that it releases.
     pub(crate) fn written(&mut self, write: wal::WriteId) -> Vec<Release> {
         let durable = self.log.written(write);
         self.release_until(durable)
     }
 
-    /// What waits for nothing any more: releases staged while nothing was in flight.
+    /// Takes out the actions that need wait no longer, such as those staged while no write was in
+    /// flight.
     pub(crate) fn take_ready(&mut self) -> Vec<Release> {
         let early = makes(Mistake::ReleasedWhenIssued);
         self.release_until(if early { self.newest } else { self.log.durable() })
@@ -222,7 +225,8 @@ impl Persistence {
         self.retry_at = None;
     }
 
-    /// A snapshot of about so many bytes found no room, and will be tried again.
+    /// Removes spare segments to make room for a snapshot of about `bytes`, which has failed and
+    /// will be tried again.
     pub(crate) fn give_way(&mut self, bytes: u64) {
         self.gives_way = true;
         let segments = bytes / self.log.segment_bytes() + 1;
@@ -231,18 +235,18 @@ impl Persistence {
         }
     }
 
-    /// A snapshot is durable.
+    /// Notes that a snapshot is durable, so that the log may have its spares again.
     pub(crate) fn snapshot_made(&mut self) {
         self.gives_way = false;
         self.removals.extend(self.log.give_back_untouched());
     }
 
-    /// When something here wants a turn.
+    /// When the log next needs a turn.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.seal_at.into_iter().chain(self.retry_at).chain(self.write_due()).min()
     }
 
-    /// When the own copies that wait are written by themselves.
+    /// When the leaders' own copies are written, if no follower's entries have joined them by then.
     pub(crate) fn write_due(&self) -> Option<Time> {
         (self.own_bytes > 0).then_some(self.following_until)
     }
@@ -277,7 +281,7 @@ impl Persistence {
         }
     }
 
-    /// Ties what waits to the newest batch, once all that was staged is in one.
+    /// Ties the waiting actions to the newest batch, once all staged records are in a batch.
     fn attach_releases(&mut self) {
         if self.staged.is_empty() || self.log.has_staged() {
             return;
@@ -297,7 +301,7 @@ impl Persistence {
     }
 
     fn want_segments(&mut self, now: Time, effects: &mut Effects) {
-        // Whether the last spare can be followed by another is to be known at once.
+        // With no spare left, the core must learn at once whether another can be made.
         let is_urgent = !self.full && !self.log.has_spare();
         let held_back = self.gives_way && self.log.has_spare();
         if !is_urgent && (held_back || self.retry_at.is_some_and(|at| now < at)) {
@@ -315,8 +319,8 @@ impl Persistence {
 
     /// Has the segment that the log waits for made ready at once, and counts the wait.
     fn watch_segments(&mut self, now: Time, effects: &mut Effects) {
-        // While the disk is full clients' writes are refused: they wait for the next segment even if the log does
-        // not, for which the reserve is there.
+        // While the disk is full, clients' writes are refused until the next segment exists. The
+        // log itself does not wait, because it has its reserve.
         let awaited = if self.full { self.log.asked_segment() } else { self.log.awaited_segment() };
         if awaited.is_some() && awaited != self.hurried {
             self.hurried = awaited;

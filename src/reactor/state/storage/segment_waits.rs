@@ -5,24 +5,25 @@
 
 use sunstar_base::{Micros, Time};
 
-/// A wait this long is complained of.
+/// The shortest wait that is logged as a warning.
 const LONG: Micros = Micros::from_millis(100);
 
-/// The waits since start.
+/// The log's waits for a segment since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SegmentWaits {
-    /// When the wait under way began.
+    /// When the current wait began.
     since: Option<Time>,
-    /// Waits that ended.
+    /// How many waits have ended.
     pub(crate) count: u64,
-    /// The sum of them.
+    /// The total length of the waits that have ended.
     pub(crate) total: Micros,
-    /// The longest of them.
+    /// The longest wait that has ended.
     pub(crate) longest: Micros,
 }
 
 impl SegmentWaits {
-    /// Takes in whether the log waits at `now`; returns the wait that ended if it was long.
+    /// Notes whether the log is `waiting` at `now`. Returns the length of a wait that has just
+    /// ended, if it was long.
     pub(super) fn observe(&mut self, waiting: bool, now: Time) -> Option<Micros> {
         if waiting {
             self.since.get_or_insert(now);
@@ -35,7 +36,7 @@ impl SegmentWaits {
         (took >= LONG).then_some(took)
     }
 
-    /// The wait under way ended for a reason of another kind.
+    /// Drops the current wait without counting it, because the disk is full.
     pub(super) fn forget(&mut self) {
         self.since = None;
     }

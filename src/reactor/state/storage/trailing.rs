@@ -1,5 +1,5 @@
-//! Which applied entries are still in memory, for followers that are a little behind: the last so many
-//! bytes of all that this core applied, whatever group it was of.
+//! Which applied entries are still in memory, for followers that are a little behind: the newest
+//! that this core applied, of whatever group, up to a limit in bytes.
 //!
 //! Entries that leave memory stay on the disk until a snapshot covers them, and longer; a follower
 //! that needs them has them read back (`old_entries`). So the bound can be the core's: a group that is
@@ -9,28 +9,28 @@ use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index};
 
-/// Bytes of entries that are let go together, about.
+/// Bytes of entries that leave memory together, about.
 const STRETCH_BYTES: u64 = 256 << 10;
 
 /// Applied entries in memory, in the order they were applied.
 #[derive(Debug, Default)]
 pub(crate) struct Trailing {
     stretches: VecDeque<Stretch>,
-    /// The sum of their bytes.
+    /// The sum of the bytes in `stretches`.
     bytes: u64,
 }
 
-/// Entries of one group, applied one behind the other.
+/// Consecutive applied entries of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stretch {
     pub group: GroupId,
-    /// The last of them.
+    /// The last entry of the stretch.
     pub upto: Index,
     bytes: u64,
 }
 
 impl Trailing {
-    /// Entries of `group` up to `upto` were applied, which cost `bytes`.
+    /// Notes that entries of `group` up to `upto` were applied, which cost `bytes`.
     pub(super) fn applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.bytes += bytes;
         match self.stretches.back_mut() {
@@ -42,7 +42,7 @@ impl Trailing {
         }
     }
 
-    /// Bytes of all of them.
+    /// Bytes of all applied entries in memory.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -52,7 +52,7 @@ impl Trailing {
         self.stretches.front().copied().filter(|_| self.bytes > bytes_max)
     }
 
-    /// The oldest entries were let go.
+    /// Notes that the oldest stretch has left memory.
     pub(crate) fn let_go(&mut self) {
         let oldest = self.stretches.pop_front().expect("there is something to let go");
         self.bytes -= oldest.bytes;

@@ -1,8 +1,9 @@
 //! Log time: it counts what passed, and is never set.
 //!
-//! Keys with a time to live, sessions and locks go by the stamps of their group's log. A leader stamps what log time
-//! it is, so somebody has to know that who can go on counting: every replica does, on its own monotonic clock, from
-//! what it sees of the log and hears from its leader.
+//! Keys with a time to live, sessions and locks go by the timestamps of their group's log. A leader
+//! stamps entries with the log time, so the next leader must be able to go on counting. Every
+//! replica therefore counts on its own monotonic clock, from what it sees in the log and hears from
+//! its leader.
 //!
 //! ```text
 //!   leader    ──stamp s──────────────┬─────────────────▶ fails
@@ -11,8 +12,9 @@
 //!
 //! - A replica that has just started knows where its log ends, not how long ago that was. Its leader tells it, with the
 //!   first message; until then it has not *counted*.
-//! - Who is elected compares what it counted with what its voters did, which comes with their votes. Of clocks that
-//!   disagree the middle one counts, and of two the one that shows less: one that runs wild is outvoted.
+//! - A new leader compares its count with those of its voters, which come with their votes. Of
+//!   clocks that disagree the median counts, and of two the lower, so one that runs wild is
+//!   outvoted.
 //! - If none of them has counted, nobody knows how long the group was out of service: all members were started anew.
 //!   Then, once, their wall clocks say what time it is, chosen in the same way, less what the date was ahead of log
 //!   time. Keys that live too long are a lesser harm than keys that are gone.
@@ -24,18 +26,20 @@
 
 use sunstar_base::{NodeId, Term, Time, WallTime};
 
-/// A follower falls back by this part of the time that passes, at most: far more than quartz drifts.
+/// A follower's clock falls back by at most the elapsed time divided by this: far more than quartz
+/// drifts.
 const SLEW_PART: u64 = 200;
 
 /// What a replica knows of its group's log time.
 #[derive(Debug, Default)]
 pub(crate) struct LogClock {
-    /// Log time at the moment `at`: later than that it is as much more as this node's clock has advanced.
+    /// The log time at the moment `at`. From then on it advances with this node's clock.
     shown: WallTime,
     at: Time,
-    /// Whether nothing is missing in it: a leader said what time it was, and this replica has counted since.
+    /// Whether the clock includes every outage: a leader said what time it was, and this replica
+    /// has counted since.
     pub has_counted: bool,
-    /// What others had counted when they were heard, by whom, while it was not known who leads.
+    /// The clocks that other members reported while no leader was known.
     heard: Vec<(NodeId, Self)>,
     /// The last term that this replica began as leader.
     pub led: Term,
@@ -44,29 +48,30 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    /// What it shows.
+    /// The log time at `now`.
     pub(crate) fn read(&self, now: Time) -> WallTime {
         WallTime(self.shown.0.saturating_add(now.since(self.at).0))
     }
 
-    /// Whether no outage is missing in that.
+    /// Whether the clock includes every outage.
     pub(super) const fn has_counted(&self) -> bool {
         self.has_counted
     }
 
-    /// When it shows `time`; a moment that is past if it does already.
+    /// The moment at which the clock shows `time`; a past one if it does already.
     pub(crate) fn when(&self, time: WallTime) -> Time {
         Time((self.at.0.saturating_add(time.0)).saturating_sub(self.shown.0))
     }
 
-    /// It is at least `time`.
+    /// Advances the clock to `time`, unless it is further already.
     pub(crate) fn observe(&mut self, now: Time, time: WallTime) {
         if time > self.read(now) {
             (self.shown, self.at) = (time, now);
         }
     }
 
-    /// It was `time` for the leader a moment ago, or longer.
+    /// Moves the clock towards `time`, which the leader's showed a moment ago or earlier: forwards
+    /// at once, backwards slowly.
     pub(crate) fn approach(&mut self, now: Time, time: WallTime) {
         let slew = now.since(self.at).0 / SLEW_PART;
         if slew == 0 {
@@ -75,20 +80,21 @@ impl LogClock {
         (self.shown, self.at) = (time.max(WallTime(self.read(now).0 - slew)), now);
     }
 
-    /// The leader says that it is `time`.
+    /// Follows the leader's word that the log time is `time`.
     pub(crate) fn follow(&mut self, now: Time, time: WallTime) {
         self.approach(now, time);
         self.has_counted = true;
         self.heard = Vec::new();
     }
 
-    /// Another member, of which it is not known that it leads, says that it is `time`.
+    /// Records the log time reported by a member that is not known to lead.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, time: WallTime) {
         self.heard.retain(|(node, _)| *node != from);
         self.heard.push((from, Self { shown: time, at: now, ..Self::default() }));
     }
 
-    /// This replica leads from now on. `walls`: what the members' wall clocks show.
+    /// Sets the clock when this replica begins to lead. `walls`: what the members' wall clocks
+    /// show.
     pub(crate) fn lead(&mut self, now: Time, term: Term, walls: impl FnOnce() -> Vec<WallTime>) {
         self.led = term;
         let mut counted: Vec<WallTime> =
@@ -99,7 +105,7 @@ impl LogClock {
             lower_middle(counted)
         } else {
             let others = lower_middle(counted).or_else(|| lower_middle(walls()));
-            // So much has passed at least since its log ended.
+            // At least this replica's own count has passed since its log ended.
             others.map(|time| time.max(own))
         };
         (self.shown, self.at) = (time.unwrap_or(own), now);
@@ -107,7 +113,7 @@ impl LogClock {
     }
 }
 
-/// The one in the middle, or the lower one of the two there. Nothing if there is none.
+/// The median of `times`, or the lower of the two middle ones; `None` if there are none.
 fn lower_middle(mut times: Vec<WallTime>) -> Option<WallTime> {
     times.sort_unstable();
     let middle = times.len().checked_sub(1)? / 2;

@@ -9,11 +9,12 @@ use self::log_clock::LogClock;
 /// What one replica knows of its group's time.
 #[derive(Default)]
 pub(crate) struct GroupTime {
-    /// As leader of which term, and with the date how far ahead, it looked at the time of day.
+    /// The term and the date's offset with which this replica, as leader, last had the date
+    /// checked.
     pub dated: Option<(Term, i64)>,
-    /// What it has to do for keys that expire.
+    /// The leader's state of expiring keys.
     pub expiring: Expiring,
-    /// What time it is in the group.
+    /// The group's log time.
     pub log_clock: LogClock,
     /// The last pause of the node's clients.
     pub standstill: Standstill,
@@ -33,7 +34,7 @@ impl GroupTime {
         self.log_clock.read(now)
     }
 
-    /// Log time is at least `time`.
+    /// Advances log time to `time`, unless it is further already.
     pub(crate) fn observe(&mut self, now: Time, time: WallTime) {
         self.log_clock.observe(now, time);
     }
@@ -48,7 +49,7 @@ impl GroupTime {
         (now < self.standstill.until).then_some(self.standstill.data)
     }
 
-    /// A read has met a key that is due, and waits for the log to expire it.
+    /// Notes that a read has met a key that is due, and waits for the log to expire it.
     pub(crate) fn await_expiry(&mut self) {
         self.expiring.is_awaited = true;
     }
@@ -58,17 +59,19 @@ impl GroupTime {
     }
 }
 
-/// What a replica has to do with it.
+/// A leader's schedule of the entries that let keys expire.
 #[derive(Debug, Default)]
 pub(crate) struct Expiring {
-    /// When its leader proposes an entry; nothing if it need not. In the core's table.
+    /// When the leader proposes the next such entry, as in `Alarms::expiries`; `None` if it need
+    /// not.
     pub at: Option<Time>,
-    /// When it last did.
+    /// When the leader last proposed such an entry.
     pub proposed_at: Option<Time>,
-    /// When it last could not.
+    /// When the leader last could not propose one.
     pub failed_at: Option<Time>,
-    /// A read waits for it.
+    /// A read waits for a key to expire.
     pub is_awaited: bool,
-    /// The entry proposed last, while this replica leads. Until it is applied, there is none to propose.
+    /// The last such entry proposed, while this replica leads. No other is proposed until it is
+    /// applied.
     pub proposed: Index,
 }

@@ -1,4 +1,4 @@
-//! Applies the frames of a command entry, and answers those who await them here.
+//! Applies the frames of a command entry, and answers the clients that await them on this replica.
 //!
 //! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in an
 //! [`EntryRest`]. Brief frames, which most are, are executed and answered in one pass.
@@ -24,23 +24,25 @@ use crate::state::memory::gate::allow;
 use crate::state::movement::orders::Hosted;
 use crate::state::skipping::{CommandId, EntryId};
 
-/// Commands of a brief frame, at most. Each hashes two values at worst: some milliseconds in all.
+/// The most commands in a brief frame. Each hashes two values at worst: some milliseconds in all.
 const BRIEF_COMMANDS_MAX: usize = 32;
 
-/// An entry of which a frame is suspended.
+/// What is left of an entry while one of its frames is suspended.
 pub(crate) struct EntryRest {
     /// The suspended frame.
     at: At,
     task: Suspended<Executed>,
-    /// The command in which it is suspended. Other groups' entries take the thread meanwhile.
+    /// The command in which the task is suspended. Kept here because other groups' entries use the
+    /// thread meanwhile.
     position: Option<u32>,
 }
 
-/// An entry that is being applied, and who awaits its answers here.
+/// An entry that is being applied, and the clients that await its answers here.
 #[derive(Clone, Copy)]
 pub(crate) struct Applying<'a> {
     pub entry: &'a raft::Entry,
-    /// One for each of its clients' frames, on one replica of a group at most; else empty.
+    /// The client of each frame in the entry. Empty on all replicas but the one that took the
+    /// frames.
     pub waiting: &'a [Waiting],
     pub context: Context,
 }
@@ -48,24 +50,24 @@ pub(crate) struct Applying<'a> {
 /// Where in an entry a frame stands.
 #[derive(Clone, Copy, Debug, Default)]
 struct At {
-    /// Bytes before it.
+    /// Bytes of the entry before the frame.
     offset: usize,
-    /// Clients' frames before it.
+    /// Clients' frames in the entry before this one.
     ordinal: u32,
-    /// Commands before its first.
+    /// Commands in the entry before the frame's first.
     position: u32,
 }
 
-/// What a task has made of a frame of writes.
+/// The result of a task that has executed a frame of writes.
 struct Executed {
     result: Result<(), SessionError>,
-    /// Empty if nobody awaits them here.
+    /// The commands' answers; empty if no client awaits them here.
     answers: Vec<kv::Answer>,
-    /// How many came from the session's memory.
+    /// How many answers the session had stored from an earlier attempt.
     repeated: u64,
 }
 
-/// To whom the answers of a frame go.
+/// The client that gets a frame's answers, and what is needed to build them.
 #[derive(Clone, Copy)]
 struct Recipient<'a> {
     origin: Origin,
@@ -75,24 +77,25 @@ struct Recipient<'a> {
 }
 
 impl EntryRest {
-    /// The instructions of the call in which it is suspended, so far.
+    /// The instructions that the suspended call has executed so far.
     pub(crate) const fn call_work(&self) -> u64 {
         self.task.call_work()
     }
 
-    /// How many of those who wait have their answers.
+    /// How many of the entry's clients have been answered.
     pub(crate) const fn answered(&self) -> usize {
         self.at.ordinal as usize
     }
 
-    /// Leaves `machine` good only for being freed.
+    /// Drops the suspended task. Afterwards `machine` is good only for being freed.
     pub(crate) fn abandon(self, machine: &mut Machine) {
         self.task.abandon(machine);
     }
 }
 
 impl Answers {
-    /// Applies a command entry to what is `hosted`, until it ends or the slice does.
+    /// Applies a command entry to the `hosted` state. Returns the rest of the entry if the slice
+    /// ends first.
     pub(crate) fn apply(
         &mut self,
         hosted: Hosted<'_>,
@@ -111,7 +114,7 @@ impl Answers {
         self.apply_from(hosted, applying, (At::default(), None), replies)
     }
 
-    /// Goes on with it.
+    /// Goes on with a suspended entry, until it ends or the slice does.
     pub(crate) fn resume_entry(
         &mut self,
         hosted: Hosted<'_>,
@@ -124,7 +127,8 @@ impl Answers {
         self.apply_from(hosted, applying, (rest.at, Some(rest.task)), replies)
     }
 
-    /// `task`: that of the frame `at`, if it was begun.
+    /// Applies an entry's frames from `at` on. `task`: the suspended task of that frame, if it was
+    /// begun.
     fn apply_from(
         &mut self,
         mut hosted: Hosted<'_>,
@@ -179,7 +183,7 @@ impl Answers {
     ) -> Progress<ReplyHead, Suspended<Executed>> {
         let mut head = applying.context.head(0, Outcome::Ok);
         match parse_request(frame) {
-            // Proposed before its leader had applied the entry that says that the group was recovered.
+            // The frame was proposed before its leader had applied the `Recovered` order.
             Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
             Ok(Request::Write(batch)) => {
                 head.outcome = match self.apply_batch(hosted, applying, &batch, (*at, task)) {
@@ -196,7 +200,7 @@ impl Answers {
                 Err(error) => head.outcome = outcome_of(error),
             },
             Ok(Request::CloseSession { session, .. }) => hosted.machine.close_session(session),
-            // The leader lets none of these in; all replicas pass over one in the same way.
+            // The leader admits no such frame. If one is in the log, all replicas skip it alike.
             Ok(Request::Read(_) | Request::Map { .. }) | Err(_) => {
                 head.outcome = Outcome::Malformed;
             }
@@ -285,8 +289,10 @@ impl Answers {
         self.builder.push_written(row, reply);
     }
 
-    /// Clients of releases before cluster version 4 know want of memory only of a whole frame, so it is said of the frame
-    /// where it holds for each command. A client in doubt asks again, and is then told of each.
+    /// The outcome of a frame of writes: `MemoryFull` if every command was newly refused for
+    /// memory. Clients of releases before cluster version 4 understand that refusal only for a
+    /// whole frame. A client in doubt sends the frame again, and then gets an answer for each
+    /// command.
     fn outcome_of_batch(&mut self, result: Result<(), SessionError>) -> Outcome {
         let refused = std::mem::take(&mut self.newly_refused);
         if refused > 0 && refused == self.builder.len() {
@@ -306,7 +312,7 @@ fn is_brief(batch: &WriteBatch<'_>) -> bool {
         && !batch.operations().any(|it| it.kind == OperationKind::Call)
 }
 
-/// Has a task execute the frame at `offset` of an entry.
+/// Starts a task that executes the frame at `offset` of an entry.
 fn start(
     machine: &mut Machine,
     (entry, offset): (&raft::Entry, usize),
@@ -333,8 +339,9 @@ fn start(
     })
 }
 
-/// Executes a frame of writes whose first command stands at `first`, and gives each answer to `tell`. `terms`: the
-/// expected value of its first call. `skipped`: the commands of its entry that are refused instead.
+/// Executes a frame of writes whose first command stands at `first`, and gives each answer to
+/// `tell`. `terms`: the `expected` field of the frame's first call, which carries its owner and
+/// limits. `skipped`: the commands of the entry that are refused instead.
 fn execute<'b>(
     machine: &mut Machine,
     (batch, terms): (&WriteBatch<'b>, &[u8]),
@@ -375,7 +382,8 @@ fn execute<'b>(
     Ok(())
 }
 
-/// An atomic batch comes here only to be skipped whole.
+/// Executes a frame of an entry that has skipped commands. An atomic batch comes here only to be
+/// skipped whole.
 #[cold]
 fn execute_skipping<'b>(
     session: &mut kv::Batch<'_>,

@@ -19,37 +19,38 @@ use crate::state::clients::replies::Replies;
 /// A suspended frame of reads.
 pub(crate) struct ReadRest(Suspended<(ReplyBuilder, Read)>);
 
-/// What came of reading a frame: see [`Machine::read_at`]. Its answers are in a builder, with the slot for the number of
-/// each `WrongSlot`.
+/// The result of reading a frame: see [`Machine::read_at`]. The answers are in a builder, where the
+/// number of each `WrongSlot` is still its slot.
 type Read = Result<(), WallTime>;
 
 /// How far a round of reads is answered.
 pub(crate) enum Answered {
-    /// To its end.
+    /// Every frame of the round is answered.
     Wholly,
-    /// As far as one turn may.
+    /// The turn has answered as much as it may, and frames are left.
     Partly,
-    /// The next one met something that is gone once the log's time is so late: it is for the log to say so.
+    /// The next frame met a key that is due. It must wait until the log's time has reached this
+    /// value, because only the log expires keys.
     UpTo(WallTime),
-    /// The next one is being read.
+    /// The next frame is being read by a suspended task.
     Suspended(ReadRest),
 }
 
 impl ReadRest {
-    /// The instructions of the call in which it is suspended, so far.
+    /// The instructions that the suspended call has executed so far.
     pub(crate) const fn call_work(&self) -> u64 {
         self.0.call_work()
     }
 
-    /// Ends it unanswered. A read leaves `machine` as it was.
+    /// Drops the suspended read without an answer. `machine` stays as it was.
     pub(crate) fn abandon(self, machine: &mut Machine) {
         self.0.abandon(machine);
     }
 }
 
 impl Answers {
-    /// Answers a round of reads from `machine` as of the log time `now`, everything they must see being applied. With
-    /// `rest`, goes on with the frame that was suspended, and begins no other.
+    /// Answers a round of reads from `machine` as of the log time `now`. All that they must see is
+    /// applied. With `rest`, goes on with the suspended frame, and begins no other.
     pub(crate) fn read(
         &mut self,
         (machine, signpost): (&mut Machine, Signpost<'_>),
@@ -135,7 +136,8 @@ fn batch_of<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
     batch
 }
 
-/// Once a reply has not fitted or a source is missing, what follows is not read: the client asks for it again, in order.
+/// Reads a frame's operations in order. Once a reply has not fitted or a script's source is
+/// missing, the rest is not read: the client asks for it again, in order.
 fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
@@ -180,7 +182,8 @@ fn get_all<'a>(
     builder: &mut ReplyBuilder,
 ) {
     let (applied, ..) = machine.applied();
-    // A long string is asked for again by a call. What follows it must not see an earlier state.
+    // The client fetches a long string again by a call. The reads after it must not see an earlier
+    // state.
     let mut is_cut = false;
     machine.get_all(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
