@@ -21,17 +21,17 @@ pub struct ReactorConfig {
     pub core: CoreId,
     /// Cores of this node.
     pub smp: u16,
-    /// Who owns what.
+    /// The shard map that the core starts with.
     pub shard_map: ShardMap,
-    /// Everything random comes from here.
+    /// The seed of all randomness in the reactor.
     pub seed: u64,
-    /// What to add to `Time` to get the wall clock, µs, at the start: `Input::WallClock` tells another.
+    /// The µs to add to `Time` to get the wall clock, at the start. `Input::WallClock` changes it.
     pub wall_offset: u64,
-    /// See `raft::RaftConfig`.
+    /// How long a follower waits for its leader: see `raft::RaftConfig`.
     pub election_timeout: Micros,
-    /// See `raft::RaftConfig`.
+    /// How often a leader sends heartbeats: see `raft::RaftConfig`.
     pub heartbeat_interval: Micros,
-    /// See `raft::RaftConfig`.
+    /// Whether and how leaders read under a lease: see `raft::RaftConfig`.
     pub lease: Option<Lease>,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
@@ -48,8 +48,8 @@ pub struct ReactorConfig {
     pub entries_memory_max: u64,
     /// Bytes of state that the node may hold, on all its cores together.
     pub memory_max: u64,
-    /// Bytes of a piece of a slot on its way to another group, about. So much may be sent while the slot is
-    /// served by nobody: a larger one is sent while it is served, and what changed meanwhile after it.
+    /// Bytes of a piece of a slot that moves to another group, about. A slot of this size is sent
+    /// frozen. A larger one is sent while it is served, followed by what changed meanwhile.
     pub piece_bytes: usize,
 }
 
@@ -59,7 +59,7 @@ impl ReactorConfig {
         WallTime(now.0.saturating_add(self.wall_offset))
     }
 
-    /// Its log.
+    /// The settings of the core's log.
     pub fn log_config(&self) -> wal::LogConfig {
         wal::LogConfig {
             identity: self.identity(),
@@ -76,7 +76,7 @@ impl ReactorConfig {
             .map_or(ENTRY_BYTES_MAX, |it| it.min(ENTRY_BYTES_MAX))
     }
 
-    /// Whose log and snapshots these are.
+    /// The identity that the core's log and snapshots carry.
     pub(crate) fn identity(&self) -> wal::Identity {
         wal::Identity {
             cluster: self.cluster,
@@ -86,18 +86,18 @@ impl ReactorConfig {
         }
     }
 
-    /// What the node's states may come to by entries that it has reserved nothing for.
+    /// The size that the node's states may reach through entries for which it has reserved nothing.
     pub(crate) const fn overdrawn_max(&self) -> u64 {
         self.memory_max.saturating_add(self.memory_max / OVERDRAFT_PART + OVERDRAFT_BYTES)
     }
 
-    /// Bytes of commands, reads and entries that may be under way.
+    /// The most bytes of commands, reads and unapplied entries that may be in flight on the core.
     pub(crate) fn under_way_max(&self) -> u64 {
         (self.memory_max / u64::from(self.smp) / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
     }
 }
 
-/// The disk holds something this reactor cannot start from.
+/// Why a reactor cannot start from what is on its disk.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// A snapshot file is damaged.
@@ -108,7 +108,7 @@ pub enum RecoverError {
     Contents {
         /// The group.
         group: GroupId,
-        /// What is wrong.
+        /// What is wrong with the contents.
         reason: String,
     },
     /// A newer program wrote the log.
@@ -139,16 +139,17 @@ pub enum RecoverError {
         group: GroupId,
         /// The log's first index.
         first: Index,
-        /// The snapshot's index.
+        /// The last entry that the snapshot covers.
         snapshot: Index,
     },
 }
 
-/// The node's states may exceed its memory by this part of it, and by `OVERDRAFT_BYTES`, through entries that it has
-/// reserved nothing for: replicas that catch up do so at different paces.
+/// The node's states may exceed its memory by that memory divided by this, plus `OVERDRAFT_BYTES`,
+/// through entries for which it has reserved nothing: replicas catch up at different paces.
 const OVERDRAFT_PART: u64 = 4;
 
 const OVERDRAFT_BYTES: u64 = 8 << 20;
 
-/// Bounds of what may be under way on a core: the smaller one is some of the largest frames.
+/// The lower and upper bound on a core's limit of bytes in flight. The lower one fits a few of the
+/// largest frames.
 const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);

@@ -1,5 +1,5 @@
-//! Between the words of the modules below: Raft's entries and messages, the log's records, the
-//! wire's views. The modules do not know each other; here they meet.
+//! Converts between Raft's entries and messages, the log's records, and the wire's views. Those
+//! crates do not know each other.
 
 pub mod map;
 
@@ -29,8 +29,9 @@ pub(crate) fn entry_of(record: wal::EntryRecord) -> Option<raft::Entry> {
     Some(raft::Entry { term, index, timestamp, kind: kind_of(kind)?, payload })
 }
 
-/// What an entry's kind is on disks and wires: one that raises its group's version is told apart there, each version
-/// from the others, since programs that do not know it must neither take nor pass over it.
+/// The number of an entry's kind on disk and on the wire. An entry that raises its group's version
+/// has a number for each version, because a program that does not know the version must neither
+/// take nor skip it.
 fn entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
     let raised = Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::raises);
     raised.map_or(kind_number(kind), kind_of_raise)
@@ -134,7 +135,8 @@ fn refusal_sent(refusal: Refusal) -> PeerRefusal {
     PeerRefusal { reason, leader }
 }
 
-/// A refusal that a newer node gives for a reason not known here is a refusal all the same.
+/// Converts a refusal from the wire. A newer node's reason that is unknown here counts as
+/// `Invalid`.
 fn refusal_received(refusal: PeerRefusal) -> Refusal {
     match refusal.reason {
         1 => Refusal::NotLeader { leader: refusal.leader },
@@ -146,36 +148,36 @@ fn refusal_received(refusal: PeerRefusal) -> Refusal {
     }
 }
 
-/// What a peer's message is for the reactor.
+/// A peer's message, sorted by the part of the reactor that handles it.
 pub(crate) enum Incoming<'a> {
-    /// For the group's Raft.
+    /// A message for the group's Raft.
     Raft(raft::Message),
     /// A piece of a snapshot.
     SnapshotChunk(Chunk<'a>),
-    /// An answer to such a piece.
+    /// The acknowledgement of a piece of a snapshot.
     SnapshotAck(ChunkAck),
-    /// Where the group is.
+    /// An announcement of the group's members and leader.
     Whereabouts(Whereabouts),
-    /// Something for the group's leader to do.
+    /// An administrator's request for the group's leader.
     AdminRequest { request: u64, body: &'a [u8] },
-    /// What became of it.
+    /// The leader's reply to an administrator's request.
     AdminReply { request: u64, body: &'a [u8] },
-    /// About the state that replicas hold.
+    /// A message of the comparison of state hashes.
     State(StateMessage),
-    /// About memory for it.
+    /// A message about reserving memory or evicting keys.
     Room(RoomMessage<'a>),
-    /// About the table of users.
+    /// A message about the table of users.
     Users(UsersMessage<'a>),
-    /// A packet for the broker.
+    /// A packet for the Pub/Sub broker.
     PubSub(&'a [u8]),
     /// The shard map of an epoch.
     Map { epoch: u64, body: &'a [u8] },
-    /// From the leader of another group.
+    /// A message about slots from the leader of another group.
     Movement { body: &'a [u8], sender: GroupId, sent: u8 },
 }
 
-/// Reads a peer's message; `None` if it, or an entry in it, is of a kind not known here, or an entry of an
-/// index that cannot be.
+/// Converts a peer's message; `None` if the message or one of its entries is of an unknown kind, or
+/// an entry's index overflows.
 pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Option<Incoming<'_>> {
     let term = message.term;
     let body = match message.body {
@@ -255,7 +257,8 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
     Some(Incoming::Raft(raft::Message { from, to, term, body }))
 }
 
-/// The follower's one copy of an entry: from the frame into the bytes that log and apply share.
+/// Copies an append's entries out of the frame. This is a follower's only copy: the log and the
+/// state machine share it.
 fn entries_of(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entry>> {
     let mut index = previous_index;
     let mut entries = Vec::with_capacity(view.len());
@@ -296,7 +299,7 @@ pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<k
     Some(kv::Command { sequence: operation.sequence, operation: command })
 }
 
-/// A write's answer as the wire says it.
+/// Converts a write's answer to the wire's form.
 pub(crate) fn row_of(answer: &kv::Answer) -> wire_client::Answer {
     wire_client::Answer {
         status: status_of(answer.status),

@@ -1,4 +1,4 @@
-//! What the replicas of one core share: the log, the links, the answers, the snapshot in the making.
+//! What the replicas of one core share: the log, the links to peers, the replies and the snapshots.
 
 use std::rc::Rc;
 
@@ -23,10 +23,10 @@ use crate::state::snapshots::Snapshots;
 use crate::state::storage::Retention;
 use crate::state::storage::persistence::Persistence;
 
-/// Keys of states that are of no use any more that one turn frees, about: some tenths of a millisecond.
+/// Keys of discarded states that one turn frees, about: some tenths of a millisecond.
 const TURN_KEYS: usize = 4_096;
 
-/// When to look again at states that a snapshot still holds.
+/// How soon to try again to free states that a snapshot still holds.
 const HELD_FOR: Micros = Micros::from_secs(1);
 
 /// Everything of a core but its replicas.
@@ -36,17 +36,17 @@ pub(crate) struct Core {
     pub has_joined: bool,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
-    /// A newer one, which is overdue at the disk: slots move by it, and nothing else.
+    /// A newer map that is overdue at the disk. It is used for moving slots, and for nothing else.
     pub overdue_map: Option<Rc<ShardMap>>,
-    /// What is to be told to other cores of this node.
+    /// This turn's messages for other cores of this node.
     pub forwards: Vec<CoreSend>,
     /// Bytes of messages about slots that wait for the end of the turn.
     pub inbox_bytes: usize,
     /// What all replicas hold together: the sum of their `counted`.
     pub held: Holdings,
-    /// States that are of no use any more and whose memory is not given back yet.
+    /// Discarded states whose memory is not freed yet.
     pub remains: Remains,
-    /// When to give it back.
+    /// When to free more of `remains`.
     reclaim_at: Option<Time>,
     /// Numbers snapshots, transfers, questions to lanes and the lives of replicas.
     numbered: u64,
@@ -98,7 +98,7 @@ impl Core {
         }
     }
 
-    /// What the wall clock of a node shows, this one or another, if that is known.
+    /// The wall clock of `node`, which may be this one, if it is known.
     pub(crate) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
         let own = node == self.config.node;
         if own { Some(self.config.wall(now)) } else { self.peers.wall_of(node, now) }
@@ -109,7 +109,7 @@ impl Core {
         self.directory.find(group).map(|known| known.leader)
     }
 
-    /// A number unlike that of any other of this process's life.
+    /// A number that this core has not used since the process started.
     pub(crate) fn next_number(&mut self) -> u64 {
         self.numbered += 1;
         self.numbered
@@ -128,7 +128,7 @@ impl Core {
         .min()
     }
 
-    /// Gives back memory of states that are of no use any more, as far as one turn may.
+    /// Frees the memory of discarded states, as much as one turn may.
     pub(crate) fn reclaim(&mut self, now: Time) {
         self.snapshots.discard_ended(&mut self.remains);
         if !self.remains.is_empty() && self.reclaim_at.is_none_or(|at| at <= now) {
@@ -143,12 +143,12 @@ impl Core {
         self.overdue_map.as_ref().unwrap_or(&self.map)
     }
 
-    /// The version that this core knows to be in force.
+    /// The cluster version that this core knows to be in force.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
         self.peers.versions.in_force
     }
 
-    /// The version that groups which are led here are to go by.
+    /// The cluster version that the groups led here are to go by.
     pub(crate) fn version_wanted(&self) -> ClusterVersion {
         self.cluster_version().min(self.peers.versions.knows)
     }
@@ -159,7 +159,8 @@ impl Core {
         self.forwards.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
-    /// Asks all nodes but strangers where a group is, by telling them what is known here.
+    /// Asks all nodes but strangers for a group's members and leader, by sending what is known
+    /// here. A node that knows better answers.
     pub(crate) fn inquire(&mut self, group: GroupId) {
         let Some(known) = self.directory.find(group).cloned() else { return };
         for node in self.peers.audience() {
@@ -174,7 +175,7 @@ impl Core {
         self.peers.send_body(node, group, told.term, &body);
     }
 
-    /// The nodes that hold group 0 or are to. Some are named twice.
+    /// The nodes that hold group 0, or that the map wants to. Some are listed twice.
     pub(crate) fn hubs(&self) -> impl Iterator<Item = NodeId> {
         let known = self.directory.find(META).into_iter();
         let placed = self.map.meta.members.iter().copied();
@@ -196,12 +197,13 @@ impl Core {
         self.memory.share.others().received
     }
 
-    /// What states and received snapshots may take before images have no more than their least.
+    /// The bytes that the node's states, received snapshots and images may take together. Images
+    /// get a minimum even beyond it.
     pub(crate) const fn footprint_max(&self) -> u64 {
         self.config.memory_max.saturating_add(self.config.memory_max / 5 * EXTRA_FIFTHS)
     }
 }
 
-/// States, received snapshots and images may exceed the node's memory by so many fifths of it. The rest of twice the memory
-/// is for entries, buffers, journals and the allocator.
+/// The fifths of the node's memory by which states, received snapshots and images may exceed it.
+/// The rest of twice the memory is for entries, buffers, journals and the allocator.
 const EXTRA_FIFTHS: u64 = 2;

@@ -23,25 +23,26 @@ use crate::messages::whereabouts::Whereabouts;
 /// message that depends on a write is only handed out once that write's completion came in.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// One batch, unless the turn was huge; before it the head of a new segment when one is begun.
+    /// Writes to the log: one batch, unless the turn was huge. The head of a new segment comes
+    /// before it.
     pub log_writes: Vec<LogWrite>,
     /// Bytes of segments to read back.
     pub log_reads: Vec<LogRead>,
     /// Segment files to create.
     pub prepare_segments: Vec<PrepareSegment>,
-    /// One of the segments being created that the log waits for: it may do with fewer blocks
-    /// written, so long as all are allocated. What is written there first costs more for it.
+    /// A segment being created that the log waits for. Zeroing it may stop early, provided that all
+    /// its blocks are allocated. The first writes to those blocks then cost more.
     pub hurried_segment: Option<SegmentId>,
-    /// Segment files to remove, when there is time: there are too many of them. Nothing waits for it, and
-    /// one that is still there after a crash does no harm.
+    /// Surplus segment files to remove when there is time. Nothing waits for their removal, and one
+    /// that is still there after a crash does no harm.
     pub segment_removals: Vec<SegmentId>,
-    /// At most one frame per peer core, unless it would exceed the frame limit.
+    /// Frames for other nodes: at most one per peer core, unless it would exceed the frame limit.
     pub peer_sends: Vec<PeerSend>,
     /// Messages to other cores of this node, in order per core.
     pub core_sends: Vec<CoreSend>,
-    /// One buffer per connection, any number of whole frames.
+    /// Replies to clients: one buffer per connection, with any number of whole frames.
     pub replies: Vec<Reply>,
-    /// The same for the connections of this core's Redis gateway.
+    /// Replies to the connections of this core's Redis gateway, one entry per connection.
     pub local_replies: Vec<LocalReplies>,
     /// Connections to close, after their reply if any.
     pub closes: Vec<Close>,
@@ -51,24 +52,27 @@ pub struct Effects {
     pub admin_answers: Vec<AdminAnswer>,
     /// Tickets of changes whose leader was lost: they get no answer, and may have begun.
     pub admin_unanswered: Vec<u64>,
-    /// The shard map to keep, in the place of the one kept before; of several not written yet only the
-    /// last matters. From core 0 only.
+    /// The shard map to store in place of the last one. Of several that are not written yet only
+    /// the newest matters. From core 0 only.
     pub map_write: Option<MapWrite>,
-    /// The core goes by this shard map from now on: nodes may have come, gone, or moved elsewhere.
+    /// The shard map that the core goes by from now on. Nodes may have come, gone, or changed their
+    /// addresses.
     pub map_adopted: Option<Rc<ShardMap>>,
-    /// Clients are to be judged by these users from now on.
+    /// The users by which clients are authenticated from now on, and how current that table is.
     pub users: Option<(UserTable, Freshness)>,
     /// The users to store, like `map_write`; `Input::UsersWritten` tells when it is done.
     pub users_write: Option<UserTable>,
-    /// From now on these nodes need watching only while this core sends to them (`Input::LimitMesh`).
+    /// The nodes that from now on need watching only while this core sends to them
+    /// (`Input::LimitMesh`).
     pub strangers: Option<BTreeSet<NodeId>>,
     /// Groups whose snapshot files are to be removed, durably, finished or not: they left this node.
     /// `Input::SnapshotsRemoved` tells when it is done.
     pub snapshot_removals: Vec<GroupId>,
-    /// What clients that keep copies of values have to know, in its order, once the replies of the turn are
-    /// given (`Input::TellChanges`).
+    /// Invalidations for clients that cache values, in order, to be passed on after the turn's
+    /// replies (`Input::TellChanges`).
     pub changes: Vec<Change>,
-    /// For this core's Redis gateway, in order. A core without one answers with `ToGateway::unserved`.
+    /// Pub/Sub messages for this core's Redis gateway, in order. A core without one answers with
+    /// `ToGateway::unserved`.
     pub pubsub: Vec<ToGateway>,
 }
 
@@ -104,11 +108,11 @@ impl Effects {
 pub struct LogWrite {
     /// Returned in `Input::LogWritten`.
     pub write: WriteId,
-    /// Which segment file.
+    /// The segment file to write to.
     pub segment: SegmentId,
-    /// Byte offset in it.
+    /// The byte offset in the segment.
     pub offset: u64,
-    /// What to write.
+    /// The bytes to write.
     pub bytes: Vec<u8>,
 }
 
@@ -117,34 +121,35 @@ pub struct LogWrite {
 pub struct LogRead {
     /// Returned in `Input::LogReadDone`.
     pub read: u64,
-    /// Which segment file.
+    /// The segment file to read from.
     pub segment: SegmentId,
-    /// Byte offset in it; a multiple of 4096.
+    /// The byte offset in the segment; a multiple of 4096.
     pub offset: u64,
-    /// How many bytes; a multiple of 4096.
+    /// How many bytes to read; a multiple of 4096.
     pub length: usize,
 }
 
-/// A shard map to keep: `Input::MapWritten` once it is durable and takes the place of the one before.
+/// A shard map to store. `Input::MapWritten` follows once it is durable and has replaced the one
+/// before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapWrite {
-    /// Which one; given back in `Input::MapWritten`.
+    /// The map's epoch, which is returned in `Input::MapWritten`.
     pub epoch: u64,
-    /// What to write.
+    /// The encoded map.
     pub bytes: Vec<u8>,
 }
 
 /// Create a segment file at its full length with every block written (zeros), durably, directory entry included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrepareSegment {
-    /// Which.
+    /// The segment to create.
     pub segment: SegmentId,
 }
 
 /// Bytes for another node's core.
 #[derive(Debug)]
 pub struct PeerSend {
-    /// Where to.
+    /// The node and core that get the bytes.
     pub to: PeerCore,
     /// Whole frames.
     pub bytes: Vec<u8>,
@@ -153,13 +158,13 @@ pub struct PeerSend {
 /// A message for another core of this node.
 #[derive(Debug)]
 pub struct CoreSend {
-    /// Where to.
+    /// The core that gets the message.
     pub to: CoreId,
-    /// What to say.
+    /// The message.
     pub message: CoreMessage,
 }
 
-/// What cores of one node say to each other. Owns its bytes.
+/// A message between the cores of one node. It owns its bytes.
 #[derive(Debug)]
 pub enum CoreMessage {
     /// A client's frame for a group that lives on the receiving core.
@@ -169,20 +174,20 @@ pub enum CoreMessage {
         /// The frame with its header.
         frame: AlignedBuf,
     },
-    /// The reply to such a request.
+    /// The reply to a forwarded `Request`.
     Reply {
-        /// As in the request.
+        /// The connection that the request named.
         connection: ConnectionId,
         /// Whole frames.
         bytes: Vec<u8>,
     },
-    /// The same for a local connection.
+    /// The replies to forwarded requests of a gateway's connection.
     LocalReplies(LocalReplies),
-    /// Where a group is.
+    /// An announcement of a group's members and leader.
     Whereabouts {
         /// The group.
         group: GroupId,
-        /// What the sender learnt.
+        /// The group's members and leader, as the sender has learnt them.
         told: Whereabouts,
     },
     /// The shard map to go by.
@@ -192,35 +197,36 @@ pub enum CoreMessage {
     },
     /// From core 0: a newer shard map that the disk does not take.
     MapOverdue {
-        /// See `schema/map.fbs`.
+        /// The map, encoded as in `schema/map.fbs`.
         bytes: Vec<u8>,
     },
-    /// About the node's memory.
+    /// A message about the node's memory.
     Memory(Box<MemoryWord>),
-    /// About the table of users.
+    /// A message about the table of users.
     Users(Box<UsersWord>),
-    /// From one Pub/Sub broker to another.
+    /// A packet from one Pub/Sub broker to another.
     PubSub(Box<Packet>),
-    /// This version of the cluster is in force.
+    /// A newer cluster version is in force.
     VersionInForce {
-        /// Which.
+        /// The version in force.
         version: ClusterVersion,
     },
-    /// The same, and the sender has found that its version is no mere leftover of the start.
+    /// A cluster version is in force, and the sender has confirmed that it is not merely what its
+    /// snapshots said at the start.
     VersionTrusted {
-        /// Which.
+        /// The version in force.
         version: ClusterVersion,
     },
-    /// From a lane to the state of its group, or back.
+    /// A message from a lane to the state of its group, or back.
     Lane {
         /// The lane.
         lane: GroupId,
-        /// What is said.
+        /// The message.
         word: Box<LaneWord>,
     },
-    /// From the leader of one group to that of another.
+    /// A message from the leader of one group to that of another.
     Movement {
-        /// The group that it is for.
+        /// The group whose leader gets the message.
         group: GroupId,
         /// A frame of kind `Movement`.
         bytes: AlignedBuf,
@@ -230,7 +236,7 @@ pub enum CoreMessage {
 /// Bytes for a client.
 #[derive(Debug)]
 pub struct Reply {
-    /// Where to.
+    /// The client's connection.
     pub connection: ConnectionId,
     /// Whole frames.
     pub bytes: Vec<u8>,
@@ -239,53 +245,55 @@ pub struct Reply {
 /// Replies for a local connection (`wire::client::is_local`).
 #[derive(Debug)]
 pub struct LocalReplies {
-    /// Where to.
+    /// The gateway's connection.
     pub connection: ConnectionId,
-    /// In order.
+    /// The replies, in order.
     pub replies: Vec<LocalReply>,
 }
 
 /// A connection to close because of what its client sent.
 #[derive(Debug)]
 pub struct Close {
-    /// Which.
+    /// The connection to close.
     pub connection: ConnectionId,
-    /// Why, for the log.
+    /// Why the connection is closed, for the log.
     pub reason: String,
 }
 
 /// A piece of a snapshot file: `<group>-<index>.snap`, built under a temporary name.
 #[derive(Debug)]
 pub struct SnapshotWrite {
-    /// Returned in `Input::SnapshotWritten` or `Input::SnapshotFailed`; names one snapshot in the making on this core.
+    /// Identifies the snapshot on this core. Returned in `Input::SnapshotWritten` or
+    /// `Input::SnapshotFailed`.
     pub snapshot: u64,
     /// The group.
     pub group: GroupId,
-    /// The index it covers.
+    /// The last entry that the snapshot covers.
     pub index: Index,
     /// Where the piece goes: the pieces' lengths so far.
     pub offset: u64,
     /// The piece; any length.
     pub bytes: Vec<u8>,
-    /// Whether it is the last: then sync, rename, sync the directory, and remove the group's other snapshots.
-    /// One with a higher index is damaged, and would hide this one at the next start.
+    /// Whether this is the last piece: then sync, rename, sync the directory, and remove the
+    /// group's other snapshots. One with a higher index is damaged, and would hide this one at the
+    /// next start.
     pub last: bool,
 }
 
 /// The answer to `Input::Administer` or `Input::Govern`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminAnswer {
-    /// As in the request.
+    /// The ticket of the request.
     pub ticket: u64,
-    /// What became of it.
+    /// The result of the request.
     pub answer: AdminOutcome,
 }
 
-/// What became of a request.
+/// The result of an administrator's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminOutcome {
-    /// One to a group.
+    /// The result of a request to a group.
     Group(GroupAnswer),
-    /// One to the shard master.
+    /// The result of a request to the shard master.
     Placement(PlacementAnswer),
 }

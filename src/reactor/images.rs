@@ -1,13 +1,15 @@
 //! Keeps the images of states within the node's room: those for snapshots, moves and backups.
 //!
-//! An image costs what was written over since it was taken. That is measured a few pages at a time, while there are
-//! images and writes. With states and received snapshots they may take 1.4 times `--memory`. Beyond that,
-//! until it is enough:
+//! An image costs the bytes that were overwritten since it was taken. That is measured a few pages
+//! at a time, while there are images and writes. With states and received snapshots, images may
+//! take 1.4 times `--memory`. Beyond that, these steps are taken until they fit:
 //!
 //! 1. Backups let go of what they keep only to find differences: they then copy those slots whole.
-//! 2. The dearest image is dropped, to be taken again. Mostly the writes have calmed down by then.
-//! 3. An image that was dropped before, or is being written to the disk, is kept so long as it is being read, and its
-//!    replica applies nothing until it costs less. So it ends whatever is written, and writes go at its pace.
+//! 2. The costliest image is dropped, to be taken again. Mostly the writes have calmed down by
+//!    then.
+//! 3. An image that was dropped before, or is being written to the disk, is kept as long as it is
+//!    being read, and its replica applies nothing until it costs less. So the copy ends under any
+//!    load, and writes go at its pace.
 //!
 //! None of this is replicated.
 
@@ -25,34 +27,38 @@ use crate::planted::{Mistake, makes};
 use crate::snapshots::transfer::drop_sending;
 use crate::state::memory::cost::{Cost, Holder};
 
-/// Pages that are measured at once, and how often: if images may come to cost too much, and if they cannot.
+/// How many pages one step measures. The pauses between steps follow: while images may come to cost
+/// too much, and otherwise.
 const STEP_PAGES: usize = 8;
 const STEP_PAUSES: (Micros, Micros) = (Micros::from_millis(2), Micros::from_millis(30));
 
-/// All pages are measured while this part of the node's memory is logged: a write copies a block of some keys.
+/// All pages are measured in the time that it takes to log the node's memory divided by this: one
+/// write copies a block of several keys.
 const LOGGED_PART: u64 = 128;
 
 /// What a core knows of its images.
 #[derive(Debug, Default)]
 pub(crate) struct Images {
-    /// The page that is measured next, and how many are yet to be since the last write.
+    /// The page that is measured next, and how many pages are yet to be measured since the last
+    /// write.
     next: usize,
     left: usize,
-    /// Bytes logged and commands applied when that was last looked at.
+    /// The bytes logged and the commands applied at the last step.
     seen: (u64, u64),
-    /// When they are looked at next, if there is a reason to.
+    /// When the next step is due, if there is a reason for one.
     due: Option<Time>,
-    /// When they were last, and whether they may have come to cost too much.
+    /// When the last step was taken, and whether it found that images may come to cost too much.
     stepped_at: Time,
     is_risky: bool,
     /// Groups that could not be measured, being in the middle of a long call.
     skipped: VecSet<GroupId>,
-    /// Groups that apply nothing for their sake.
+    /// Groups that apply nothing until their images cost less.
     paused: VecSet<GroupId>,
 }
 
 impl Images {
-    /// Measures images, and does what their cost asks for. Runs after entries are applied.
+    /// Measures the images, and drops them or pauses writes if they cost too much. Runs after
+    /// entries are applied.
     #[inline]
     pub(crate) fn review(
         &mut self,
@@ -88,7 +94,7 @@ impl Images {
         };
         let at = self.stepped_at + pause;
         if now < at && earned < STEP_PAGES {
-            // This turn may have freed some of them.
+            // This turn may have freed some images.
             self.due = Some(at);
             return;
         }
@@ -113,7 +119,7 @@ impl Images {
         }
     }
 
-    /// Measures these pages of all images. Returns what the images cost.
+    /// Measures these `pages` of all images, and returns what each image costs.
     fn measure(
         &mut self,
         host: &mut Host,
@@ -135,7 +141,7 @@ impl Images {
         costs
     }
 
-    /// These groups apply nothing from now on, and the others do.
+    /// Pauses applying in the `paused` groups, and resumes it in all others.
     fn pause_groups(&mut self, host: &mut Host, paused: VecSet<GroupId>) {
         let before = std::mem::take(&mut self.paused);
         for group in before.symmetric_difference(&paused) {
@@ -151,7 +157,8 @@ impl Images {
     }
 }
 
-/// Frees what images hold beyond their room. Returns the groups that must wait for theirs.
+/// Frees what images hold beyond their room. Returns the groups that must pause, because their
+/// images are kept.
 fn cut_back(
     host: &mut Host,
     backups: &mut Backups,

@@ -74,7 +74,7 @@ mod turn;
 mod users;
 
 pub use config::{ReactorConfig, RecoverError};
-/// The bytes of maps, and of the shard master's words.
+/// Encoding and decoding of shard maps, and of the shard master's commands and answers.
 pub use convert::map as map_bytes;
 pub use effects::{
     AdminAnswer, AdminOutcome, Close, CoreMessage, CoreSend, Effects, LocalReplies, LogRead,

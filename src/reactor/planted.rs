@@ -1,7 +1,7 @@
 //! Bugs planted in the reactor, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// What waits for a batch to be durable leaves when that is issued.
+    /// Messages that wait for a batch to be durable leave as soon as it is issued.
     ReleasedWhenIssued,
     /// A snapshot counts when its first piece is on the disk.
     SnapshotDoneTooSoon,
@@ -23,11 +23,11 @@ sunstar_base::planted_bugs! {
     BlankDiskVotes,
     /// A waiting client is given the answer to another leader's entry in the place of its own.
     SettledByIndex,
-    /// A leader that is none any more says that what it proposed will not happen.
+    /// A deposed leader tells clients that the entries which it proposed will not be applied.
     StepDownSettles,
-    /// A replica reads what it has applied and asks nobody.
+    /// A replica answers reads from what it has applied, without a read index.
     ReadsUnasked,
-    /// A shard map is gone by before it is durable.
+    /// A core goes by a shard map before it is durable.
     MapUnkept,
     /// A change of users is answered before a majority of every group has stored it.
     UsersAnsweredEarly,
@@ -41,9 +41,9 @@ sunstar_base::planted_bugs! {
     EpochBeginsTooSoon,
     /// A slot's old owner drops it before the new one serves it.
     DropsBeforeTaken,
-    /// What changed in a slot while it was read out is not sent.
+    /// The changes to a slot during its export are not sent.
     SkipsLastRound,
-    /// What two leaders say to each other goes by the link between them, or not at all.
+    /// Messages between two leaders go by the direct link, or not at all.
     NothingPassedOn,
     /// Two leaders of one group keep their lanes although they do not reach each other.
     LanesStayApart,
@@ -73,12 +73,13 @@ sunstar_base::planted_bugs! {
     ImagesOutgrowRoom,
     /// With full memory, a delete is refused with the writes that share its frame.
     FullMemoryRefusesFrames,
-    /// A lane's log lets go of what the state has, durably or not.
+    /// A lane's log drops entries that the state has applied, even if no snapshot covers them.
     LaneForgetsTooSoon,
-    /// Time is the replica's, not the leader's.
+    /// A replica applies entries without commands at its own wall clock, not at the leader's
+    /// timestamp.
     OwnTime,
     /// A key is gone when the replica's clock says so, not the log.
     ExpiresByOwnClock,
-    /// Keys that are due go some hundreds an entry, and no entry is made sooner for them.
+    /// Each entry removes only some hundred due keys, and no extra entry is proposed for the rest.
     DueKeysPileUp,
 }

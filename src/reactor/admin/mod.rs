@@ -19,16 +19,16 @@ use sunstar_base::{GroupId, NodeId};
 
 use crate::effects::{AdminAnswer, Effects};
 
-/// Who asked.
+/// The sender of an administrator's request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Asker {
     /// This node's administrator, with a ticket.
     Here(u64),
-    /// Another node, with its number.
+    /// Another node, with its number for the request.
     Node(NodeId, u64),
 }
 
-/// What kind of thing is asked.
+/// The kind of an administrator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Asked {
     /// A `GroupOperation`.
@@ -43,31 +43,32 @@ pub(crate) struct Question {
     pub(crate) ticket: u64,
     pub(crate) group: GroupId,
     pub(crate) asked: Asked,
-    /// It changes nothing, so it can be refused even after it was sent.
+    /// The request changes nothing, so it can be refused even after it was sent.
     pub(crate) only_reads: bool,
 }
 
-/// Requests on their way, and answers on their way out.
+/// Administrators' requests that wait for another node, and this turn's answers.
 #[derive(Debug, Default)]
 pub(crate) struct Administration {
-    /// Requests sent to leaders, by number, each with the node that has it.
+    /// Requests sent to leaders, by number, each with the node that it went to.
     waiting: VecMap<u64, (NodeId, Question)>,
-    /// Numbers requests. An answer may come for one of an earlier life: that has another number.
+    /// Numbers requests. It starts at random, because an answer may arrive for a request made
+    /// before a restart.
     numbered: u64,
-    /// To be handed out at the end of the turn.
+    /// The answers to hand out at the end of the turn.
     answers: Vec<AdminAnswer>,
-    /// The same for tickets that are given up.
+    /// The tickets to report as unanswered at the end of the turn.
     unanswered: Vec<u64>,
 }
 
 impl Administration {
-    /// `seed`: another one in each life of the process.
+    /// `seed` must differ at each start of the process.
     pub(crate) fn new(seed: u64) -> Self {
         let numbered = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
         Self { numbered, ..Self::default() }
     }
 
-    /// Hands the turn's answers out.
+    /// Moves the turn's answers to `effects`.
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         effects.admin_answers.append(&mut self.answers);
         effects.admin_unanswered.append(&mut self.unanswered);

@@ -13,11 +13,12 @@ use crate::host::Host;
 use crate::messages::admin::{GroupAnswer, GroupReason, GroupRefusal, refusal, unknown_group};
 use crate::messages::master::PlacementAnswer;
 
-/// Requests that may wait for another node's answer; whoever asked gives up by himself.
+/// The most requests that wait for another node's answer. The oldest is dropped, and its sender
+/// times out.
 const WAITING_MAX: usize = 256;
 
 impl Administration {
-    /// A leader answers.
+    /// Passes a leader's reply on to the administrator who asked.
     pub(crate) fn replied(&mut self, core: &mut Core, request: u64, body: &[u8]) {
         let Some((_, question)) = self.waiting.remove(&request) else { return };
         let Question { ticket, group, asked, .. } = question;
@@ -27,7 +28,8 @@ impl Administration {
         }
     }
 
-    /// Refuses the reads that a lost node was to answer. Its changes may have begun, so they are given up.
+    /// Refuses the reads that a lost node was to answer. Changes sent to it may have begun, so they
+    /// are given up without an answer.
     pub(crate) fn contact_lost(&mut self, core: &mut Core, node: NodeId) {
         let lost = self.waiting.take_if(|_, (to, _)| *to == node);
         for (_, (_, Question { ticket, group, asked, only_reads })) in lost {
@@ -40,7 +42,7 @@ impl Administration {
         }
     }
 
-    /// Sends a request to whoever leads its group.
+    /// Sends a request to the node that leads its group.
     pub(crate) fn ask_leader(
         &mut self,
         host: &mut Host,
@@ -85,7 +87,7 @@ impl Administration {
             Asker::Here(ticket) => {
                 let lost = |refusal: &GroupRefusal| refusal.reason == GroupReason::NoLeader;
                 if answer.as_ref().is_err_and(lost) {
-                    // For the next time it is asked.
+                    // Finds the leader for the next request.
                     core.inquire(group);
                 }
                 let answer = AdminOutcome::Group(answer);
@@ -115,10 +117,10 @@ impl Administration {
         }
     }
 
-    /// The shard master's answer, for this node's administrator.
+    /// Passes the shard master's answer to this node's administrator.
     fn placement_answered(&mut self, core: &mut Core, ticket: u64, answer: PlacementAnswer) {
         if answer.as_ref().is_err_and(|refused| refused.reason == GroupReason::NoLeader) {
-            // For the next time it is asked.
+            // Finds the leader for the next request.
             core.inquire(META);
         }
         let answer = AdminOutcome::Placement(answer);
@@ -130,7 +132,7 @@ fn out_of_reach(leader: NodeId, group: GroupId) -> GroupRefusal {
     refusal(GroupReason::NoLeader, format!("{leader} led {group} last and cannot be reached"))
 }
 
-/// What a leader answers.
+/// Parses a leader's reply.
 fn answer_of<T: DeserializeOwned>(body: &[u8]) -> Result<T, GroupRefusal> {
     serde_json::from_slice(body).unwrap_or_else(|error| {
         Err(refusal(GroupReason::Invalid, format!("the leader's answer: {error}")))

@@ -7,12 +7,12 @@ mod quarantine;
 
 use sunstar_base::Time;
 
-/// Groups whose replicas here have something to compare, or to be healed of.
+/// The replicas of a core that have hashes to compare, or are quarantined.
 #[derive(Debug, Default)]
 pub(crate) struct Comparisons {
-    /// Where they are in the tables; each once.
+    /// The positions of those replicas, each once.
     pending: Vec<usize>,
-    /// When they are looked at next; never while there are none.
+    /// When the pending replicas are next reviewed; `None` while there are none.
     due: Option<Time>,
 }
 

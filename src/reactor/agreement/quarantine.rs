@@ -7,20 +7,22 @@
 //!                                                      │ decisions, no snapshots of it
 //! ```
 //!
-//! It does not stand for election while another can win. But it votes for no shorter log, so its own may be the only
-//! one that can. After a while without a leader it therefore *stands in*: it leads to pass its log on, and hands over.
+//! A quarantined replica does not stand for election while another can win. But it votes for no
+//! shorter log, so its own may be the only one that can. After a while without a leader it
+//! therefore *stands in*: it leads to pass its log on, and hands over.
 //!
 //! A quarantined replica asks its leader for the state itself, as a snapshot. It goes on applying to its
 //! wrong state meanwhile, so that nothing else need know: when the right one is here, durable, it is
 //! brought up to the same entry out of the log in memory and takes the wrong one's place. If the log in
 //! memory does not reach that far back any more, another one is asked for.
 //!
-//! A replica of a group with several lanes may lack what another one has merged and its log has no more
-//! (`merging`). Its state is right, but cannot go on: it is set aside in the same way, and healed by the same means.
+//! A replica of a group with several lanes may lack entries that another has merged and no longer
+//! has in its log (`merging`). Its state is right, but cannot go on. It is quarantined in the same
+//! way, and healed by the same means.
 //!
-//! Quarantine is not written down. A replica that restarts has the state that its snapshot and its log
-//! give: if that is right, the damage was in memory only; if not, it is found again, since whoever comes
-//! up is compared.
+//! Quarantine is not durable. A replica that restarts has the state that its snapshot and its log
+//! give. If that is right, the damage was in memory only; if not, it is found again, since every
+//! node that comes up is compared.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
@@ -36,11 +38,12 @@ use crate::state::agreement::Quarantine;
 use crate::state::agreement::hashes::Judgement;
 use crate::state::snapshots::Install;
 
-/// Election timeouts without a leader after which a quarantined replica stands: a sound one that can win has by then.
+/// Election timeouts without a leader after which a quarantined replica stands for election. A
+/// sound one that can win has won by then.
 const STAND_IN_TIMEOUTS: u64 = 2;
 
 impl Replica {
-    /// Whether there is something to compare, or to be healed of.
+    /// Whether the replica leads and has new entries to compare, or is quarantined.
     fn has_to_compare(&self) -> bool {
         if self.group.lane() > 0 {
             return false;
@@ -50,7 +53,8 @@ impl Replica {
         self.is_here() && (news || self.is_quarantined())
     }
 
-    /// Asks those whose hashes are wanted, and notes our own. Returns whether it is to be repeated.
+    /// Asks the members for their hashes and notes this replica's, or goes on healing. Returns
+    /// whether to come back later.
     fn compare(&mut self, core: &mut Core, now: Time) -> bool {
         if self.is_quarantined() {
             self.seek_health(core, now);
@@ -74,7 +78,7 @@ impl Replica {
         true
     }
 
-    /// The hash after `index` is wanted of this replica.
+    /// Has this replica note its hash after `index`, and reports it at once if it is known.
     fn note_own(&mut self, core: &mut Core, now: Time, index: Index) {
         let applied = (self.applied_index(), self.machine.state_hash());
         if let Some(hash) = self.agreement.hashes.want(index, applied) {
@@ -82,7 +86,7 @@ impl Replica {
         }
     }
 
-    /// Tells the leader what was noted this turn.
+    /// Tells the leader the hash that was noted in this turn.
     pub(crate) fn tell_noted(&mut self, core: &mut Core, now: Time) {
         let Some(index) = self.agreement.noted.take() else { return };
         if let Some(hash) = self.agreement.hashes.noted(index) {
@@ -102,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// Another member says something about states.
+    /// Handles another member's message about state hashes.
     pub(crate) fn state_message(
         &mut self,
         core: &mut Core,
@@ -128,7 +132,7 @@ impl Replica {
         }
     }
 
-    /// A member's hash came in, to the leader that asked.
+    /// On the leader: takes a member's hash, and acts on the judgement.
     fn hear(&mut self, core: &mut Core, now: Time, from: NodeId, index: Index, hash: Option<u64>) {
         let own = core.config.node;
         if !self.is_leader() {
@@ -162,7 +166,7 @@ impl Replica {
         }
     }
 
-    /// Says loudly that replicas differ.
+    /// Logs an error if replicas differ.
     fn report(&self, judgement: &Judgement) {
         let Some(difference) = self.agreement.hashes.difference() else { return };
         let (group, index) = (self.group, difference.index);
@@ -186,7 +190,8 @@ impl Replica {
         }
     }
 
-    /// The leader says what a majority of the voters holds.
+    /// Takes the leader's verdict on the majority's hash, and quarantines this replica if its own
+    /// differs.
     fn judged(&mut self, core: &mut Core, now: Time, leader: NodeId, index: Index, right: u64) {
         let Some(own) = self.agreement.hashes.noted(index).filter(|own| *own != right) else {
             return;
@@ -198,7 +203,7 @@ impl Replica {
         }
     }
 
-    /// The leader says that nobody can tell who is right.
+    /// Takes the leader's word that the hashes differ and none has a majority.
     fn undecided(&mut self, core: &mut Core, leader: NodeId, index: Index, hash: u64) {
         let Some(own) = self.agreement.hashes.noted(index) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
@@ -221,7 +226,7 @@ impl Replica {
         self.set_aside(core, now);
     }
 
-    /// Entries are gone that the state is to go on with.
+    /// Quarantines a replica because the entries that its state needs next are gone.
     pub(crate) fn lack_entries(&mut self, core: &mut Core, now: Time) {
         tracing::info!(
             group = %self.group,
@@ -239,7 +244,8 @@ impl Replica {
         self.hand_over(core, now);
     }
 
-    /// Goes on with what ends the quarantine.
+    /// Takes the next step towards ending the quarantine: hands over, or asks the leader for its
+    /// state.
     fn seek_health(&mut self, core: &mut Core, now: Time) {
         self.stand_in_if_leaderless(core, now);
         if self.is_leader() {
@@ -289,7 +295,7 @@ impl Replica {
         }
     }
 
-    /// The right state is durable here.
+    /// Keeps the leader's state, now durable here, until it can replace the wrong one.
     pub(crate) fn heal_with(&mut self, meta: SnapshotMeta, install: Install) {
         if let Some(quarantine) = &mut self.agreement.quarantine {
             quarantine.healing = Some((meta, install));
@@ -303,7 +309,7 @@ impl Replica {
 }
 
 impl Comparisons {
-    /// Puts a replica on the list of those with something to compare, if it has.
+    /// Adds the replica at `i` to the pending ones, if it has hashes to compare or is quarantined.
     pub(crate) fn note(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if !replica.agreement.compares && replica.has_to_compare() {
@@ -314,7 +320,7 @@ impl Comparisons {
         }
     }
 
-    /// Now and then: asks, and asks again.
+    /// Once in an election timeout: has each pending replica ask its members, or go on healing.
     pub(crate) fn compare_states(&mut self, host: &mut Host, now: Time) {
         if self.due.is_none_or(|due| due > now) {
             return;
@@ -333,7 +339,8 @@ impl Comparisons {
         }
     }
 
-    /// A node came up, perhaps with another state than it went with.
+    /// Has the groups led here compare with `node`, which has come up, perhaps with another state
+    /// than before.
     pub(crate) fn compare_with(&mut self, host: &mut Host, now: Time, node: NodeId) {
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];

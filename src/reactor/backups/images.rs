@@ -6,7 +6,8 @@ use sunstar_base::{Index, Slot};
 use sunstar_kv::{IMAGE_PAGES, Image, Machine, Remains, SlotPieces};
 use sunstar_wire::backup::{Fetch, Fetched};
 
-/// The cut being copied, the last one stored, and one whose copy was interrupted in between.
+/// The most images of cuts: the one being copied, the last one stored, and one whose copy was
+/// interrupted in between.
 const IMAGES_MAX: usize = 3;
 
 /// Bytes of pieces in one reply, about. One key and value may come on top.
@@ -14,15 +15,15 @@ const FETCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Images {
-    /// Not yet known to be part of a cut.
+    /// The newest image, until it is known to be part of a cut.
     pinned: Option<Image>,
     /// The images of cuts, oldest first. The last one is being copied; the others serve to compute differences.
     cuts: Vec<Image>,
-    /// The round that the last reply left unfinished.
+    /// The slot whose pieces the last reply left unfinished, and the rest of them.
     unfinished: Option<(Slot, SlotPieces)>,
     /// The pages of the last cut that are sent: a backup asks for slots in their order, and for none twice.
     sent: usize,
-    /// Some pages below this one are gone from the last cut.
+    /// Some pages below this one have been freed from the last cut.
     released: usize,
 }
 
@@ -54,13 +55,14 @@ impl Images {
     pub(super) fn keep(&mut self, count: usize, remains: &mut Remains) {
         let surplus = self.cuts.len().saturating_sub(count);
         self.cuts.drain(..surplus).for_each(|image| remains.add_image(image));
-        // A backup keeps one when it has stored the cut.
+        // A backup asks to keep one image when it has stored the cut.
         if count <= 1 {
             (self.unfinished, self.sent) = (None, IMAGE_PAGES);
         }
     }
 
-    /// Measures these pages, if the state can be looked at. Returns what all images cost, and how many there are.
+    /// Measures these `pages`, if the live `state` can be looked at. Returns the bytes that all
+    /// images cost, and their number.
     pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> (u64, u64) {
         let (mut bytes, mut count) = (0, 0);
         for image in self.cuts.iter_mut().chain(&mut self.pinned) {
@@ -72,7 +74,8 @@ impl Images {
         (bytes, count)
     }
 
-    /// Frees about `bytes` of what is kept only to find differences. Returns how many are freed.
+    /// Frees about `bytes` of the pages that are kept only to find differences. Returns the bytes
+    /// freed.
     pub(super) fn release(&mut self, bytes: u64, remains: &mut Remains) -> u64 {
         let Some((last, earlier)) = self.cuts.split_last_mut() else { return 0 };
         let mut freed = 0;
@@ -86,7 +89,7 @@ impl Images {
         freed + of_last
     }
 
-    /// Frees all that costs something. What is left still serves to find differences.
+    /// Frees every page that costs memory. The rest still serves to find differences.
     pub(super) fn abandon(&mut self, remains: &mut Remains) {
         self.decide(None, remains);
         (self.unfinished, self.sent) = (None, IMAGE_PAGES);
@@ -98,7 +101,7 @@ impl Images {
         let (image, earlier) = self.cuts.split_last().filter(|it| it.0.index() == fetch.index)?;
         let mut room = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
         let mut fetched = Fetched { complete: 0, pieces: Vec::new() };
-        // Those would pass for empty.
+        // Slots on freed pages would pass for empty.
         if fetch.slots.iter().any(|&(slot, _)| Image::page_of(slot) < self.released) {
             return None;
         }

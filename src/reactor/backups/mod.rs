@@ -22,7 +22,7 @@ use crate::replica::Replica;
 use crate::state::clients::answers::Context;
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
-/// Backups of one group at a time.
+/// The most backups of one group at a time.
 const BACKUPS_MAX: usize = 4;
 
 type Refusal = (Outcome, &'static str);
@@ -41,9 +41,9 @@ const TOO_MANY: Refusal = (
 /// The backups that a core serves.
 #[derive(Default)]
 pub(crate) struct Backups {
-    /// By group and backup ID.
+    /// The sessions, by group and backup ID.
     sessions: VecMap<(GroupId, u64), Session>,
-    /// No later than the end of any pause or session.
+    /// When to review the sessions: no later than the end of any pause or session.
     deadline: Option<Time>,
     /// Whether any session has a pause, as of the start of this turn's work.
     is_paused: bool,
@@ -57,14 +57,14 @@ struct Session {
     paused_until: Option<Time>,
     ends: Time,
     images: Images,
-    /// When it last began a cut or fetched something.
+    /// When the backup last began a cut or fetched pieces.
     read_at: Time,
-    /// A cut was dropped for its cost: writes wait for the later ones.
+    /// A cut of this backup was dropped for its cost, so writes wait for its later cuts.
     was_dropped: bool,
 }
 
 impl Backups {
-    /// Whether the core is to propose nothing.
+    /// Whether a backup has paused the core, so that it proposes nothing.
     pub(crate) const fn is_paused(&self) -> bool {
         self.is_paused
     }
@@ -77,7 +77,7 @@ impl Backups {
         !self.sessions.is_empty()
     }
 
-    /// Measures these pages of the images, and says what they cost.
+    /// Measures these `pages` of the backups' images, and adds what each backup costs to `costs`.
     pub(crate) fn measure<'a>(
         &mut self,
         now: Time,
@@ -190,7 +190,8 @@ impl Backups {
             let replica = &host.replicas[i];
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
-            // Whoever reads a backup finishes the holds of single slots, but not those of runs.
+            // A restore can finish transactions that are prepared in single slots, but not in runs
+            // of slots.
             let is_unfit = replica.machine.is_suspended() || replica.machine.has_held_run();
             if is_paused && replica.is_draining() || is_unfit {
                 self.pins.insert(key, waiting);
@@ -202,18 +203,18 @@ impl Backups {
         }
     }
 
-    /// Frees about `bytes` that a backup of a group can do without. Returns how many are freed.
+    /// Frees about `bytes` that one backup of one group can do without. Returns the bytes freed.
     pub(crate) fn release(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
         let session = self.sessions.get_mut(&key);
         session.map_or(0, |session| session.images.release(bytes, &mut core.remains))
     }
 
-    /// Drops the cut that a backup copies of a group. It takes another.
+    /// Drops the cut that a backup is copying of a group. The backup then takes another.
     pub(crate) fn drop_cut(&mut self, core: &mut Core, key: (GroupId, u64)) {
         if let Some(session) = self.sessions.get_mut(&key) {
             session.images.abandon(&mut core.remains);
         }
-        // Its attempt fails for all groups: it is not to fail once for each.
+        // The attempt fails for all groups, and is not to fail once for each.
         for (_, session) in self.sessions.iter_mut().filter(|(its, _)| its.1 == key.1) {
             session.was_dropped = true;
         }

@@ -1,7 +1,8 @@
 //! What changes, for clients that keep copies of values.
 //!
-//! A replica applies all that happens to its group, in order, whoever leads. So what was read of the group,
-//! wherever that was, may be kept as long as the replica here hears of everything:
+//! A replica applies all of its group's entries, in order, whichever node leads. So a client may
+//! keep a value of the group, wherever it was read, as long as the replica here receives every
+//! entry:
 //!
 //! ```text
 //!   voter, knows a leader ──▶ keys are named as they change
@@ -10,7 +11,7 @@
 //!   nothing is named: what was read of the group is to be forgotten
 //! ```
 //!
-//! Another state in the place of this one was changed by entries that nobody looked at here: any key may have
+//! When a snapshot replaces the state, its entries were never applied here, so any key may have
 //! changed.
 
 use sunstar_base::Change;
@@ -19,7 +20,7 @@ use super::Changes;
 use crate::host::Host;
 
 impl Changes {
-    /// Begins to tell what changes, and of which groups; or ends it.
+    /// Begins or ends reporting changed keys, and the groups for which the reports are complete.
     pub(crate) fn tell_changes(&mut self, host: &mut Host, wanted: bool) {
         self.noted = wanted.then(Vec::new);
         for i in 0..host.replicas.len() {
@@ -34,11 +35,12 @@ impl Changes {
         }
     }
 
-    /// Takes what a replica's entries have changed, and whether it hears of all of them.
+    /// Collects the keys that a replica's entries have changed, and whether it receives all
+    /// entries.
     pub(crate) fn note_changes(&mut self, host: &mut Host, i: usize) {
         let Some(changes) = &mut self.noted else { return };
         let replica = &mut host.replicas[i];
-        // What a lane hears, its group's state comes to.
+        // A further lane's entries are reported by its group's state.
         if replica.lanes.is_stateless() {
             return;
         }

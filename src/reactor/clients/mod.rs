@@ -18,7 +18,7 @@ use crate::effects::Effects;
 /// Invalidations for clients that cache values.
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// What changed this turn, if clients keep copies of values.
+    /// This turn's changes; `None` unless clients cache values.
     noted: Option<Vec<Change>>,
 }
 
@@ -27,7 +27,7 @@ impl Changes {
         self.noted.is_some()
     }
 
-    /// Hands the turn's changes out.
+    /// Moves the turn's changes to `effects`.
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         if let Some(noted) = &mut self.noted {
             effects.changes.append(noted);

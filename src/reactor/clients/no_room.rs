@@ -16,7 +16,8 @@ use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 use crate::state::movement::state::{NOBODY, runs_of};
 
-/// So long followers take entries into their reserves: their next snapshot may end the shortage.
+/// How long writes go on after most members' disks have filled. Followers take entries into their
+/// reserves meanwhile, and their next snapshot may end the shortage.
 const BRIDGED_FOR: Micros = Micros::from_secs(2);
 
 impl Replica {
@@ -31,7 +32,8 @@ impl Replica {
         }
     }
 
-    /// Whether a frame is to be refused as it comes. One for a leader whose own disk is full waits for a successor first.
+    /// Whether a frame is to be refused on arrival for a full disk. If the leader's own disk is
+    /// full, the frame first waits for a successor.
     pub(super) fn lacks_room_elsewhere(
         &self,
         core: &Core,
@@ -39,7 +41,7 @@ impl Replica {
         now: Time,
     ) -> bool {
         if core.persistence.is_full() {
-            // The lane would refuse it without knowing where slots are.
+            // The lane would refuse the frame without knowing where its slots are.
             lane.is_some() && !self.elsewhere(frame, &core.map).is_empty()
         } else {
             self.has_full_majority(BRIDGED_FOR, now)

@@ -12,7 +12,7 @@ impl Replica {
     /// Turns gathered orders and commands into entries, stamped with `wall`; commands may wait for a leader.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
         self.propose_orders(core, now, wall);
-        // Of lanes only those take commands whose group was born.
+        // A group takes commands once it has begun its first epoch. A further lane has no epoch.
         let unborn = self.is_leader() && !self.slots.is_born() && !self.lanes.is_stateless();
         if self.awaits_leader() || unborn {
             return;

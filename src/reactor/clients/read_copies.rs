@@ -4,10 +4,10 @@ use sunstar_base::{Micros, Time};
 
 use crate::host::Host;
 
-/// How often leases are looked at while there are any.
+/// How often the leases of read copies are checked while there are any.
 const SWEEP_EVERY: Micros = Micros::from_secs(2);
 
-/// Looks at what a replica's reads have left, or its entries have freed.
+/// Updates the core's list of read copies after a replica's turn.
 #[inline]
 pub(crate) fn note_read_copies(host: &mut Host, now: Time, i: usize) {
     let (replica, copies) = (&host.replicas[i], &mut host.core.read_copies);

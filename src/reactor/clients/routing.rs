@@ -27,7 +27,7 @@ use crate::state::clients::answers::Context;
 use crate::state::clients::queue::payload_of;
 use crate::state::clients::waits::SUSPENDING;
 
-/// A frame from a client of this core. Bytes that no client of ours sends close the connection.
+/// Routes a frame from a client of this core. A malformed frame closes the connection.
 pub(crate) fn client_frame(
     host: &mut Host,
     backups: &mut Backups,
@@ -54,7 +54,8 @@ pub(crate) fn client_frame(
     }
 }
 
-/// A frame that another core of this node has taken from its client and verified. Writes keep their buffer.
+/// Routes a frame that another core of this node has taken from its client and verified. Writes
+/// keep their buffer.
 pub(crate) fn forwarded_frame(
     host: &mut Host,
     now: Time,
@@ -95,13 +96,15 @@ fn is_too_much(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
         && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| shrinks(&it)))
 }
 
-/// Whether full memory keeps a group's frames out of its log. With allowances each command has its own fate there.
+/// Whether full memory keeps a group's frames out of its log. With allowances, each command is
+/// accepted or refused when it is applied.
 fn admits_by_memory(host: &Host, group: GroupId) -> bool {
     let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
     !host.position(group).is_some_and(has_allowances) || makes(Mistake::FullMemoryRefusesFrames)
 }
 
-/// A frame that belongs into the log; `too_much`: there is no memory for it.
+/// Queues a frame for its group's log, or refuses or forwards it. `too_much`: there is no memory
+/// for it.
 pub(super) fn route_write(
     host: &mut Host,
     now: Time,
@@ -115,7 +118,8 @@ pub(super) fn route_write(
     }
 }
 
-/// The position of the replica that takes such a frame. If there is none, the frame was rejected or passed on.
+/// The position of the replica that takes a frame of writes; `None` if the frame was refused or
+/// forwarded.
 fn admit_write(
     host: &mut Host,
     now: Time,
@@ -174,7 +178,8 @@ fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
     }
 }
 
-/// Reads are served by any replica that can reach its leader.
+/// Queues a frame of reads, or refuses or forwards it. Any replica that can reach its leader serves
+/// reads.
 fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
     let Some(i) = host.served_position(group) else {
         return route_elsewhere(&mut host.core, waiting, group, frame);
@@ -183,7 +188,8 @@ fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'
     let crowded = host.is_crowded(frame.bytes.len());
     let replica = host.touch(i);
     let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
-    // Its log stands still: what the leader has committed by now it may never see.
+    // With a full disk a follower takes no entries, so it may never see what the leader has
+    // committed.
     let stands = behind && !replica.is_leader() && !replica.awaits_leader();
     let replays = replica.catching_up.is_far_behind(&replica.raft) && !replica.is_leader();
     let refusal = if stands || replays || wrong || replica.is_stalled() {
@@ -203,7 +209,8 @@ fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'
     host.count(i);
 }
 
-/// The group lives on another core, or on other nodes only.
+/// Forwards a frame to the core that has its group, or redirects the client if only other nodes
+/// have it.
 fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
     let config = &core.config;
     let home = ShardMap::home_core(group, config.smp);
@@ -222,7 +229,7 @@ fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Fr
     answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
 }
 
-/// Too much waits for the core that this frame was to go to.
+/// Refuses a frame as `Overloaded`, because too much waits for the core that has its group.
 pub(crate) fn not_forwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
     let (request, group) = route(&frame).expect("it was a request when it left");
@@ -233,9 +240,9 @@ pub(crate) fn not_forwarded(core: &mut Core, connection: ConnectionId, bytes: &[
     answers.refuse(waiting, Outcome::Overloaded, None, context, replies);
 }
 
-/// Answers with the shard map, and who leads as far as is known here. What belongs to a group of which no
-/// leader was heard yet, its former owner is told to have: clients would wait for the new one, which
-/// may not come to be for long. Who asks the former owner too late is sent on by it.
+/// Answers with the shard map and the leaders known here. The slots of a group that has had no
+/// leader yet are listed under their former owner, because clients might wait long for the new one.
+/// A client that asks the former owner too late is redirected.
 fn answer_map(host: &mut Host, waiting: Waiting) {
     let config = &host.core.config;
     let map = &host.core.map;
@@ -286,7 +293,7 @@ fn answer_map(host: &mut Host, waiting: Waiting) {
     host.core.outbox.replies.send_map(waiting, view);
 }
 
-/// Whether an operation can do nothing but make what is held smaller: such are taken when memory is full.
+/// Whether an operation cannot grow the state. Such operations are accepted when memory is full.
 fn shrinks(operation: &Operation<'_>) -> bool {
     match operation.kind {
         OperationKind::Delete | OperationKind::Compare => true,
@@ -315,7 +322,8 @@ pub(crate) fn suspend_waiters(host: &mut Host, now: Time, connection: Connection
     }
 }
 
-/// Gives the notices that are due, also to those who wait at other lanes of these groups.
+/// Sends the busy notices that are due, also to the clients that wait at other lanes of those
+/// groups.
 #[inline]
 pub(crate) fn give_notices(host: &mut Host) {
     while let Some(group) = host.core.long_calls.notices_due.pop() {

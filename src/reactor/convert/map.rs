@@ -8,7 +8,7 @@ pub use sunstar_wire::placement::{
     encode_answer, encode_command, encode_command_by, encode_map, encode_master,
 };
 
-/// Of a group that has no log yet.
+/// The configuration of a group that has no log yet: its founders.
 pub(crate) fn first_configuration(info: &GroupInfo) -> Configuration {
     let founders = Configuration::new(info.founders.iter().copied());
     Configuration { incarnations: info.incarnations.clone(), ..founders }

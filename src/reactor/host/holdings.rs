@@ -3,8 +3,8 @@
 //! | what | at most | past it |
 //! |---|---|---|
 //! | data and working memory | `--memory`, with the node's other cores (`memory`) | commands that grow them: `MemoryFull` |
-//! | under way: commands, reads, pieces of slots, entries not applied | half of `--memory` by the number of cores, but 16 to 128 MiB | `Overloaded`; pieces are asked for again |
-//! | the same, of one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
+//! | in flight: commands, reads, pieces of slots, entries not applied | half of `--memory` by the number of cores, but 16 to 128 MiB | `Overloaded`; pieces are asked for again |
+//! | in flight in one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
 //! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded` |
 //! | slots read out for other groups, as far as they were written over since | 64 of each group led here | they wait |
 //! | entries applied, for followers a little behind | `entries_memory_max` | let go, read back from the disk |
@@ -20,10 +20,10 @@
 //! What connections hold is bounded beside the reactor: `io/ring/buffers.rs`. The status of a core has all
 //! that grows with load.
 //!
-//! A slot that nobody serves is taken in although memory is full: there was room when it was promised some.
+//! A frozen slot is taken in although memory is full: there was room when it was promised some.
 //!
-//! Before version 4 of the cluster the bound on the state is a leader's, and what was under way when it was reached comes
-//! on top.
+//! Before cluster version 4 only the leader bounds the state, and the commands in flight when it
+//! reaches the bound come on top.
 
 use super::Host;
 use crate::state::memory::Holdings;
@@ -39,7 +39,7 @@ impl Host {
         self.core.node_state() > self.core.config.memory_max
     }
 
-    /// Whether a frame of `length` bytes would be too much beside what is under way.
+    /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
     pub(crate) fn is_crowded(&self, length: usize) -> bool {
         self.under_way() + length as u64 > self.core.config.under_way_max()
     }
@@ -47,12 +47,12 @@ impl Host {
     /// Bytes of commands, reads and messages about slots that wait, and of entries that are not applied.
     pub(crate) fn under_way(&self) -> u64 {
         let held = &self.core.held;
-        // What was let go with a log that began anew still stands among the applied.
+        // Entries that a reset log has dropped still count among the applied, so this saturates.
         let unapplied = held.entries.saturating_sub(self.core.retention.applied_bytes());
         held.commands + held.reads + unapplied + self.core.inbox_bytes as u64
     }
 
-    /// Asserts that what is counted is what there is.
+    /// Asserts that the core's totals equal what its replicas hold.
     pub(crate) fn check_holdings(&self) {
         let mut total = Holdings::default();
         for replica in &self.replicas {

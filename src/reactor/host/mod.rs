@@ -20,7 +20,8 @@ use crate::state::merging::Merges;
 /// The replicas of one core, and which of them have something to do.
 pub(crate) struct Host {
     pub core: Core,
-    /// Of this life and of those before, in the order they came; each keeps its place.
+    /// All replicas since the start, also those that have left, in the order they came. Each keeps
+    /// its position.
     pub replicas: Vec<Replica>,
     /// Where in `replicas` a group is, whether its replica is here or not.
     pub positions: Map<GroupId, usize>,
@@ -30,7 +31,7 @@ pub(crate) struct Host {
     pub queued: Vec<usize>,
     /// When each replica wants a tick.
     pub timers: Timers,
-    /// The ticks among those that reads wait for: `replicas[i].reads_timer`.
+    /// The ticks among `timers` that reads wait for: `replicas[i].reads_timer`.
     pub reads_timers: Timers,
     /// What the lanes and the states among the replicas have to say to each other.
     pub merges: Merges,
@@ -68,7 +69,7 @@ impl Host {
         i
     }
 
-    /// Where a replica of `group` is in the tables, if it is here.
+    /// The position of the replica of `group` in the tables, if it is here.
     pub(crate) fn position(&self, group: GroupId) -> Option<usize> {
         self.positions.get(&group).copied().filter(|&i| self.replicas[i].is_here())
     }
@@ -102,7 +103,8 @@ impl Host {
         self.timers.insert(replica.timer, i);
     }
 
-    /// Notes when a replica's reads are late, if any wait. Those that are answered must wake the core no more.
+    /// Sets the timer at which a replica's waiting reads are late, or clears it: answered reads
+    /// must not wake the core.
     pub(crate) fn rearm_reads(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
         let late_at = replica.raft.reads_late_at();
@@ -117,12 +119,13 @@ impl Host {
         }
     }
 
-    /// Where a replica is in the tables that clients may use, if it is here. Lanes are none of their business.
+    /// The position of the replica of `group`, if it is here and clients may address it. They may
+    /// address neither group 0 nor a further lane.
     pub(crate) fn served_position(&self, group: GroupId) -> Option<usize> {
         self.position(group).filter(|_| group != META && group.lane() == 0)
     }
 
-    /// Who leads `group`, as far as is known here; nobody while the replica here knows none.
+    /// The leader of `group`, as far as is known here; `None` while the replica here knows none.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         match self.position(group) {
             Some(i) => self.replicas[i].raft.leader(),
@@ -130,8 +133,8 @@ impl Host {
         }
     }
 
-    /// Whom clients of this node are to turn to for `group`. A node that leads one of its lanes names itself:
-    /// whoever asks it is nearer to it than to others.
+    /// The leader to which this node sends clients of `group`. A node that leads one of the group's
+    /// lanes names itself, since a client that asks it is nearer to it than to others.
     pub(crate) fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
         let own = self.core.config.node;
         let leads = |lane| self.leader_of(lane) == Some(own);
@@ -139,12 +142,13 @@ impl Host {
         here.or_else(|| self.leader_of(group))
     }
 
-    /// See [`Replica::log_time`].
+    /// The log time of the replica at `i`: see [`Replica::log_time`].
     pub(crate) fn log_time(&mut self, i: usize, now: Time) -> WallTime {
         self.replicas[i].log_time(&self.core, now)
     }
 
-    /// Whether a snapshot of a state may take the place of what is in its logs. A further lane has no state.
+    /// Whether the replica at `i` may take a snapshot that replaces entries of its logs. A further
+    /// lane has no state to take one of.
     pub(crate) fn may_cover(&self, i: usize) -> bool {
         let replica = &self.replicas[i];
         !replica.lanes.is_stateless()

@@ -15,15 +15,15 @@ use crate::replica::Replica;
 use crate::state::clients::queue::Queue;
 
 impl Host {
-    /// Has a replica's log say something, if it leads. It is not known whether it will: whoever orders
-    /// something orders it again.
+    /// Queues an order for the log of the replica at `i`, if that leads. The order may be dropped,
+    /// so the caller repeats it until it is applied.
     pub(crate) fn order(&mut self, i: usize, order: &Order<'_>) {
         let mut frame = Vec::new();
         order.encode(&mut frame);
         self.order_frame(i, &frame, false);
     }
 
-    /// `promised`: there is room for it though the disk is full.
+    /// Queues an encoded order. `promised`: it may be logged although the disk is full.
     pub(crate) fn order_frame(&mut self, i: usize, frame: &[u8], promised: bool) {
         let has_room = promised || !self.core.persistence.is_full();
         let replica = &mut self.replicas[i];
@@ -59,7 +59,7 @@ impl Host {
         })
     }
 
-    /// Clients' commands came for a lane here.
+    /// Queues clients' commands that their group's state has passed on to the lane at `i`.
     pub(crate) fn take_commands(&mut self, i: usize, draft: Draft) {
         let (length, replica) = (draft.payload.len(), &self.replicas[i]);
         if self.is_crowded(length) || replica.requests.queue.is_full(length) {
@@ -68,7 +68,8 @@ impl Host {
         self.enqueue(i, |queue, max| queue.push_owned(&draft.waiting, draft.payload, max));
     }
 
-    /// `push` gets a replica's queue of commands, and the bytes that one entry may gather.
+    /// Has `push` add to the queue of the replica at `i`. It also gets the most bytes that one
+    /// entry may gather.
     pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue, usize)) {
         if !self.replicas[i].has_to_propose() {
             self.queued.push(i);
@@ -84,9 +85,9 @@ impl Replica {
         !self.orders.is_empty() || self.ordered > self.log_applied().0
     }
 
-    /// Each entry has orders only, or commands only.
+    /// Proposes the queued orders. An entry holds only orders or only commands.
     pub(crate) fn propose_orders(&mut self, core: &Core, now: Time, wall: WallTime) {
-        // While the disk is full nothing was given but what there is room for.
+        // On a full disk only promised orders were queued, and those may use the reserve.
         let waits = self.awaits_leader() || core.persistence.is_reserve_low();
         while let Some(draft) = self.orders.pop() {
             let payload = Bytes::from(draft.payload);

@@ -18,12 +18,14 @@ use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 
 impl Replica {
-    /// Whether it follows, and has yet to apply what was committed before its start. The shard master's log is short.
+    /// Whether the replica follows, and has yet to apply what was committed before its start. Group
+    /// 0 is exempt, because its log is short.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.catching_up.behind(&self.raft) > 0 && !self.is_leader() && self.group != META
     }
 
-    /// A voter that misses nobody, if this replica has missed one for so long that the others would have said so too.
+    /// A voter that reaches all others, once this replica has missed one for an election timeout.
+    /// By then the others would have reported it too, if that voter were down.
     pub(super) fn better_connected(&self, core: &Core, now: Time) -> Option<NodeId> {
         self.leadership
             .broken_links
@@ -37,7 +39,8 @@ impl Replica {
     }
 }
 
-/// Tells the other members of each group if this replica is unfit to lead it. Returns whether any is.
+/// Has each replica that is unfit to lead tell its group's other voters so. Returns whether there
+/// is such a replica.
 pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
     // Programs that know only the first version say nothing, and would pass for well connected.
     let all_tell = host.core.cluster_version().rules().reports_broken_links();

@@ -10,23 +10,23 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::leadership::patience;
 
-/// How long leadership and the preferred node must have been steady before it goes back there, in
-/// election timeouts: a node that comes and goes is not followed.
+/// The election timeouts for which the leader and the preferred node must have been steady before
+/// leadership goes back there. A node that comes and goes is not followed.
 const STEADY_TIMEOUTS: u64 = 5;
 
 /// Entries that the preferred node may lack when it is asked to lead: requests wait until it has
 /// them.
 const LAG_MAX: u64 = 64;
 
-/// Attempts at handing over one group's leadership when the node stops: of nodes that stop at the
-/// same time each would pass it on to the next for ever.
+/// The most attempts at handing over one group's leadership when the node stops. Nodes that stop at
+/// the same time would otherwise pass it around for ever.
 const LEAVING_ATTEMPTS_MAX: u32 = 2;
 
-/// Between two rounds of asking all voters to take over, at first, in election timeouts.
+/// The first pause between two rounds of asking all voters to take over, in election timeouts.
 const PAUSE_TIMEOUTS: u64 = 5;
 
 impl Handovers {
-    /// The node is about to stop: leadership goes to others now.
+    /// Hands all leaderships to other nodes, because this one is about to stop.
     pub(crate) fn leave(&mut self, host: &mut Host, now: Time) {
         if !self.leaving {
             self.leaving = true;
@@ -38,7 +38,8 @@ impl Handovers {
         }
     }
 
-    /// Now and then: hands over what is led here and ought not to be, and ends waits.
+    /// When a review is due: hands over the groups that ought to be led elsewhere, and ends
+    /// timed-out waits for a leader.
     pub(crate) fn look(&mut self, host: &mut Host, now: Time) {
         if now < self.look_at {
             return;
@@ -60,14 +61,14 @@ impl Handovers {
         }
     }
 
-    /// Leadership is to be looked at before long: never while all is as it ought to be, so that an
-    /// idle core sleeps.
+    /// Schedules a review of leadership. None is scheduled while all leaders are in place, so that
+    /// an idle core sleeps.
     pub(crate) fn review_soon(&mut self, core: &Core, now: Time) {
         let at = now + patience(core.config.election_timeout);
         self.look_at = self.look_at.min(at);
     }
 
-    /// Whether the group's leadership ought to be elsewhere; if so, hands it over.
+    /// Hands over the leadership of the replica at `i`, if it ought to be elsewhere.
     fn review(&self, host: &mut Host, i: usize, now: Time) {
         let (node, group) = (host.core.config.node, host.replicas[i].group);
         let preferred = host.core.map.group(group).map(|info| info.preferred_leader);
@@ -90,8 +91,8 @@ impl Handovers {
         }
     }
 
-    /// Where this node leads by preference and nobody is known to, it stands as soon as it can see
-    /// a majority: a cluster that starts need not wait for an election timeout.
+    /// Campaigns in each leaderless group that prefers this node, as soon as a majority is up. So a
+    /// starting cluster need not wait for an election timeout.
     pub(crate) fn campaign_where_preferred(&self, host: &mut Host, now: Time) {
         if self.leaving || host.core.persistence.is_full() {
             return;
@@ -110,8 +111,8 @@ impl Handovers {
 }
 
 impl Replica {
-    /// Whether time may change something: requests wait, or the preferred node may come to lead, or
-    /// any other, the disk here being `full`.
+    /// Whether the replica needs another review: requests wait for a leader, or it leads although
+    /// another node is preferred or the disk here is `full`.
     pub(crate) fn is_to_be_looked_at(&self, full: bool) -> bool {
         let config = self.raft.config();
         let preferred = config.preferred_leader == Some(config.node);
@@ -179,8 +180,8 @@ impl Replica {
         }
     }
 
-    /// Whether, on a node that stops, nothing more can be done for the group to have a leader
-    /// elsewhere.
+    /// On a node that stops: whether the group is led elsewhere, or nothing more can be done about
+    /// that.
     pub(crate) fn has_handed_over(&self) -> bool {
         if self.is_leader() {
             self.raft.transfer_target().is_none()
@@ -189,7 +190,8 @@ impl Replica {
         }
     }
 
-    /// Hands the leadership to a voter that was not asked yet; when all were, pauses and begins anew.
+    /// Hands the leadership to a voter that was not asked yet. When all were asked, pauses and
+    /// begins anew.
     pub(crate) fn move_off(&mut self, core: &Core, now: Time) {
         if !self.leadership.is_due(now) {
             return;

@@ -4,7 +4,7 @@
 //! Owns the core's [`Handovers`]. Offers transfers (`handover`); other topics ask `Replica::awaits_leader`.
 //!
 //! ```text
-//!   leads ──hand over──▶ transfer under way ──successor stands──▶ nobody known ──▶ successor known
+//!   leads ──hand over──▶ transfer in flight ──successor stands──▶ nobody known ──▶ successor known
 //!                        └──────────── requests wait ───────────────────────────┘   they are sent there
 //! ```
 //!
@@ -24,7 +24,7 @@ use sunstar_base::Time;
 
 /// When the core reviews who leads its groups.
 pub(crate) struct Handovers {
-    /// When leadership is looked at next; never while all is as it ought to be.
+    /// When leadership is next reviewed; the end of time while all leaders are in place.
     look_at: Time,
     /// The node is about to stop: nothing is to be led here.
     leaving: bool,

@@ -1,7 +1,8 @@
 //! An operator's request on its way into the log of group 0.
 //!
-//! One that may move data is decided by the supervisor, on the map that its entry is going to meet and by sizes that were
-//! reported after it came. So such requests wait in a queue, until the log is applied and the nodes have reported.
+//! The supervisor decides a request that may move data, on the map that its entry is going to meet
+//! and by sizes that were reported after it came. So such requests wait in a queue, until the log
+//! is applied and the nodes have reported.
 
 use std::collections::BTreeSet;
 
@@ -19,24 +20,24 @@ use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
 use crate::messages::master::{PlacementOperation, refused_by_master};
 
-/// How often the first request that waits is looked at.
+/// How often the first request in the queue is reviewed.
 const LOOK_EVERY: Micros = Micros::from_millis(20);
 
-/// A request waits no longer, because whoever has asked gives up after ten seconds.
+/// The longest that a request waits in the queue. Its sender gives up after ten seconds.
 const WAIT_MAX: Micros = Micros::from_secs(8);
 
-/// Requests that may wait.
+/// The most requests in the queue.
 const WAITING_MAX: usize = 64;
 
-/// What the first request that waits has come to.
+/// The decision on the first request in the queue.
 enum Turn {
-    /// This is to be proposed; nothing for a question.
+    /// The request is admitted, with the command to propose; `None` for a query.
     Admitted(Option<Command>),
     Waits,
 }
 
 impl Placement {
-    /// Proposes what is asked or has it wait, unless it is refused as things stand.
+    /// Proposes an operator's request or queues it, unless it is refused as things stand.
     pub(super) fn take_request(
         &mut self,
         host: &mut Host,
@@ -168,7 +169,7 @@ impl Placement {
         }
     }
 
-    /// The command for an operation, unless it is refused as things stand; nothing for a question.
+    /// The command for an operation, unless it is refused as things stand; `None` for a query.
     fn command_for(
         &self,
         host: &Host,
@@ -204,11 +205,11 @@ fn unreached(core: &Core, master: &Master) -> BTreeSet<NodeId> {
     nodes.filter(|&node| node != core.config.node && !core.peers.is_up(node)).collect()
 }
 
-/// What the map would be told if the nodes that are asked about had joined their group.
+/// For a `Fits` query: the command that the map would get if the named nodes had joined the group.
 fn as_if_added(master: &Master, operation: &PlacementOperation) -> Option<Command> {
     let PlacementOperation::Fits { group, nodes } = operation else { return None };
     let (map, info) = (master.latest(), master.latest().group(*group)?);
-    // The group itself refuses the others.
+    // The group itself refuses unknown and draining nodes.
     let hosts =
         nodes.iter().filter(|&&node| map.node(node).is_some() && !map.draining.contains(&node));
     let members: BTreeSet<_> = info.members.iter().chain(hosts).copied().collect();

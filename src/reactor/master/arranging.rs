@@ -15,7 +15,7 @@ use crate::core::Core;
 use crate::host::Host;
 
 impl Placement {
-    /// See `Input::GatherAtFirstStart`.
+    /// Has the slots gathered if this node founds the shard master (`Input::GatherAtFirstStart`).
     pub(crate) const fn gather_at_first_start(&mut self) {
         self.gathers = true;
     }
@@ -96,7 +96,8 @@ impl Placement {
     }
 }
 
-/// Nothing is proposed behind an entry that is not applied: that may be the same step, or change what it was checked on.
+/// Whether the leader of group 0 may propose a step of its own. It may not while an entry is
+/// unapplied: that may be the same step, or change what the step was checked on.
 fn may_propose(host: &Host, i: usize) -> bool {
     let replica = &host.replicas[i];
     replica.governs()

@@ -10,13 +10,16 @@
 //!                 ▲                          │ ▲                                                │
 //!  a group    Recovered: serves nothing     Halt: its inventory                  Settle: serves its award
 //! ```
-//! Inventories are all true at one moment, because no slot changes its state in a halted group (`movement::halt`). The
-//! newest copy of each slot is kept (`placement::Reconciliation`), and ordinary moves then bring it where the map wants
-//! it. The roll call comes first so that a group that is down holds up no move between others.
+//! Inventories are all true at one moment, because no slot changes its state in a halted group
+//! (`movement::halt`). The newest copy of each slot is kept (`placement::Reconciliation`), and
+//! ordinary moves then bring it where the map wants it. The roll call comes first so that a group
+//! that is down holds up no move between others. On the wire, the request for an inventory is
+//! `Message::Census`.
 //!
-//! Nothing of a census is durable but its epoch and its losses. A halted group asks until it is settled, and a leader
-//! that does not know its halt begins anew. That is safe: a settled group is in a later epoch than any copy that was
-//! ruled out. Awards leave only once `Reconcile` is committed, so no later leader has counted before this one did.
+//! Nothing of a reconciliation is durable but its epoch and its losses. A halted group asks until
+//! it is settled, and a leader that does not know its halt begins anew. That is safe: a settled
+//! group is in a later epoch than any copy that was ruled out. Awards leave only once `Reconcile`
+//! is committed, so no later leader has counted before this one did.
 //!
 //! # Deliberately absent
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
@@ -35,14 +38,15 @@ use crate::movement::Movement;
 use crate::movement::ways::By;
 use crate::state::master::Decision;
 
-/// How often groups are asked that have not answered.
+/// How often the groups that have not answered are asked again.
 const ASK_EVERY: Micros = Micros::from_millis(100);
 
 /// Epochs that a recovered shard master skips if a node is not heard, so that no map of that node's is newer.
 const EPOCHS_SKIPPED: u64 = 1_000;
 
 impl Placement {
-    /// A group answers a census, or asks for one because it is halted.
+    /// Takes a group's inventory. A halted group also sends one unasked, which begins a
+    /// reconciliation.
     pub(super) fn census_answered(
         &mut self,
         host: &mut Host,
@@ -67,7 +71,7 @@ impl Placement {
             Some(census) if is_counted(census) => {
                 return self.send_award(host, movement, now, group);
             }
-            // The group asks again when that is over.
+            // The group asks again once the proposed outcome is applied.
             Some(Census { stage: Stage::Proposed(..), .. }) => return,
             _ if answer.halt == Index::ZERO => return,
             _ => self.begin_census(host, now, i),
@@ -77,7 +81,8 @@ impl Placement {
         leader.census_at = Some(now);
     }
 
-    /// After a turn's entries of group 0 were applied: gives out awards, or begins the census that the shard master needs.
+    /// After a turn's entries of group 0 were applied: has the awards sent, or begins a
+    /// reconciliation if the shard master needs one.
     pub(super) fn note_census(
         &mut self,
         host: &mut Host,
@@ -115,7 +120,7 @@ impl Placement {
         }
     }
 
-    /// Takes the census a step further, if that is due.
+    /// Takes the reconciliation a step further, if that is due.
     pub(crate) fn take_census(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
         if self.leader.census_at.take_if(|at| *at <= now).is_none() {
             return;
@@ -134,7 +139,8 @@ impl Placement {
         }
     }
 
-    /// The shard master, if this replica leads it, has applied all of earlier terms, and goes by rules that know a census.
+    /// The shard master, if this replica leads it, has applied all entries of earlier terms, and
+    /// goes by rules that know reconciliation.
     fn census_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
         let leads = self.leader.leads == Some(replica.raft.term()) && replica.governs();
@@ -144,7 +150,7 @@ impl Placement {
     }
 
     fn begin_census(&mut self, host: &mut Host, now: Time, i: usize) {
-        // Not the term alone: a recovered group 0 may come to the same one twice.
+        // The term alone would not do: a recovered group 0 may reach the same term twice.
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
         let round = fastrand::Rng::with_seed(seed ^ host.core.config.wall(now).0).u64(..);
         let round = round.wrapping_add(host.core.next_number());
@@ -152,7 +158,8 @@ impl Placement {
         self.leader.census_at = Some(now);
     }
 
-    /// Asks, and goes on to the next stage when all have answered. Returns whether the census is needed at all.
+    /// Asks the groups, and goes on to the next stage when all have answered. Returns whether the
+    /// reconciliation is needed at all.
     fn advance_census(
         &self,
         host: &mut Host,
@@ -177,7 +184,7 @@ impl Placement {
             && census.returns.values().all(|it| it.map_epoch <= map.epoch);
         if is_complete && matches!(census.stage, Stage::RollCall) {
             (census.stage, census.ask_at) = (Stage::Count, now);
-            // Otherwise what asked for it came late.
+            // Otherwise a late message began it, and no group is halted.
             return is_suspect || census.returns.values().any(|it| it.halt > Index::ZERO);
         }
         if is_complete {
@@ -229,7 +236,7 @@ impl Placement {
     }
 }
 
-/// Whether the shard master may have lost epochs, or has.
+/// Whether the shard master has or may have lost epochs.
 fn needs_census(host: &Host, i: usize, master: &Master) -> bool {
     master.recovered().is_some()
         || host.replicas[i].slots.early_recovery().is_some()

@@ -12,19 +12,19 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::state::directory::Directory;
 
-/// All that the checks read.
+/// The state that the checks of an operation read.
 pub(super) struct Checks<'a> {
-    /// The leader of group 0.
+    /// The replica that leads group 0.
     pub replica: &'a Replica,
     pub config: &'a ReactorConfig,
     pub peers: &'a Peers,
     pub directory: &'a Directory,
-    /// How far each group is, as its leader said last.
+    /// Each group's progress, as its leader last reported it.
     pub progress: &'a BTreeMap<GroupId, GroupProgress>,
 }
 
 impl Checks<'_> {
-    /// The command to propose for an operation, unless it is refused; nothing for a question.
+    /// The command to propose for an operation, unless it is refused; `None` for a query.
     pub(super) fn command(
         &self,
         operation: &PlacementOperation,
@@ -40,7 +40,7 @@ impl Checks<'_> {
         Ok(command)
     }
 
-    /// What cannot be told from the map alone.
+    /// Checks the conditions of an operation that the map alone does not show.
     fn check_operation(&self, operation: &PlacementOperation) -> Result<(), GroupRefusal> {
         let Some(master) = &self.replica.shard_master.master else {
             let message = "the shard master is not there yet".to_owned();
@@ -72,7 +72,8 @@ impl Checks<'_> {
         }
     }
 
-    /// Before version 6 replicas take any note. The leader then stands in for them, with the list that the note will meet.
+    /// Checks a change of the list of backups. Before version 6 replicas accept any note, so the
+    /// leader checks for them, against the list that the note will meet.
     fn check_listed(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
         let (catalogue, is_guarded) =
             (master.catalogue(), self.replica.machine.rules().guards_backups());
@@ -100,7 +101,8 @@ impl Checks<'_> {
         Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
     }
 
-    /// The map cannot tell who is down, and would leave replicas there or put some there.
+    /// Checks that all nodes are up. The map cannot tell which are down, and would leave replicas
+    /// there or put some there.
     fn check_all_up(&self, master: &Master) -> Result<(), GroupRefusal> {
         let mut hosts = master.policy().hosts(master.latest()).into_iter();
         hosts.find(|&node| node != self.config.node && !self.peers.is_up(node)).map_or(
@@ -115,7 +117,8 @@ impl Checks<'_> {
         )
     }
 
-    /// That the map is the one that the next command meets: it may give slots or replicas to what goes.
+    /// Checks that group 0 has applied its whole log. An unapplied command might give slots or
+    /// replicas to the group or node that is to be removed.
     fn check_nothing_pends(&self) -> Result<(), GroupRefusal> {
         let replica = self.replica;
         if replica.applied_index() == replica.raft.last_index() {
@@ -125,8 +128,8 @@ impl Checks<'_> {
         Err(refusal(GroupReason::NotReady, message))
     }
 
-    /// That whichever nodes a group begins on, most of them are up: it begins with a majority. And that it is known
-    /// which incarnation each of them is, since the group names it.
+    /// Checks that a new group will have a majority up, whichever nodes it is placed on. Each of
+    /// them must also have a known incarnation, since the group names it.
     fn check_founders(&self, master: &Master) -> Result<(), GroupRefusal> {
         let hosts = master.policy().hosts(master.latest()).into_iter();
         let others: Vec<NodeId> = hosts.filter(|node| *node != self.config.node).collect();
@@ -141,10 +144,10 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// That a drained node holds no replica any more.
+    /// Checks that a drained node holds no replica any more.
     ///
-    /// What is known of a group's members may be old. So the group has to have said that it has those which the map
-    /// gives it since, the node not being among them.
+    /// What is known of a group's members may be old. So each group must have reported that it has
+    /// the members which the map gives it, and the node must not be among them.
     fn check_gone(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
         let follows = |info: &GroupInfo| {
             let progress = self.progress.get(&info.id);
@@ -156,7 +159,7 @@ impl Checks<'_> {
             }
             let known = self.directory.find(info.id);
             let holds = known.is_some_and(|known| known.configuration.is_member(node));
-            // Lanes say nothing: their group says it for them.
+            // A further lane reports no progress: its group reports for it.
             holds || info.id.lane() == 0 && !follows(info)
         };
         match map.all_groups().find(may_hold) {
@@ -172,7 +175,8 @@ impl Checks<'_> {
         }
     }
 
-    /// That a command pushes no epoch out of the history which a group still has to ask for, as they do in version 1.
+    /// Checks that a command pushes no epoch out of the history that a group still has to ask for,
+    /// as groups do in version 1.
     fn check_remembered(&self, command: &Command) -> Result<(), GroupRefusal> {
         let replica = self.replica;
         let is_first = !replica.machine.rules().skips_epochs();
@@ -197,7 +201,8 @@ impl Checks<'_> {
         Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupReason::UnderWay, message) })
     }
 
-    /// That a group which leaves has given all its slots away, and no other has to ask it about a frozen one.
+    /// Checks that a leaving group has given all its slots away, and that no other group has to ask
+    /// it about a frozen one.
     fn check_left(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
         let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
         let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
@@ -219,7 +224,8 @@ impl Checks<'_> {
     }
 }
 
-/// A node's zone can wait: the node reports it once the upgrade is finished.
+/// Adapts a command to a cluster before version 5, or refuses it. A new node's zone is left out:
+/// the node reports it once the upgrade is finished.
 fn for_older_version(command: Command) -> Result<Command, GroupRefusal> {
     match command {
         Command::AddNodeIn(node, _) => Ok(Command::AddNode(node)),
@@ -232,8 +238,8 @@ fn for_older_version(command: Command) -> Result<Command, GroupRefusal> {
     }
 }
 
-/// Which incarnations the nodes of a map are, as far as is known here, ascending: a group that begins names its
-/// founders', so that one which took a lost one's place counts there.
+/// The known incarnations of a map's nodes, ascending. A new group names those of its founders, so
+/// that a disk which has replaced a lost one counts there.
 pub(super) fn incarnations(
     map: &ShardMap,
     config: &ReactorConfig,

@@ -12,38 +12,39 @@ use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
 use crate::state::clients::proposed::Proposed;
 
-/// How often a node is told the map that has not said to have it.
+/// How often the map is resent to a node that has not confirmed it.
 const TELL_EVERY: Micros = Micros::from_millis(200);
 
-/// How long, and how many, changes by hand are remembered with their authors.
+/// How long, and how many, manual changes of groups are remembered with their authors.
 const ATTRIBUTION_TIME: Micros = Micros::from_secs(3_600);
 const ATTRIBUTIONS_MAX: usize = 1_024;
 
-/// What the core that has group 0's replica remembers of it. Nothing of it is durable.
+/// What the core with group 0's replica keeps in memory for leading it. None of it is durable.
 #[derive(Debug, Default)]
 pub(super) struct Leader {
-    /// What was proposed here and not applied yet.
+    /// The requests that were proposed here and are not applied yet.
     pub(super) proposed: Proposed<Request>,
-    /// How far each group is, as its leader said last. Forgotten with the leadership of group 0.
+    /// Each group's progress, as its leader last reported it. Forgotten with the leadership of
+    /// group 0.
     pub(super) progress: BTreeMap<GroupId, GroupProgress>,
-    /// Which epoch's map each node was told last, and when. Forgotten with the leadership of
+    /// The epoch of the last map sent to each node, and when. Forgotten with the leadership of
     /// group 0, and when the node comes up or its link was lost.
     pub(super) told: VecMap<NodeId, (u64, Time)>,
-    /// Which epoch's map each node said to have. Forgotten like `told`.
+    /// The epoch of the map that each node has confirmed. Forgotten like `told`.
     known: VecMap<NodeId, u64>,
-    /// When nodes that have not said so are told again.
+    /// When the map is resent to the nodes that have not confirmed it.
     pub(super) tell_at: Option<Time>,
     /// The term in which this replica leads group 0, if it does.
     pub(super) leads: Option<Term>,
-    /// The term in which it had the log say which map the shard master begins with.
+    /// The term in which this replica proposed the shard master's first map.
     pub(super) founded_in: Option<Term>,
-    /// The census under way, or the last one. Forgotten with the leadership.
+    /// The reconciliation in flight, or the last one. Forgotten with the leadership.
     pub(super) census: Option<Census>,
-    /// When to take it further.
+    /// When to take the reconciliation further.
     pub(super) census_at: Option<Time>,
     /// The load that nodes have reported. Forgotten with the leadership.
     pub(super) planner: Planner,
-    /// Likewise their states.
+    /// The states that nodes have reported. Forgotten with the leadership.
     pub(super) supervisor: Supervisor,
     /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
     authors: VecDeque<(GroupId, String, Time)>,
@@ -62,14 +63,15 @@ pub(super) struct Waiting {
     pub(super) request: Request,
     pub(super) author: Option<String>,
     pub(super) is_forced: bool,
-    /// When it came.
+    /// When the request came.
     pub(super) at: Time,
-    /// The supervisor wants newer reports for it.
+    /// The supervisor wants newer reports from the nodes before it decides the request.
     pub(super) awaits_reports: bool,
 }
 
 impl Leader {
-    /// Takes note of the term in which this replica leads, if it does. Returns whether it has just begun to.
+    /// Takes note of the term in which this replica leads, if it does. Returns whether it has just
+    /// begun to lead.
     pub(super) fn observe(&mut self, leads: Option<Term>) -> bool {
         if self.leads == leads {
             return false;
@@ -84,7 +86,8 @@ impl Leader {
         leads.is_some()
     }
 
-    /// See `MasterRequest::Attribute`.
+    /// Remembers or withdraws the author of a manual change of `group`
+    /// (`MasterRequest::Attribute`).
     pub(super) fn attribute(
         &mut self,
         now: Time,
@@ -121,7 +124,7 @@ impl Leader {
         nodes
     }
 
-    /// Whether every group of the first start has said that it was born.
+    /// Whether every group of the first start has reported that it began its first epoch.
     pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
         let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
         first.all(|info| self.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
@@ -144,7 +147,7 @@ impl Leader {
         groups.map(|info| info.id).chain([META]).collect()
     }
 
-    /// Whether it is for this node to tell every other one the newest map, again and again.
+    /// Whether this node leads group 0, and so keeps sending the newest map to every other node.
     pub(super) fn tells_maps(&self) -> bool {
         self.leads.is_some()
     }
@@ -154,13 +157,13 @@ impl Leader {
         self.known.get(&node).copied()
     }
 
-    /// A node may have missed what it was told.
+    /// Forgets which map `node` has, because it may have missed one.
     pub(super) fn forget_told(&mut self, node: NodeId) {
         self.told.remove(&node);
         self.known.remove(&node);
     }
 
-    /// A node says the map of which epoch it has.
+    /// Records that `node` has confirmed the map of `epoch`.
     pub(super) fn map_known(&mut self, node: NodeId, epoch: u64) {
         if self.leads.is_some() {
             self.known.insert(node, epoch);

@@ -1,23 +1,23 @@
-//! The shard map as this node knows it: a newer one is kept before anybody goes by it.
+//! The shard map as this node knows it: a newer one is stored before any core goes by it.
 //!
 //! ```text
 //!  leader of group 0 ────Map──▶ core 0 ──map_write──▶ disk ──MapWritten──▶ core 0 ──Map──▶ the other cores
 //! ```
 //!
-//! The leader of group 0 tells all nodes that it reaches. That need not be all: a node whose map is old,
-//! since it was away or lost its disk, lets nobody in whom its map does not name, and those who hold
-//! group 0 by now may all be such. So nodes say to each other which epoch they have, when one comes up and when
-//! one goes by a newer map, and whoever has a newer one tells it.
+//! The leader of group 0 sends the map to all nodes that it reaches. That need not be all. A node
+//! with an old map, because it was away or lost its disk, admits no node that its map does not
+//! name, and that may exclude all present members of group 0. So nodes tell each other their epoch
+//! when one comes up and when one adopts a map, and the node with the newer map sends it.
 //!
-//! So what a disk holds of a group, it holds because a map that is on the disk named that group: a group
-//! that is not in the map was forgotten, and not born since.
+//! A disk therefore holds a group only because a map on that disk named it. A group on the disk
+//! that is not in the map was forgotten, and cannot be a newer one.
 //!
-//! A full disk keeps no map, while its cores' logs may have room for long. Groups that are led there must not hold up
-//! slots for that. So a map that is overdue is used for moving slots, and for nothing else: their logs record what they
-//! need of it.
+//! A full disk stores no map, while its cores' logs may have room for long. Groups that are led
+//! there must not hold up slots for that. So a map that is overdue is used for moving slots, and
+//! for nothing else: the groups' logs record what they need of it.
 //!
-//! A map says what ought to be. Where a group really is, it tells itself (`directory`); which slots it
-//! has, its log says (`movement`).
+//! A map says what ought to be. A group itself announces its actual members (`directory`), and its
+//! log says which slots it has (`movement`).
 
 use std::rc::Rc;
 
@@ -32,7 +32,7 @@ use crate::effects::{CoreMessage, MapWrite};
 use crate::host::Host;
 use crate::movement::Movement;
 
-/// After so long a map that is not durable is overdue.
+/// The time after which a map that is not durable yet is overdue.
 const WRITTEN_WITHIN: Micros = Micros::from_millis(500);
 
 impl Placement {
@@ -41,7 +41,8 @@ impl Placement {
         self.unkept_epoch().unwrap_or(core.map.epoch)
     }
 
-    /// Another node, or group 0's replica here, tells the map of an epoch.
+    /// Takes the map of `epoch` from another node or from group 0's replica here, and has it stored
+    /// if it is newer.
     pub(crate) fn map_told(
         &mut self,
         host: &mut Host,
@@ -81,7 +82,7 @@ impl Placement {
         map_overdue(host, movement, &bytes);
     }
 
-    /// Another node tells a map, or that it has it.
+    /// Handles another node's map. Empty `bytes` only confirm that the node has the map of `epoch`.
     pub(crate) fn map_message(
         &mut self,
         host: &mut Host,
@@ -102,7 +103,8 @@ impl Placement {
         }
     }
 
-    /// Another node has the map of this epoch: who has the older one is told the other.
+    /// Compares this node's map with another node's of `epoch`, so that the one with the older map
+    /// gets the newer.
     fn compare_maps(&self, core: &mut Core, with: NodeId, epoch: u64) {
         if epoch > self.newest_map(core) {
             say_map_known(core, with);
@@ -113,14 +115,16 @@ impl Placement {
         }
     }
 
-    /// A node came up, or its link was reset: it may have missed a map.
+    /// Compares maps again with a node that came up or whose link was reset: it may have missed
+    /// one.
     pub(crate) fn resume_maps_with(&mut self, core: &mut Core, node: NodeId) {
         self.leader.forget_told(node);
         say_map_again(core, node);
     }
 }
 
-/// Slots move by this map from now on, although it is not durable here. `bytes`: looked at before.
+/// Has slots move by this map from now on, although it is not durable here. Core 0 has verified
+/// `bytes`.
 pub(crate) fn map_overdue(host: &mut Host, movement: &mut Movement, bytes: &[u8]) {
     let map = decode_map(bytes).expect("core 0 has read it");
     if map.epoch > host.core.map_for_slots().epoch {
@@ -129,7 +133,8 @@ pub(crate) fn map_overdue(host: &mut Host, movement: &mut Movement, bytes: &[u8]
     }
 }
 
-/// Whoever leads group 0 now may not know how far the groups are that are led on this node.
+/// Has the groups led on this node report their progress again, since group 0's present leader may
+/// not know it.
 pub(super) fn say_progress_again(host: &mut Host, movement: &mut Movement) {
     let bytes = encode_map(&host.core.map);
     pass_map_on(&mut host.core, &bytes);
@@ -140,7 +145,8 @@ pub(crate) fn pass_map_on(core: &mut Core, bytes: &[u8]) {
     core.tell_other_cores(|| CoreMessage::Map { bytes: bytes.to_vec() });
 }
 
-/// A node came up, or may have missed what it was told: it hears which epoch this one has.
+/// On core 0: tells a node the epoch of this node's map, because it came up or may have missed a
+/// message.
 pub(super) fn say_map_again(core: &mut Core, to: NodeId) {
     if core.config.core == CoreId(0) {
         say_map_known(core, to);

@@ -21,7 +21,7 @@ use crate::state::master::Decision;
 use crate::users::state::Users;
 
 impl Placement {
-    /// An administrator asks something of the shard master.
+    /// Handles a request to the shard master, or forwards it to the leader of group 0.
     pub(crate) fn ask(
         &mut self,
         host: &mut Host,
@@ -84,8 +84,8 @@ impl Placement {
         }
     }
 
-    /// The leader of another group asks what an epoch means for it, or says how far it is, or what somebody did
-    /// to it.
+    /// Handles a message from another group's leader: a question about an epoch, its progress or
+    /// inventory, or a manual change.
     pub(crate) fn told(
         &mut self,
         host: &mut Host,
@@ -113,11 +113,11 @@ impl Placement {
             {
                 let progress = GroupProgress { epoch, members_epoch, arriving, leaving };
                 let known = self.leader.progress.entry(group).or_insert(progress);
-                // What was said before may come late.
+                // An earlier report may arrive late.
                 if progress.is_later_than(known) {
                     *known = progress;
                 }
-                // Perhaps it was the last one that a newer version waited for.
+                // This may be the last group that a newer version waited for.
                 host.touch(i);
             }
             Message::Inventory(ref answer) => self.census_answered(host, movement, now, i, answer),
@@ -138,7 +138,7 @@ impl Placement {
         }
     }
 
-    /// Tells the map again to those that do not have it.
+    /// Resends the map to the nodes that have not confirmed it, if that is due.
     pub(crate) fn tell_map_again(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
         if self.leader.tell_at.is_some_and(|at| at <= now)
             && let Some(i) = host.position(META)
@@ -147,7 +147,7 @@ impl Placement {
         }
     }
 
-    /// Has group 0's log say which map it begins with, if nobody has yet.
+    /// Proposes the shard master's first map, if group 0 is led here and has none yet.
     pub(crate) fn found_master(&mut self, host: &mut Host, now: Time) {
         let Some(i) = host.position(META).filter(|&i| host.replicas[i].touched) else { return };
         let replica = &host.replicas[i];
@@ -165,7 +165,8 @@ impl Placement {
         }
     }
 
-    /// After a turn's entries were applied: answers, and tells the map to those that have an older one.
+    /// After a turn's entries of group 0 were applied: answers requests, and sends the map to nodes
+    /// that have an older one.
     pub(crate) fn note(
         &mut self,
         host: &mut Host,
@@ -190,7 +191,7 @@ impl Placement {
         self.tell_map(host, movement, now, i);
     }
 
-    /// Answers those whose entries were applied, or replaced.
+    /// Answers the requests whose entries were applied or replaced.
     fn settle_requests(
         &mut self,
         host: &mut Host,
@@ -220,7 +221,7 @@ impl Placement {
         }
     }
 
-    /// Tells the newest map to this node and, leading, to all that are up.
+    /// Passes the newest map to this node and, on the leader, to all nodes that are up.
     fn tell_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time, i: usize) {
         self.leader.tell_at = None;
         let replica = &host.replicas[i];

@@ -1,4 +1,4 @@
-//! What the groups have answered in a `census`, and how far it is.
+//! The inventories that the groups have sent for a reconciliation, and its stage.
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Micros, Time};
@@ -8,20 +8,21 @@ use sunstar_wire::movement::{Award, Return};
 
 use super::torn::Torn;
 
-/// How long nodes are waited for that may have a newer map, and groups that were declared lost.
+/// How long a reconciliation waits for nodes that may have a newer map, and for groups that were
+/// declared lost.
 const PATIENCE: Micros = Micros::from_secs(5);
 
-/// How often the log says who is awaited.
+/// How often the groups that have not answered are named in the node's log.
 pub(super) const LINE_INTERVAL: Micros = Micros::from_secs(5);
 
 /// One attempt at reconciling all groups.
 #[derive(Debug)]
 pub(super) struct Census {
     pub(super) stage: Stage,
-    /// Tells its answers from those to any other census; not 0.
+    /// Tells this attempt's answers from those to any other; never 0.
     pub(super) round: u64,
     begun_at: Time,
-    /// When groups are asked next, and when the log is told next who is awaited.
+    /// When the groups are asked next, and when the silent ones are next named in the node's log.
     pub(super) ask_at: Time,
     pub(super) line_at: Time,
     /// The last answer of each group.
@@ -42,7 +43,8 @@ pub(super) struct Outcome {
     /// The epoch that groups go on from: none is further, and the next map is the one after it.
     pub(super) epoch: u64,
     pub(super) reconciliation: Reconciliation,
-    /// For the log, once the outcome stands.
+    /// The transactions that may be left in part, to be named in the node's log once the outcome is
+    /// committed.
     pub(super) torn: Vec<Torn>,
 }
 
@@ -75,7 +77,7 @@ impl Census {
         now < self.begun_at + PATIENCE
     }
 
-    /// What is left to a group, once that is decided.
+    /// The slots that are left to `group`, once the outcome is decided.
     pub(super) fn award(&self, group: GroupId) -> Option<Award> {
         let Stage::Decided(Outcome { epoch, reconciliation, .. }) = &self.stage else {
             return None;

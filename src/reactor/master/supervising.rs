@@ -55,7 +55,7 @@ impl Placement {
 }
 
 impl Leader {
-    /// What the supervisor makes of things now, for an operator.
+    /// The supervisor's present view of the cluster and its next step, for an operator.
     pub(super) fn outlook(&self, host: &Host, time: (Time, WallTime), i: usize) -> Option<Outlook> {
         let replica = &host.replicas[i];
         let has_policy = replica.machine.rules().has_policy();

@@ -1,13 +1,15 @@
-//! The transactions across groups that a lost majority may have left in part, as far as the `census` finds their records.
+//! The transactions across groups that a lost majority may have left in part, as far as a
+//! reconciliation finds their records.
 //!
-//! A slot that may have lost writes serves nothing until it is awarded. So no transaction that needs it can end before the
-//! census, and its records are still there, in whichever group. Afterwards they are resolved like any others.
+//! A slot that may have lost writes serves nothing until it is awarded. So no transaction that
+//! needs it can end before the reconciliation, and its records are still there, in whichever group.
+//! Afterwards they are resolved like any others.
 //!
 //! | Found | In doubt |
 //! |---|---|
-//! | A decision | Each of its slots that may have lost writes: even a hold there may be that of an earlier try |
-//! | A decision in a home that may have lost writes | Also each slot that is not held: the others may have aborted it, while a deposed leader logged the commit |
-//! | Holds alone, where they or their home may have lost writes | The held slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
+//! | A decision | Each of its slots that may have lost writes: even a prepare there may be that of an earlier try |
+//! | A decision in a primary slot that may have lost writes | Also each slot that is not prepared: the others may have aborted it, while a deposed leader logged the commit |
+//! | Prepared slots alone, where they or their primary slot may have lost writes | The prepared slots: the decision may be lost, or was forgotten after a `RUN` that is lost |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,20 +20,21 @@ use sunstar_placement::{Losses, Reconciliation, slots_text};
 use sunstar_txn::Transaction;
 use sunstar_txn::traces::{self, Trace};
 
-/// What is known of one transaction.
+/// A transaction across groups that may have been applied in part.
 #[derive(Clone, Debug)]
 pub(super) struct Torn {
     transaction: Transaction,
-    /// If it has a decision: its slots besides its home.
+    /// The transaction's slots besides its primary slot, if a decision was found.
     decided: Option<BTreeSet<Slot>>,
-    /// What is held, with the writes that wait there.
+    /// The runs of prepared slots, each with the writes that wait there.
     holds: Vec<(RangeInclusive<Slot>, String)>,
-    /// The slots that may lack its writes.
+    /// The slots that may lack the transaction's writes.
     doubted: BTreeSet<Slot>,
 }
 
 impl Torn {
-    /// `traces`: those of each group.
+    /// Finds the transactions that may be left in part, from the `traces` that each group has
+    /// reported.
     pub(super) fn find<'a>(
         traces: impl Iterator<Item = (GroupId, &'a [u8])>,
         reconciliation: &Reconciliation,
@@ -50,7 +53,7 @@ impl Torn {
         judged.filter(|it| !it.doubted.is_empty()).collect()
     }
 
-    /// All that it is known to have.
+    /// All slots that the transaction is known to have.
     pub(super) fn slots(&self) -> BTreeSet<Slot> {
         let decided = self.decided.iter().flatten().copied();
         decided.chain(self.held()).chain([self.transaction.home]).collect()
@@ -66,7 +69,7 @@ impl Torn {
             Trace::Hold { first, last, writes } if is_kept(first) => {
                 self.holds.push((first..=last, writes));
             }
-            // Its decision names only the first slot of each run.
+            // A wide transaction's decision names only the first slot of each run.
             Trace::Decision(_) if is_kept(home) && self.transaction.is_wide() => {
                 self.decided = Some(Slot::all().filter(|&slot| slot != home).collect());
             }

@@ -29,11 +29,13 @@ use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// So soon after the last node has come a version is in force, unless something is wrong.
+/// How soon after the last node has come up the newest common version is in force, unless something
+/// is wrong.
 const RAISED_WITHIN: Micros = Micros::from_secs(2);
 
 impl Placement {
-    /// Looks whether what was applied concerns versions: then the next turn comes at once.
+    /// After a replica's turn: has the next turn come at once if its version is new, or is to be
+    /// raised.
     pub(crate) fn note_version(&mut self, host: &Host, i: usize) {
         let version = host.replicas[i].machine.version();
         let Versions { knows, in_force } = host.core.peers.versions;
@@ -42,7 +44,7 @@ impl Placement {
         }
     }
 
-    /// Has the logs of groups that are led here say from where on they go by a newer version.
+    /// Proposes `Raise` in the groups led here that are to go by a newer version.
     pub(crate) fn raise_versions(&mut self, host: &mut Host, now: Time) {
         if self.raising.is_empty() {
             return;
@@ -51,15 +53,15 @@ impl Placement {
             version_in_force(host, host.replicas[i].machine.version(), true);
             if let Some(order) = self.raise_wanted(host, i) {
                 let proposed = host.propose_order(now, i, &order).ok().map(|(_, index)| index);
-                // What is refused now is said again once something else was applied.
+                // A refused order is proposed again once another entry was applied.
                 let next = host.replicas[i].log_applied().0.next();
                 host.replicas[i].raised_at.0 = proposed.unwrap_or(next);
             }
         }
     }
 
-    /// What is to be said in the log of a group that does not go by the newest version, if it is led here and nothing
-    /// stands against it.
+    /// The `Raise` order for a group that is led here and does not go by the newest version, if
+    /// nothing stands against it.
     fn raise_wanted(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let replica = &host.replicas[i];
         let (applied, _) = replica.log_applied();
@@ -94,19 +96,19 @@ impl Placement {
     }
 }
 
-/// Another node's core says what it knows of versions.
+/// Takes the versions that another node's program knows and has heard to be in force.
 pub(crate) fn versions_told(host: &mut Host, from: NodeId, told: Versions) {
     if host.core.peers.knows(from, Some(told.knows))
         && let Some(i) = host.position(META)
     {
-        // Perhaps it was the last one that somebody waited for.
+        // This may be the last node that a newer version waited for.
         host.touch(i);
     }
     version_in_force(host, told.in_force, true);
 }
 
-/// This node is not to say that its program knows versions after `newest`: so the cluster keeps to that one,
-/// and the program that ran before can take its place again.
+/// Has this node announce no version after `newest`. So the cluster keeps to that one, and the
+/// program that ran before can take this one's place again.
 pub(crate) fn hold_version(host: &mut Host, newest: ClusterVersion) {
     let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
     if std::mem::replace(&mut host.core.peers.versions.knows, newest) < newest {
@@ -114,8 +116,8 @@ pub(crate) fn hold_version(host: &mut Host, newest: ClusterVersion) {
     }
 }
 
-/// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
-/// its first clients are not to meet.
+/// The version that groups go by in a moment, if they do not yet. A new cluster begins with version
+/// 1, which its first clients are not to meet.
 pub(crate) fn version_at_hand(core: &Core, now: Time) -> ClusterVersion {
     let (peers, map) = (&core.peers, &core.map);
     let last_came = map.nodes.iter().filter_map(|node| peers.up_since(node.id)).max();
@@ -132,7 +134,8 @@ pub(super) fn known_by_all(core: &Core, map: &ShardMap) -> ClusterVersion {
     known.fold(core.peers.versions.knows, ClusterVersion::min)
 }
 
-/// A version is in force. `is_news`: the other cores of this node may not have heard of it.
+/// Notes that `version` is in force. `is_news`: the other cores of this node may not have heard of
+/// it.
 pub(crate) fn version_in_force(host: &mut Host, version: ClusterVersion, is_news: bool) {
     let known = &mut host.core.peers.versions.in_force;
     if version <= *known {
@@ -145,8 +148,9 @@ pub(crate) fn version_in_force(host: &mut Host, version: ClusterVersion, is_news
     spread_versions(host);
 }
 
-/// After a start the version may be too low, until a log has been applied or another node heard. A core without replicas
-/// has neither logs nor callers, so the first core that can trust its version tells the others.
+/// Decides whether this core can trust its version. After a start the version may be too low, until
+/// a log has been applied or another node heard. A core without replicas has neither logs nor
+/// callers, so the first core that can trust its version tells the others.
 pub(crate) fn review_trust(host: &mut Host) {
     if host.core.peers.trusts_version {
         return;
@@ -162,16 +166,17 @@ pub(crate) fn review_trust(host: &mut Host) {
     }
 }
 
-/// Another core trusts its version.
+/// Takes another core's word that `version` can be trusted.
 pub(crate) fn version_trusted(host: &mut Host, version: ClusterVersion) {
-    // One that knows a newer version has yet to tell of it.
+    // A core that knows a newer version has yet to announce it.
     host.core.peers.trusts_version |= version >= host.core.cluster_version();
     version_in_force(host, version, false);
 }
 
-/// What this core says of versions has changed. Idle groups send nothing and take no turns, so nobody would notice.
+/// Tells all nodes and replicas that this core's versions have changed. Idle groups send nothing
+/// and take no turns, so they would not notice.
 fn spread_versions(host: &mut Host) {
-    // Every batch says it: this is one to each node.
+    // Every batch carries the versions, and this makes one for each node.
     for node in host.core.peers.audience() {
         say_map_again(&mut host.core, node);
     }

@@ -13,7 +13,7 @@ use crate::state::movement::deciding::first_slots;
 use crate::state::movement::state::runs_of;
 
 impl Leader {
-    /// What is asked for, as the shard master sees it.
+    /// The shard master's answer to an operation that was applied.
     pub(super) fn view(
         &self,
         master: &Master,
@@ -85,7 +85,8 @@ impl Leader {
     }
 }
 
-/// What an epoch gives a group and takes from it; nothing if the epoch has not begun, or is too long ago.
+/// The slots that `epoch` gives a group and takes from it; `None` if the epoch has not begun, or
+/// has left the history.
 pub(super) fn transition(
     master: &Master,
     group: GroupId,

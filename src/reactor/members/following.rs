@@ -6,21 +6,25 @@
 //!  leader, whose log has settled e, but whose voters are others ──SetMembers──▶ shard master: the map names them
 //! ```
 //!
-//! The map is followed once for each time that it gives a group other members. What an administrator does to
-//! a single group afterwards stays until the map says otherwise again, and the shard master is told of it: so the
-//! map names who holds what, whoever saw to it, and a node that is drained gives all away. Only group 0,
-//! which has no such note in its log, always has the members that the map names.
+//! A group follows the map once each time that the map gives it other members. An administrator's
+//! later change to the group stays until the map changes its members again, and the shard master is
+//! told of it. So the map names the actual members, whoever chose them, and draining a node finds
+//! all its replicas. Only group 0, which has no such note in its log, always has the members that
+//! the map names.
 //!
-//! A map knows no learners. They stay until their group follows the map again, or their node is to hold nothing. So
-//! none is left over when a node was replaced while a change waited that put it out.
+//! A map knows no learners. They stay until their group follows the map again, or their node is
+//! drained. So no learner is left over when its node was replaced while the change that removed it
+//! was waiting.
 //!
-//! A lane follows its group, learners included, and those that are to vote (`replica::learners`): it is of no use elsewhere.
-//! Which lanes a group has the map says, and then the group's log, once the lane has a leader.
+//! A lane follows its group's members, including learners and future voters (`replica::learners`),
+//! because it is of no use elsewhere. The map says which lanes a group has, and the group's log
+//! adds each once it has a leader.
 //!
-//! A member that is up with another disk than the group means comes first (`replacement`): any other change may wait for it.
+//! A member that is up with another disk than its group expects is taken in first (`replacement`),
+//! because any other change may wait for it.
 //!
-//! All is judged by what the log and the map say, and said again until it is done: a new leader goes on
-//! where the last one was. A change waits for the nodes that are to come, as any change of members does.
+//! Every step is decided from the log and the map, and repeated until it is done, so a new leader
+//! goes on where the last one was. A change waits for its new nodes, as any change of members does.
 
 use sunstar_base::{GroupId, Incarnation, Micros, NodeId, Time};
 use sunstar_placement::{Command, GroupInfo, META};
@@ -37,16 +41,16 @@ use crate::messages::whereabouts::Whereabouts;
 use crate::movement::Movement;
 use crate::replica::Replica;
 
-/// How often members that are not as the map says are looked at.
+/// How often groups whose members differ from the map's are reviewed.
 const LOOK_EVERY: Micros = Micros::from_millis(100);
 
-/// All that a leader reads to decide about its group's members.
+/// The state that a leader reads to decide about its group's members.
 struct View<'a> {
     replica: &'a Replica,
     core: &'a Core,
 }
 
-/// What brings a group and the map closer together.
+/// A step that brings a group's members and the map closer together.
 enum Step {
     /// Take a member in as the incarnation that is up.
     TakeIn(NodeId, Incarnation),
@@ -61,7 +65,7 @@ enum Step {
 }
 
 impl View<'_> {
-    /// What an unsettled group does next; nothing while it has to wait.
+    /// The next step of a group whose members are unsettled; `None` while it has to wait.
     fn next_step(&self, info: &GroupInfo) -> Option<Step> {
         if let Some((node, incarnation)) = self.uncounted_member() {
             Some(Step::TakeIn(node, incarnation))
@@ -88,7 +92,7 @@ impl View<'_> {
         uncounted_member(self.core, self.replica.raft.configuration())
     }
 
-    /// Whether a group has other members than the map names; a lane: than its group.
+    /// Whether a group's members differ from the map's, or a further lane's from its group's.
     fn has_other_members(&self) -> bool {
         let replica = self.replica;
         let configuration = replica.raft.configuration();
@@ -105,22 +109,23 @@ impl View<'_> {
         known && (configuration.voters != replica.membership.placed || self.is_to_follow())
     }
 
-    /// Who holds the group that a replica's is a lane of, as far as is known here; nothing while others come to vote.
+    /// For a further lane: the members of its group, as far as they are known here; `None` during a
+    /// change of voters.
     fn members_of_group(&self) -> Option<&Configuration> {
         let known = &self.core.directory.find(self.replica.group.base())?.configuration;
         (!known.is_joint() && !known.voters.is_empty()).then_some(known)
     }
 
-    /// Whether it is for the group to follow, and not for the map.
+    /// Whether the group is to follow the map, and not the map the group.
     fn is_to_follow(&self) -> bool {
         let configuration = self.replica.raft.configuration();
         let is_to_go = |learner: &NodeId| self.core.map.draining.contains(learner);
-        // While a change waits, some are to vote.
+        // While a change is staged, some learners are future voters.
         let has_to_drop = !configuration.is_staged() && configuration.learners.iter().any(is_to_go);
         self.map_decides() || has_to_drop
     }
 
-    /// Whether it is for the map to say who votes, and not for whoever chose them by hand.
+    /// Whether the map decides the group's voters, and not an administrator's manual change.
     fn map_decides(&self) -> bool {
         let replica = self.replica;
         replica.group == META || replica.slots.members_epoch() < replica.membership.epoch
@@ -130,7 +135,7 @@ impl View<'_> {
     fn follow_map(&self, info: &GroupInfo) -> Option<Step> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
-        // What is staged comes to other voters by itself, unless it is undone.
+        // A staged change goes on to other voters by itself, unless it is undone.
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
         let has_them = configuration.voters == info.members && configuration.learners.is_empty();
         let is_settled = !changes && has_them && raft.is_configuration_committed();
@@ -138,15 +143,16 @@ impl View<'_> {
             let settle = Step::Settle { epoch: info.members_epoch };
             return self.has_lanes_with(&info.members, info.id).then_some(settle);
         }
-        // It may wait for a node for ever that the map has given up meanwhile: that is undone first.
+        // A staged change may wait for ever for a node that the map has given up, so it is undone
+        // first.
         let to_others = configuration.is_staged() && configuration.voters_next != info.members;
         let stay = to_others || !self.map_decides();
         let voters = if stay { configuration.voters.clone() } else { info.members.clone() };
         Some(Step::Change { voters, learners: Vec::new() })
     }
 
-    /// Whether the other lanes of a group have these members too, as far as is known here: whoever waits for the
-    /// group waits for all of it.
+    /// Whether the further lanes of `group` have these `members` too, as far as is known here. A
+    /// group counts as settled only with all its lanes.
     fn has_lanes_with(&self, members: &[NodeId], group: GroupId) -> bool {
         self.core.map.lanes_of(group).skip(1).all(|lane| {
             let known = self.core.directory.find(lane).map(|known| &known.configuration);
@@ -164,13 +170,14 @@ impl View<'_> {
         }
         let (voters, learners) = (wanted.voters.clone(), wanted.learners.clone());
         let present = self.replica.raft.configuration();
-        // As above: what waits for others is undone first.
+        // A change that is staged for other voters is undone first, as in `follow_map`.
         let to_others = present.is_staged() && present.voters_next != voters;
         let voters = if to_others { present.voters.clone() } else { voters };
         Some(Step::Change { voters, learners })
     }
 
-    /// Has the map name the members that somebody gave a group, once it has them.
+    /// Has the map name the members that an administrator gave a group, once that change is
+    /// committed.
     fn lead_map(&self, info: &GroupInfo) -> Option<Step> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
@@ -184,19 +191,21 @@ impl View<'_> {
 }
 
 impl Reviews {
-    /// Members are to be compared with the map's before long.
+    /// Has members compared with the map's no later than `at`.
     pub(crate) fn look_at_members_at(&mut self, at: Time) {
         self.members_at = Some(self.members_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Looks whether the members of a group are to be compared with the map's: its leader may be another.
+    /// Schedules a comparison with the map if the members of the replica at `i` are unsettled. The
+    /// replica may just have begun to lead.
     pub(crate) fn note_members(&mut self, host: &Host, now: Time, i: usize) {
         if self.members_at.is_none() && members_view(host, i).is_unsettled() {
             self.look_at_members_at(now + LOOK_EVERY);
         }
     }
 
-    /// Now and then: takes groups led here that are not as the map says, or the map, a step further.
+    /// When a comparison is due: takes the next step for each group led here whose members differ
+    /// from the map's.
     pub(crate) fn look_at_members(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
         if self.members_at.is_none_or(|at| at > now) {
             return;
@@ -250,7 +259,8 @@ fn bring_members(host: &mut Host, now: Time, i: usize, (voters, learners): (&[No
     }
 }
 
-/// Has a group's log say that another lane takes part, once that has a leader: all are to wait for it.
+/// Proposes to add `lane` to its group's merge, once the lane has a leader: all other lanes will
+/// wait for it.
 fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
     let is_led = host.core.directory.find(lane).is_some_and(Whereabouts::is_led);
     if !is_led || host.replicas[i].has_orders_in_flight() {

@@ -14,9 +14,9 @@ use sunstar_base::Time;
 
 /// When the core reviews its groups' members.
 pub(crate) struct Reviews {
-    /// When to look for replicas that are to go.
+    /// When to look for replicas that are to leave this node.
     departures_at: Option<Time>,
-    /// When members are compared with the map's; never while all are as they ought to be.
+    /// When members are next compared with the map's; `None` while all agree.
     members_at: Option<Time>,
 }
 

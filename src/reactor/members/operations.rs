@@ -13,7 +13,7 @@ use crate::messages::admin::{
 };
 use crate::movement::Movement;
 
-/// Does what is asked, if the group's leader is here.
+/// Carries out an administrator's operation on a group, if its leader is here.
 pub(crate) fn operate(
     host: &mut Host,
     movement: &mut Movement,
@@ -30,7 +30,7 @@ pub(crate) fn operate(
         GroupOperation::Members {} => {}
         GroupOperation::Transfer { node } => {
             hand_over(host, now, i, *node)?;
-            // Else it would go back before long to whom the map prefers.
+            // The map must prefer the new leader, or leadership would soon go back.
             let command = Command::SetLeader { group, leader: *node };
             if !command.chooses_lane_leader()
                 || host.core.cluster_version().rules().keeps_lane_leaders()
@@ -130,7 +130,7 @@ pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
     }
 }
 
-/// The configuration that a step leads to from the one in force.
+/// The configuration that an operation leads to from the one in force.
 fn target(
     group: GroupId,
     present: &Configuration,
@@ -180,13 +180,14 @@ pub(super) fn with_voters(present: &Configuration, voters: &[NodeId]) -> Configu
     for &voter in voters {
         put(&mut target.voters, voter);
     }
-    // Who was being prepared to vote, and is not to, has no part in this any more.
+    // A learner that was staged to vote, and no longer is to, leaves the group.
     let staged = &present.voters_next;
     target.learners.retain(|it| !voters.contains(it) && !staged.contains(it));
     target
 }
 
-/// That it is not for the shard master alone to say who votes, nor for the group that this is a lane of.
+/// Checks that an administrator may choose these members. The map decides the voters of group 0,
+/// and a further lane follows its group.
 fn check_free_to_choose(
     group: GroupId,
     present: &Configuration,

@@ -7,18 +7,19 @@
 //!     └──────── snapshots removed ──────── Going ◀──────── log told ────────┘
 //! ```
 //!
-//! - A node that a leader sends a group's log to begins an empty replica. Without a configuration it
-//!   can neither vote nor stand; log or snapshot make it a member.
-//! - A replica that is out has been told so, by its log or by another node (`directory`). After a
-//!   pause, in which those who are behind may still ask it, it gives its state up.
-//! - What is never given up is term and vote: a node that leaves and comes back must not vote twice
-//!   in a term. They stay in the log, and here.
-//! - What it does give up, it may have acknowledged. Should it come back, it is in doubt (`raft::Doubt`)
-//!   until its log is as long as its leader's: the first that it is sent may be older than the change
-//!   that put it out, and by a configuration of then it might win an election without what it knew.
-//! - Nothing of a life before may be mixed up with the next: a replica comes back only when the log
-//!   has it durably that it left, and its snapshot files are gone. Until then it is deaf, as if it
-//!   were down.
+//! - A node that receives a group's log from a leader begins an empty replica. Without a
+//!   configuration it can neither vote nor stand; the log or a snapshot makes it a member.
+//! - A replica learns that it is out from its log or from another node (`directory`). It gives up
+//!   its state after a pause, in which members that are behind may still ask it.
+//! - Term and vote are never given up: a node that leaves and comes back must not vote twice in a
+//!   term. They stay in the log, and in memory.
+//! - A replica may have acknowledged the entries that it gives up. Should it come back, it is in
+//!   doubt (`raft::Doubt`) until its log is as long as its leader's. The first entries that it is
+//!   sent may be older than the change that removed it, and under their configuration it might win
+//!   an election without what it had.
+//! - A replica's earlier life must not be mixed up with the next. It comes back only when the log
+//!   durably records that it left, and its snapshot files are gone. Until then it ignores messages,
+//!   as if it were down.
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
@@ -37,11 +38,12 @@ use crate::state::membership::{Grounds, Presence};
 /// Election timeouts that a replica stays after it has learnt that it is out.
 const PAUSE_TIMEOUTS: u64 = 4;
 
-/// When to look again at a replica that could not go: a snapshot of it was being written.
+/// How soon to try again to retire a replica of which a snapshot was being written.
 const BUSY_FOR: Micros = Micros::from_secs(1);
 
 impl Replica {
-    /// Nothing while the configuration in force may yet be replaced.
+    /// The inputs that decide the replica's presence; `None` while its configuration is
+    /// uncommitted.
     fn grounds(&self, core: &Core) -> Option<Grounds> {
         let (leads, directory) = (self.is_leader(), core.directory.revision());
         let configuration = self.raft.configuration_index();
@@ -49,7 +51,7 @@ impl Replica {
         is_certain.then_some(Grounds { configuration, leads, directory })
     }
 
-    /// Whether its group goes on without it.
+    /// Whether the replica's group goes on without `node`, or was forgotten.
     fn is_out(&self, node: NodeId, reactor: &Core) -> bool {
         let raft = &self.raft;
         let forgotten = reactor.map.group(self.group).is_none();
@@ -62,8 +64,8 @@ impl Replica {
 }
 
 impl Reviews {
-    /// Makes room for a group that has none here, if it is its leader who says so. Returns where it
-    /// is in the tables.
+    /// Begins an empty replica of a group that has none here, if `message` comes from its leader.
+    /// Returns its position.
     pub(crate) fn take_in(
         &mut self,
         host: &mut Host,
@@ -96,7 +98,7 @@ impl Reviews {
         Some(i)
     }
 
-    /// Looks whether a replica still belongs here; it may have learnt something this turn.
+    /// Decides again whether a replica belongs here, if this turn has changed what that depends on.
     pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         let grounds = replica.grounds(&host.core);
@@ -115,7 +117,7 @@ impl Reviews {
         }
     }
 
-    /// Gives up the replicas whose pause is over.
+    /// Retires the leaving replicas whose pause is over.
     pub(crate) fn retire_departed(&mut self, host: &mut Host, now: Time) {
         if self.departures_at.is_none_or(|at| at > now) {
             return;
@@ -141,7 +143,8 @@ impl Reviews {
     }
 }
 
-/// The leader wrote to a replica: whatever that has heard, it is counted on.
+/// Restarts a leaving replica's pause: a leader that writes to it counts on it, whatever it has
+/// heard.
 pub(crate) fn claimed(host: &mut Host, now: Time, i: usize, leader: NodeId) {
     let replica = &mut host.replicas[i];
     if replica.raft.leader() == Some(leader)
@@ -151,7 +154,7 @@ pub(crate) fn claimed(host: &mut Host, now: Time, i: usize, leader: NodeId) {
     }
 }
 
-/// The snapshots of a group that is gone are gone.
+/// Notes that the snapshot files of a retired replica are removed, so that it may come back.
 pub(crate) fn snapshots_removed(host: &mut Host, group: GroupId) {
     if let Some(&i) = host.positions.get(&group) {
         let presence = &mut host.replicas[i].membership.presence;
@@ -169,7 +172,7 @@ fn add_vacant(host: &mut Host, now: Time, group: GroupId) -> usize {
     host.add(replica)
 }
 
-/// Gives a replica up. All that it wanted of this turn was performed.
+/// Retires the replica at `i`. All its effects of this turn must have been performed.
 fn retire(host: &mut Host, now: Time, i: usize) {
     let salt = host.core.next_number();
     let replica = &mut host.replicas[i];
@@ -183,7 +186,7 @@ fn retire(host: &mut Host, now: Time, i: usize) {
     let mut vacant = recovery::vacant(now, &host.core.config, group, votes, salt);
     vacant.follow(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
-    // Its places on the turn's list and in the timer table are still the same.
+    // The replica keeps its places on the turn's list and in the timer table.
     (replica.touched, replica.timer) = (replaced.touched, replaced.timer);
     replica.counted = replaced.counted;
     replica.membership.presence = Presence::Going;
@@ -227,7 +230,7 @@ pub(crate) fn found_groups(host: &mut Host, now: Time) {
     }
 }
 
-/// Whether only a leader says so.
+/// Whether `message` is of a kind that only a leader sends.
 pub(crate) fn says_who_leads(message: &PeerMessage<'_>) -> bool {
     matches!(message.body, PeerBody::Append { .. } | PeerBody::Heartbeat { .. })
 }

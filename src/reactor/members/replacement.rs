@@ -4,10 +4,10 @@
 //! counts (a vote, an acknowledgement) the sender must be the incarnation that the group's members
 //! name, or, where they name none, the only one that was ever known of its node.
 //!
-//! A replacement is begun by an administrator or the shard master, while the node is refused. Whatever becomes of them,
-//! and whichever disk the node has in the end, a leader that reaches a member as another incarnation than its group means
-//! takes that one in ([`uncounted_member`]). That undoes a replacement whose old disk has returned, and finishes one that
-//! has missed a group.
+//! An administrator or the shard master begins a replacement while the node is refused. Whatever
+//! becomes of them, and whichever disk the node has in the end, a leader that reaches a member as
+//! another incarnation than its group expects takes that one in ([`uncounted_member`]). That undoes
+//! a replacement whose old disk has returned, and finishes one that has missed a group.
 
 use sunstar_base::{Incarnation, NodeId, Time};
 use sunstar_raft::{Configuration, Message};
@@ -17,7 +17,8 @@ use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, not_changed, refusal};
 use crate::planted::{Mistake, makes};
 
-/// Whether a message is to reach a replica.
+/// Whether a Raft message is to reach the replica at `i`. Votes and acknowledgements count only
+/// from the expected incarnation.
 pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted()
@@ -25,10 +26,11 @@ pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {
         || host.core.peers.counts(configuration, message.from)
 }
 
-/// A member that is up as another incarnation than `members` mean, and is to be taken in as that.
+/// A member that is up as another incarnation than `members` expect, and is to be taken in as that.
 ///
-/// A node believes the first incarnation that it meets. If the node is new, that may be a blank disk which all others
-/// refuse. So only an incarnation that somebody has let in takes the place of one that votes.
+/// A node believes the first incarnation of another that it meets. If it is new itself, that may be
+/// a blank disk which all others refuse. So only an incarnation that was admitted as a replacement
+/// takes a voter's place.
 pub(super) fn uncounted_member(
     core: &Core,
     members: &Configuration,
@@ -88,8 +90,9 @@ fn check_replaceable(
     }
 }
 
-/// Once the change is in the log, the old disk counts no longer even if it returns. So one that cannot be committed would
-/// stop a group that the old disk could have kept going.
+/// Checks that the voters that are up have a majority without `node`. Once the change is in the
+/// log, the old disk counts no longer even if it returns. So a change that cannot be committed
+/// would stop a group that the old disk could have kept going.
 fn check_majority_without(
     core: &Core,
     members: &Configuration,

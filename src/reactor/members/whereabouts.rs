@@ -13,7 +13,7 @@ use crate::movement::Movement;
 use crate::replica::Replica;
 
 impl Reviews {
-    /// Tells whom it concerns where the group of a replica is, if that has changed.
+    /// Announces the members and the leader of a replica's group, if they have changed.
     pub(crate) fn tell_whereabouts(&mut self, host: &mut Host, movement: &mut Movement, i: usize) {
         let replica = &mut host.replicas[i];
         if replica.has_told_all() {
@@ -22,7 +22,7 @@ impl Reviews {
         let Some(leader) = replica.raft.leader() else { return };
         let (index, configuration) = replica.raft.committed_configuration();
         let committed = replica.raft.commit_place();
-        // Told again once something of the term is committed: that settles more.
+        // Announced again once an entry of the term is committed, which settles more of other logs.
         let story = (index, replica.raft.term(), committed.0);
         if replica.membership.told == story || configuration.voters.is_empty() || !replica.is_here()
         {
@@ -39,7 +39,8 @@ impl Reviews {
         tell_cores(&mut host.core, group, &told);
     }
 
-    /// Another node tells where a group is, as far as it knows.
+    /// Takes another node's announcement of a group's members and leader, and answers it if this
+    /// core knows better.
     pub(crate) fn whereabouts_told(
         &mut self,
         host: &mut Host,
@@ -64,7 +65,7 @@ impl Reviews {
         }
     }
 
-    /// Takes in where a group is. Returns whether anything of it is new.
+    /// Records a group's members and leader in the directory. Returns whether anything is new.
     pub(crate) fn learn(
         &mut self,
         host: &mut Host,
@@ -74,7 +75,7 @@ impl Reviews {
     ) -> bool {
         let news = host.core.directory.learn(group, told);
         if news && host.core.map.has_lanes(group) {
-            // They go where their group goes.
+            // Lanes follow their group's members.
             self.look_at_members_at(Time(0));
         }
         if news && group == META {
@@ -86,7 +87,7 @@ impl Reviews {
     }
 }
 
-/// Tells a node that came up where the groups are that this one leads. A hub tells it of all groups.
+/// Announces the groups that this node leads to a node that came up. A hub announces all groups.
 pub(crate) fn tell_all_whereabouts(host: &mut Host, node: NodeId) {
     if host.core.peers.is_hub() {
         return tell_directory(&mut host.core, node);
@@ -102,9 +103,9 @@ pub(crate) fn tell_all_whereabouts(host: &mut Host, node: NodeId) {
     }
 }
 
-/// A replica that finds no leader may have left its group without hearing of it, and those it
-/// would ask for their votes may have left too; or it is in doubt and asks for none. It says to all
-/// what it knows: whoever knows more answers.
+/// Asks all nodes about the group of a replica that finds no leader. The replica may have been
+/// removed without hearing of it, and the voters that it would ask may have left too; or it is in
+/// doubt and asks for no votes.
 pub(crate) fn ask_whereabouts(host: &mut Host, now: Time, i: usize) {
     let (replica, timeout) = (&mut host.replicas[i], host.core.config.election_timeout);
     let doubts = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
@@ -132,7 +133,7 @@ fn tell_directory(core: &mut Core, node: NodeId) {
     }
 }
 
-/// Members know by themselves.
+/// Sends an announcement to `node`, unless it is a member and so knows by itself.
 fn tell_node(core: &mut Core, node: NodeId, group: GroupId, told: &Whereabouts) {
     if !told.configuration.is_member(node) {
         core.send_whereabouts(node, group, told);
@@ -143,7 +144,8 @@ fn tell_cores(core: &mut Core, group: GroupId, told: &Whereabouts) {
     core.tell_other_cores(|| CoreMessage::Whereabouts { group, told: told.clone() });
 }
 
-/// Who leads a group tells all nodes once, and those that do not know the group yet pass over it.
+/// Asks about the groups founded after `epoch`. A leader announces its group once, and nodes that
+/// do not know the group yet ignore that.
 pub(crate) fn ask_for_groups_born_after(host: &mut Host, epoch: u64) {
     let (map, config) = (host.core.map.clone(), &host.core.config);
     let (core, smp) = (config.core, config.smp);
@@ -158,8 +160,8 @@ pub(crate) fn ask_for_groups_born_after(host: &mut Host, epoch: u64) {
 }
 
 impl Replica {
-    /// Whether nothing can have changed of what was told last of where the group is: something of this term was
-    /// committed by then.
+    /// Whether the replica's last announcement is still current: it was made after an entry of this
+    /// term was committed, and the configuration is the same.
     fn has_told_all(&self) -> bool {
         let (raft, (configuration, term, committed)) = (&self.raft, self.membership.told);
         (term, committed) == (raft.term(), raft.term())

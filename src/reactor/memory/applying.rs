@@ -17,16 +17,17 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::memory::gate::Stall;
 
-/// A member keeps its word while it lacks no more than this part of the memory with which it gave it.
+/// A member honours its reservation unless its `--memory` has since fallen by more than one part in
+/// `LOWERED_PART`.
 const LOWERED_PART: u64 = 5;
 
 impl Replica {
-    /// Whether there is room for what Raft has handed out.
+    /// Whether there is memory for the committed entries that Raft has handed out.
     #[inline]
     pub(crate) fn may_apply(&mut self, core: &mut Core, now: Time) -> bool {
         let Some(first) = self.output.committed.first() else { return true };
         let is_own = self.is_leader() && first.term == self.raft.term();
-        // Entries of lanes are looked at when they are merged.
+        // Entries of lanes are checked when they are merged.
         if is_own && !self.waits_to_apply() || self.is_merged() {
             return true;
         }
@@ -35,7 +36,8 @@ impl Replica {
         self.has_room_for(core, now, bytes_max.unwrap_or(0))
     }
 
-    /// The same for the entry that is merged next; `None` if it has no commands.
+    /// Whether there is memory for the entry that is merged next. `payload` is `None` if that has
+    /// no commands.
     pub(crate) fn may_merge(&mut self, core: &mut Core, now: Time, payload: Option<&[u8]>) -> bool {
         let bytes_max = payload.map_or(0, |payload| unreserved(payload, core));
         self.has_room_for(core, now, bytes_max)
@@ -66,12 +68,13 @@ impl Replica {
         false
     }
 
-    /// By how much the entries that wait may grow the state.
+    /// By how many bytes the entries of a stalled replica may grow its state.
     pub(super) fn stalled_growth(&self) -> Option<u64> {
         self.room.gate.stall.map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
     }
 
-    /// Whether a message counts as lost: entries that cannot be applied would fill the memory by themselves.
+    /// Whether a Raft message is dropped as if lost, because entries that cannot be applied would
+    /// fill the memory by themselves.
     fn declines(&self, message: &Message, is_crowded: impl Fn() -> bool) -> bool {
         (self.is_stalled() || self.room.gate.is_paused && is_crowded())
             && match &message.body {
@@ -81,7 +84,8 @@ impl Replica {
             }
     }
 
-    /// Says that a stall lasts, and looks for a way out.
+    /// Declares a stall that has lasted, and looks for a way out: hands over, or asks the leader
+    /// for its state.
     pub(super) fn review_stall(&mut self, core: &mut Core, now: Time) {
         let Some(stall) = &mut self.room.gate.stall else { return };
         let (group, is_due) = (self.group, stall.review_at <= now);
@@ -116,7 +120,7 @@ impl Replica {
         }
     }
 
-    /// A member cannot go through the entries, but has room for a state of so many bytes.
+    /// Sends this state to a stalled member, if it fits the `bytes` that the member has room for.
     pub(super) fn help_stalled(&mut self, core: &mut Core, now: Time, node: NodeId, bytes: u64) {
         let Some(matched) = self.raft.match_index(node) else { return };
         if self.machine.bytes() > bytes || self.is_quarantined() || self.waits_to_apply() {
@@ -138,7 +142,7 @@ pub(crate) fn declines_for_memory(host: &Host, i: usize, message: &Message) -> b
     host.replicas[i].declines(message, || host.is_crowded(0))
 }
 
-/// The size that an entry may give the state, unless this node has reserved it; else 0.
+/// The size that an entry may give the state; 0 if this node had reserved that.
 #[inline]
 fn unreserved(payload: &[u8], core: &Core) -> u64 {
     let Some(allowance) = AllowanceView::of_entry(payload) else { return 0 };

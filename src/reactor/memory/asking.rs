@@ -1,7 +1,9 @@
-//! The side of who proposes commands: it asks the members for room, and writes the allowance into entries.
+//! The proposer's side: it asks the members to reserve memory, and writes the allowance into
+//! entries.
 //!
-//! That is the leader. In a group with several lanes it is the replica with the state, on each node that leads a lane:
-//! allowances bound the size of the whole state, so those of different lanes do not add up.
+//! The proposer is the leader. In a group with several lanes it is the replica with the state, on
+//! each node that leads a lane: allowances bound the size of the whole state, so those of different
+//! lanes do not add up.
 //!
 //! Commands wait for the members' answers if they would probably be put off otherwise, or have been.
 
@@ -13,38 +15,42 @@ use crate::core::Core;
 use crate::replica::Replica;
 use crate::state::memory::asking::{Asking, Refusal};
 
-/// So long a member's refusal stands, and so long one that gave less than was wanted is not asked again.
+/// How long a member's refusal stands, and how long a member that gave less than was wanted is not
+/// asked again.
 const REFUSAL_STANDS: Micros = Micros::from_millis(50);
 
-/// So long room is kept for a command that was stopped: its client sends it again at once.
+/// How long memory is kept for a command that was stopped. Its client sends it again at once.
 const NEED_STANDS: Micros = Micros::from_millis(500);
 
-/// Groups reserve ahead this part of the node's memory all together, and this part of their states.
+/// All groups together reserve ahead the node's memory divided by this, and each also its state's
+/// size divided by this.
 const HEADROOM_PART: u64 = 16;
 
-/// Of the former, one group reserves no more.
+/// The most that one group reserves ahead out of the node's memory, besides the part for its
+/// state's size.
 const HEADROOM_MAX: u64 = 4 << 20;
 
 /// Bytes that a command which was stopped is taken to need, at least.
 const NEED_MIN: u64 = 1 << 10;
 
-/// A request is sent again after this part of an election timeout.
+/// A request for memory is resent after an election timeout divided by this.
 const RESEND_PART: u64 = 8;
 
-/// What a request is to cover.
+/// The memory that a request asks for beyond the state's size.
 #[derive(Clone, Copy, Debug, Default)]
 struct Wish {
     /// Bytes beyond the state, for commands.
     headroom: u64,
-    /// The same for slots, beyond what they were promised.
+    /// Bytes for arriving slots, beyond what they were promised.
     for_slots: u64,
-    /// What the most modest slot that waits lacks, and what all do.
+    /// If slots wait for room: the fewest bytes that one of them lacks, and the bytes that all lack
+    /// together.
     lacking: Option<(u64, u64)>,
 }
 
 impl Replica {
-    /// Whether entries that are proposed now may be applied by rules with allowances. By earlier rules one does no harm:
-    /// once the version is in force, all programs know the frame.
+    /// Whether entries that are proposed now may be applied by rules with allowances. Under earlier
+    /// rules an allowance does no harm: once the version is in force, all programs know its frame.
     fn writes_allowances(&self, core: &Core) -> bool {
         core.peers.versions.in_force.rules().has_allowances()
             || self.machine.rules().has_allowances()
@@ -83,7 +89,7 @@ impl Replica {
         }
     }
 
-    /// Whether commands wait for the members' answers, to go on to a lane.
+    /// Whether commands wait for the members' answers or for eviction, before they go on to a lane.
     pub(crate) fn holds_for_lane(&self) -> bool {
         self.is_merged()
             && (self.room.evicting.holds_commands
@@ -95,7 +101,7 @@ impl Replica {
         let others = core.node_state().saturating_sub(self.counted.state);
         let asking = self.asking();
         asking.forget_need(now, size);
-        // Those who have waited for an answer get it, however long ago it came.
+        // Commands that have waited for an answer get it, however long ago it came.
         let has_waited = std::mem::take(&mut asking.is_holding);
         let lacking = asking.lacking();
         let is_over = |refusal: &mut Refusal| {
@@ -113,7 +119,8 @@ impl Replica {
             let may_ask = !asking.is_short || now.since(asking.asked_at) >= REFUSAL_STANDS;
             !asking.is_open && may_ask && size + growth >= asking.half_used()
         };
-        // Clients send at once what was put off. While that is in vain, it is proposed only now and then.
+        // Clients at once resend commands that were put off. While that is in vain, they are
+        // proposed only now and then.
         let pause = asking
             .refusal
             .filter(|_| asking.awaits_relief)
@@ -143,7 +150,8 @@ impl Replica {
         self.room.asking.get_or_insert_default()
     }
 
-    /// Takes note of the term and the members. Returns whether some of them have not been asked.
+    /// Updates the request for the present term and members. Returns whether some member has not
+    /// been asked.
     fn follow_members(&mut self, core: &Core) -> bool {
         let term = self.raft.term();
         let members_of = self.writes_allowances(core).then(|| self.raft.configuration_index());
@@ -161,7 +169,7 @@ impl Replica {
         true
     }
 
-    /// What every group reserves ahead.
+    /// The bytes that the group reserves ahead of use.
     fn headroom(&self, core: &Core) -> u64 {
         let each = core.config.memory_max / HEADROOM_PART / core.memory.node_replicas();
         each.min(HEADROOM_MAX) + self.machine.bytes() / HEADROOM_PART
@@ -205,7 +213,7 @@ impl Replica {
         self.set_asking_alarm(core, now);
     }
 
-    /// A member answers.
+    /// Takes a member's answer to a request for memory.
     pub(super) fn take_offer(&mut self, core: &Core, now: Time, from: NodeId, offer: RoomOffer) {
         let others = core.node_state().saturating_sub(self.counted.state);
         if let Some(asking) = &mut self.room.asking {
@@ -214,7 +222,7 @@ impl Replica {
         }
     }
 
-    /// A member needs what the group does not use.
+    /// Lowers the group's reservation, because a member needs the memory that it does not use.
     pub(super) fn give_room_back(&mut self, core: &mut Core, now: Time) {
         if !self.is_leader() && !self.is_merged() {
             return;
@@ -225,28 +233,28 @@ impl Replica {
         let asking = self.asking();
         asking.is_holding &= has_commands;
         if asking.is_holding {
-            // Two groups may each have on one node what the other waits for. One of them gives way first, and its
-            // command is put off once more. Until then the member says it again.
+            // Two groups may each have on one node what the other waits for. One of them gives way
+            // first, and its command is put off once more. Until then the member keeps asking.
             let patience = resend * (1 + (asking.ask.number + u64::from(group.0)) % 4);
             if !asking.is_open || now.since(asking.opened_at).0 < patience {
                 return;
             }
             (asking.need, asking.is_holding) = (None, false);
         }
-        // What was refused is not sent again.
+        // A refused command is not sent again.
         asking.need.take_if(|(least, _)| asking.refusal.is_some() && *least > asking.allowance);
         asking.boost = 0;
         self.ask_for_room(core, now, Wish::default());
     }
 
-    /// A node came up or went down.
+    /// Forgets what a node has asked for and offered, because it came up or went down.
     pub(crate) fn forget_offer_of(&mut self, core: &Core, now: Time, node: NodeId) {
         self.room.claims.forget_numbers(node);
         let (is_up, others) = (core.peers.is_up(node), core.node_state() - self.counted.state);
         if let Some(asking) = &mut self.room.asking
             && asking.offers.forget(node, is_up)
         {
-            // So all are asked again with the next commands.
+            // This has all members asked again with the next commands.
             asking.members_of =
                 asking.members_of.map(|index| if is_up { Index(u64::MAX) } else { index });
             asking.refusal = None;
@@ -254,7 +262,8 @@ impl Replica {
         }
     }
 
-    /// Looks at what applying entries came to.
+    /// After entries were applied: asks for more memory if a command was stopped, or for less if
+    /// the state has shrunk.
     #[inline]
     pub(super) fn note_growth(&mut self, core: &mut Core, now: Time) {
         let stopped = self.machine.take_need();
@@ -274,7 +283,7 @@ impl Replica {
         if let Some(Need { bytes, is_bounded }) = stopped {
             // The session's note that the command was put off may be larger than what the command adds.
             let least = bytes.max(size + NEED_MIN);
-            // One that was put off must not be forgotten over a smaller one.
+            // A command that was put off must not be forgotten over a smaller one.
             let earlier = asking.need.filter(|_| asking.refusal.is_none()).map_or(0, |it| it.0);
             if least >= earlier {
                 asking.is_need_bounded = is_bounded;
@@ -295,7 +304,8 @@ impl Replica {
         self.ask_for_room(core, now, Wish { headroom, for_slots, lacking: None });
     }
 
-    /// Asks again who has not answered, and gives back what was kept for a command.
+    /// Repeats the request to members that have not answered, and gives back memory that was kept
+    /// for a command.
     pub(super) fn review_asking(&mut self, core: &mut Core, now: Time) {
         let (timeout, size) = (core.config.election_timeout, self.machine.bytes());
         let (others, term) = (core.node_state() - self.counted.state, self.raft.term());
@@ -328,13 +338,13 @@ impl Replica {
         }
     }
 
-    /// Bytes that can be promised to arriving slots beyond what they were: every member has room for them, whatever
+    /// Bytes that can still be promised to arriving slots: every member has room for them, whatever
     /// entries in flight may take.
     pub(super) fn room_for_slots(&self) -> u64 {
         self.room_beside(self.room.asking.as_deref().map_or(0, |it| it.offered))
     }
 
-    /// What is left for slots if every member has room for a state of `offered` bytes.
+    /// The bytes left for arriving slots if every member has room for a state of `offered` bytes.
     pub(super) fn room_beside(&self, offered: u64) -> u64 {
         let asking = self.room.asking.as_deref().filter(|it| it.term == self.raft.term());
         let Some(asking) = asking else { return 0 };
@@ -343,7 +353,8 @@ impl Replica {
         offered.saturating_sub(taken + asking.promised)
     }
 
-    /// Arriving slots were promised so many bytes. `lacking`: what the most modest one that waits lacks, and what all do.
+    /// Reserves memory for arriving slots, which were `promised` bytes in all. `lacking`: the
+    /// fewest bytes that a waiting slot lacks, and the bytes that all lack together.
     pub(crate) fn reserve_for_slots(
         &mut self,
         core: &mut Core,
@@ -372,7 +383,7 @@ impl Replica {
         }
     }
 
-    /// Whether more can be promised to slots than when this was last asked.
+    /// Whether more memory can be promised to slots than at the last call.
     pub(crate) fn take_more_for_slots(&mut self) -> bool {
         self.room.asking.as_deref_mut().is_some_and(|it| std::mem::take(&mut it.has_more_for_slots))
     }

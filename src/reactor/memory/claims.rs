@@ -1,7 +1,7 @@
 //! A member's side: it reserves room for its replica's state, and gives it back.
 //!
-//! A reservation shrinks only after its claimant has said that it uses less, and the entries that were proposed before are
-//! applied here.
+//! A reservation shrinks only after its proposer has said that it uses less, and the entries that
+//! were proposed before are applied here.
 
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::EntryKind;
@@ -14,22 +14,24 @@ use crate::messages::memory::Lack;
 use crate::replica::Replica;
 use crate::state::memory::claims::{Claim, Claims, Fading, Until};
 
-/// With less than this part of its memory free, a node takes nothing back for a group whose command it refuses anyway.
+/// With less than one part in `NEARLY_FULL_PART` of its memory free, a node takes nothing back for
+/// a group whose command it refuses anyway.
 const CRUMBS_PART: u64 = 64;
 
-/// Other groups are waited for so long at least: longer than they keep room for a command that is not sent again.
+/// The shortest wait for other groups to give memory back. It is longer than they keep memory for a
+/// command that is not sent again.
 const PATIENCE_MIN: Micros = Micros::from_secs(1);
 
-/// Sizes that a member goes by when it answers.
+/// The sizes of the state that a member tries to reserve for a request.
 struct Aim {
-    /// It waits for other groups until it has so much.
+    /// The size for which the member waits until other groups give memory back.
     must: u64,
-    /// It reserves so much if that is free.
+    /// The size that the member reserves if it is free.
     may: u64,
 }
 
 impl Replica {
-    /// Reserves again what the log that it starts from may take.
+    /// After a start: reserves again the memory that the unapplied entries in the log may take.
     pub(crate) fn reserve_for_log(&mut self) {
         let indices = self.raft.first_index().0..=self.raft.last_index().0;
         let entries = indices.rev().map_while(|index| self.raft.entry(Index(index)));
@@ -50,7 +52,7 @@ impl Replica {
         self.room.claims.add_up();
     }
 
-    /// A node asks for room, this one or another.
+    /// Handles a proposer's request for memory. The proposer may be this node.
     pub(super) fn take_ask(
         &mut self,
         core: &mut Core,
@@ -87,13 +89,13 @@ impl Replica {
             if !core.memory.waiting.contains(&self.group) {
                 core.memory.waiting.push(self.group);
             }
-            // What the core lacks in all is added up anew then.
+            // The alarm has the core add up anew what it lacks.
             self.room.wake(&mut core.memory, self.group, now);
         }
     }
 
-    /// Reserves what can be had for the claims that are open, and answers them. Returns whether some still wait, and adds
-    /// what they lack. `is_first`: no other group has waited longer.
+    /// Reserves what can be had for the open requests, and answers them. Returns whether some still
+    /// wait, and adds what they lack to `lack`. `is_first`: no other group has waited longer.
     pub(super) fn answer_claims(
         &mut self,
         core: &mut Core,
@@ -114,7 +116,7 @@ impl Replica {
         waits
     }
 
-    /// Returns what there is to say.
+    /// Reserves what can be had for one request. Returns the offer to send, if its verdict is new.
     fn answer_claim(
         &mut self,
         core: &mut Core,
@@ -124,21 +126,21 @@ impl Replica {
     ) -> Option<(NodeId, RoomOffer)> {
         self.count(core);
         let (ask, state) = (self.room.claims.by_node[at].ask, self.machine.bytes());
-        // What the state could come to if no other had a reservation.
+        // The size that the state could reach if no other group had a reservation.
         let limit = core.config.memory_max.saturating_sub(core.node_state() - state);
         let Aim { must, may } = aim(&ask, limit, core);
-        // What was given back for those who wait is not taken again before they have had it.
+        // Memory that was given back for waiting groups is not taken again before they have had it.
         let claims = &self.room.claims;
         let held = state.max(if core.is_squeezed() { claims.standing() } else { claims.bytes });
         let free = if is_first || !core.is_squeezed() { core.free() } else { 0 };
         let sure = must.min(held + free).max(held);
-        // Half of what is free stays for others, and all of it for those who wait.
+        // Half of the free memory stays for other groups, and all of it while some wait.
         let ahead = if core.is_squeezed() { 0 } else { (held + free - sure) / 2 };
         let bytes = may.min(sure + ahead);
         let claim = &mut self.room.claims.by_node[at];
         claim.bytes = claim.bytes.max(bytes);
 
-        // What other cores hold is looked at anew before anything is denied.
+        // A new round checks what the other cores hold before anything is denied.
         let is_short = bytes < ask.wanted.max(ask.needed);
         let round = is_short.then(|| *claim.round.get_or_insert_with(|| core.want_round()));
         let is_known = round.is_none_or(|round| core.memory.share.has_settled(round));
@@ -149,7 +151,7 @@ impl Replica {
         let verdict = if !is_known {
             claim.verdict
         } else if bytes < must && bytes >= ask.least && now + timeout >= until + brief {
-            // Others are busy with theirs, and this may well do.
+            // Other groups are using their reservations, and this much may well do.
             Some(Verdict::Enough)
         } else if bytes < must && now < until {
             Some(Verdict::Pending)
@@ -159,7 +161,8 @@ impl Replica {
             Some(Verdict::Enough)
         };
         claim.patience = if ask.needed == 0 {
-            // A group that gives way asks for nothing for a moment. If that renewed its patience, two could take turns for ever.
+            // A group that gives way asks for nothing for a moment. If that renewed its timeout,
+            // two could take turns for ever.
             patience.map(|(until, lapses)| (until, lapses.min(now + brief)))
         } else {
             (bytes < must && verdict != Some(Verdict::Enough)).then_some((until, now + timeout))
@@ -200,7 +203,7 @@ impl Replica {
         self.count(core);
     }
 
-    /// Asks those for whom more is reserved than the state takes to do with less.
+    /// Asks the proposers whose reservations exceed the state's size to do with less.
     pub(super) fn reclaim_room(&mut self, core: &mut Core, now: Time) {
         let (own, state) = (core.config.node, self.machine.bytes());
         let configuration = self.raft.configuration();
@@ -211,7 +214,8 @@ impl Replica {
             let until = Until::Time(now + core.config.heartbeat_interval);
             fading.push(Fading { bytes: gone.bytes, until });
         }
-        // Of those who wait only the first keeps what it has: each may have a part of what all of them need.
+        // Only the first waiting group keeps its reservation: each may have a part of what all of
+        // them need.
         let memory = &core.memory;
         let is_first = memory.waiting.first() == Some(&self.group) && !memory.share.is_outranked();
         let idle = claims.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
@@ -222,7 +226,7 @@ impl Replica {
     }
 }
 
-/// The answer to a request that needs more than the size that it `can_have`.
+/// The verdict on a request that needs more than the size that it `can_have`.
 fn verdict_when_short(core: &mut Core, now: Time, ask: &RoomAsk, can_have: u64) -> Verdict {
     let [needs, lacks] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
     // A command that lacks nothing yet is not refused: it may reach its end, and then be worth evicting for.

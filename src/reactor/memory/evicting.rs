@@ -29,13 +29,13 @@ use crate::state::memory::share::BANK;
 /// Victims of one entry, at most: sampling them takes some milliseconds.
 const VICTIMS_MAX: usize = 4_096;
 
-/// Eviction keeps this part of `--memory` free of data, for working memory.
+/// Eviction keeps `--memory` divided by this free of data, for working memory.
 const MARGIN_PART: u64 = 16;
 
-/// A leader that has more to evict looks so often whether its last entry is applied.
+/// How often a leader that has more to evict checks whether its last entry is applied.
 const RETRY_AFTER: Micros = Micros::from_millis(1);
 
-/// A node with less than this part of `maxmemory` free counts as full.
+/// A node with less than one part in `NEARLY_FULL_PART` of `maxmemory` free counts as full.
 const CRUMBS_PART: u64 = 1_024;
 
 /// Has keys evicted if the node holds too much. Runs before anything is proposed. `is_paused`: a backup wants no entries.
@@ -67,7 +67,8 @@ fn review(host: &mut Host, now: Time, is_paused: bool) {
     }
 }
 
-/// One entry at a time, so that none names a key twice.
+/// Proposes an entry that evicts keys for the group's quota. Only one is in flight at a time, so
+/// that no key is named twice.
 fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let (replica, core) = (&mut host.replicas[i], &host.core);
     let Evicting { quota: Some(quota), proposed, behind_at, .. } = replica.room.evicting else {
@@ -105,7 +106,7 @@ fn propose_victims(host: &mut Host, now: Time, i: usize, is_paused: bool) {
 }
 
 impl Core {
-    /// Goes by these settings of the cluster from now on.
+    /// Takes the eviction policy and `maxmemory` from the cluster's `settings`.
     pub(crate) fn limit_memory(&mut self, settings: &ClusterSettings) {
         let (pressure, new) =
             (&mut self.memory.pressure, (Eviction::of(settings), maxmemory(settings)));
@@ -115,7 +116,7 @@ impl Core {
         }
     }
 
-    /// The data beyond which the node evicts.
+    /// The bytes of data beyond which the node evicts.
     pub(super) fn data_limit(&self) -> u64 {
         let maxmemory = self.memory.pressure.maxmemory.unwrap_or(u64::MAX);
         maxmemory.min(self.config.memory_max - self.margin())
@@ -140,7 +141,7 @@ impl Core {
         (self.node_data() - self.node_evictable()).saturating_sub(leaving)
     }
 
-    /// At the end of a turn.
+    /// At the end of a turn: schedules a survey if there is cause for one.
     #[inline]
     pub(super) fn note_pressure(&mut self) {
         if self.memory.pressure.rule.is_some()
@@ -156,7 +157,8 @@ impl Core {
         self.memory.pressure.maxmemory.is_some_and(is_reached)
     }
 
-    /// Whether eviction can give a command that `needs` so many bytes those that it `lacks`, without taking keys in use.
+    /// Whether eviction can free the bytes that a command `lacks`, of those that it `needs` in all,
+    /// without taking keys in use.
     fn can_free(&self, now: Time, [needs, lacks]: [u64; 2]) -> bool {
         let (spared, until) = self.memory.pressure.spared;
         let freeable = self.node_evictable().saturating_sub(if now < until { spared } else { 0 });
@@ -170,13 +172,13 @@ impl Core {
         self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)
     }
 
-    /// Has keys evicted for a command or slot that `needs` so many bytes and `lacks` some of them, if that helps. Returns
-    /// what the proposer is to be told then.
+    /// Has keys evicted for a command or slot that `needs` bytes and `lacks` some of them, if that
+    /// helps. Returns the verdict for the proposer if so.
     pub(super) fn evict_for(&mut self, now: Time, [needs, lacks]: [u64; 2]) -> Option<Verdict> {
         if !self.can_free(now, [needs, lacks]) {
             return None;
         }
-        // What is above the floor is being evicted anyway.
+        // Data above the floor is being evicted anyway.
         if lacks > 0 && self.data_floor() == 0 {
             let shortfall = Shortfall { bytes: lacks, data: self.node_data() };
             self.tell(now, BANK, Word::Shortfall(shortfall));
@@ -187,7 +189,8 @@ impl Core {
 }
 
 impl Replica {
-    /// Has its state note the use of keys as the cluster's policy needs it. The state may be a new one.
+    /// Has the replica's state track the use of keys as the cluster's policy needs it. The state
+    /// may be a new one.
     #[inline]
     pub(super) fn note_use(&mut self, core: &Core, now: Time) {
         let rule = core.memory.pressure.rule.map(|rule| (rule, self.raft.term()));
@@ -201,13 +204,13 @@ impl Replica {
         term == self.raft.term() && index > self.log_applied().0
     }
 
-    /// The data that is as good as evicted.
+    /// The bytes of data that a quota or an entry in flight is about to evict.
     pub(super) fn evicting_bytes(&self) -> u64 {
         let Evicting { quota, proposed: (_, proposed), .. } = self.room.evicting;
         quota.map_or(0, |it| it.bytes) + if self.has_victims_in_flight() { proposed } else { 0 }
     }
 
-    /// A member wants keys evicted. What others have asked for counts towards that.
+    /// Takes a member's request to evict keys. What other members have asked for counts towards it.
     pub(super) fn take_quota(&mut self, core: &mut Core, now: Time, quota: Quota) {
         let pressure = &mut core.memory.pressure;
         let staying = self.machine.data().bytes.saturating_sub(self.evicting_bytes());
@@ -224,7 +227,8 @@ impl Replica {
         }
     }
 
-    /// In cluster version 5 a member names a size for the whole state.
+    /// Takes a member's request to evict keys in cluster version 5, which names a size for the
+    /// whole state.
     pub(super) fn shrink_to(&mut self, core: &mut Core, now: Time, state: u64) {
         let bytes = self.machine.bytes().saturating_sub(state);
         let data = self.machine.data().bytes.saturating_sub(bytes);

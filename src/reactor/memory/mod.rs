@@ -1,4 +1,5 @@
-//! Whose the node's memory is: that of its cores, of their groups, and of the entries in those groups' logs.
+//! How the node's memory is divided: among its cores, their groups, and the entries in those
+//! groups' logs.
 //!
 //! # The problem
 //! Replicas must refuse the same commands, yet each node has its own `--memory`, shared by groups whose leaders do not
@@ -6,14 +7,16 @@
 //!
 //! # The model
 //! ```text
-//!  --memory ──rounds──▶ a core's share ──claims──▶ a replica's reservation ──offers──▶ the entry's allowance
-//!            (`bank`)     (`share`)     (`claims`)                       (`asking`)   the least of all members
+//!  --memory ──rounds──▶ a core's share ──requests──▶ a replica's reservation ──offers──▶ the entry's allowance
+//!            (`bank`)     (`share`)   (`reservations`)                       (`asking`)   the least of all members
 //! ```
-//! Whoever proposes a group's commands asks every member to reserve a size for the state, ahead of use, and writes the
-//! least of their offers into each entry. A command that needs more is undone and put off; its client sends it again,
-//! and by then the members were asked for what it needs. For that they take back what other groups have reserved and do
-//! not use. Only if a member lacks it even so is the allowance *final*, and the command refused. A refusal stands for
-//! a moment, then it is asked for again: nobody has to remember whom to tell of room that became free.
+//! The replica that proposes a group's commands asks every member to reserve a size for the state,
+//! ahead of use, and writes the least of their offers into each entry. A command that needs more is
+//! undone and put off. Its client sends it again, and by then the members were asked for what it
+//! needs. For that they take back what other groups have reserved and do not use. Only if a member
+//! lacks it even so is the allowance *final*, and the command refused. A refusal stands for a
+//! moment, and then the proposer asks again, so no member has to remember whom to tell of memory
+//! that became free.
 //!
 //! While slots leave a full node, or are about to, commands are put off for longer (`relief`).
 //!

@@ -11,13 +11,14 @@ use crate::core::Core;
 use crate::replica::Replica;
 use crate::state::memory::asking::{Asking, Relief};
 
-/// Commands wait this long for the next slot to move: a report and a step. A Redis client is told of an outage after four seconds.
+/// How long commands wait for the next slot to move: a report and a step. A Redis client is told of
+/// an outage after four seconds.
 const PATIENCE: Micros = Micros::from_millis(3_500);
 
-/// After a wait in vain, commands are refused at once until none has lacked memory for this long.
+/// After a wait in vain, commands are refused at once until none has lacked memory for this time.
 const DISAPPOINTMENT: Micros = Micros::from_secs(60);
 
-/// The part of its memory that a node lends to the slots that one group takes from another of its own.
+/// A node lends its memory divided by this to slots that move between two of its own groups.
 const LOAN_PART: u64 = 16;
 
 impl Replica {
@@ -43,7 +44,7 @@ impl Replica {
         }
     }
 
-    /// Like [`Self::room_for_slots`], with what the members lend that have the slots already.
+    /// Like [`Self::room_for_slots`], with the loans of the members that have the slots already.
     pub(crate) fn room_on_loan(&self, map: &ShardMap) -> u64 {
         let asking =
             self.room.asking.as_deref().filter(|it| it.is_short && it.term == self.raft.term());
@@ -51,7 +52,8 @@ impl Replica {
         self.room_beside(asking.offers.least_on_loan(asking.offered, &self.lenders(map), LOAN_PART))
     }
 
-    /// The members that hold all groups from which slots are being fetched. None, unless each of those relieves a node.
+    /// The members that also hold every group from which slots are being fetched. Empty unless each
+    /// of those moves relieves some node.
     fn lenders(&self, map: &ShardMap) -> Vec<NodeId> {
         let Some(own) = map.group(self.group) else { return Vec::new() };
         let mut lenders =
@@ -65,7 +67,8 @@ impl Replica {
     }
 }
 
-/// Renews the wait at each new `stage` of a move, if it `may_come`.
+/// Whether commands go on waiting for slots to move. The wait is renewed at each new `stage` of a
+/// move, if relief `may_come`.
 fn is_patient(asking: &mut Asking, now: Time, stage: (u64, usize), may_come: bool) -> bool {
     let last = asking.relief.filter(|it| now < it.lacked_at + DISAPPOINTMENT);
     let until = match last {

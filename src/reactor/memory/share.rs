@@ -8,10 +8,11 @@ use crate::planted::{Mistake, makes};
 use crate::state::memory::bank::divide;
 use crate::state::memory::share::BANK;
 
-/// What the other cores do not know of a core's usage is about this part of the node's memory at most, all together.
+/// The usage that all cores together may leave unreported is about the node's memory divided by
+/// this.
 const UNTOLD_PART: u64 = 64;
 
-/// Less is not worth a round.
+/// The smallest change of a core's usage, in bytes, that is worth a round.
 const UNTOLD_MIN: u64 = 256;
 
 /// How long a survey's count of the keys in use is believed. A command that still waits is asked for again sooner.
@@ -41,33 +42,33 @@ impl Core {
         self.portion().shown.max(if has_room { self.held.state } else { 0 })
     }
 
-    /// What the core may reserve beyond what it holds.
+    /// The bytes that the core may reserve beyond what it holds.
     pub(super) fn free(&self) -> u64 {
         let bytes = if self.is_alone() { self.config.memory_max } else { self.portion().bytes };
         bytes.saturating_sub(self.usage().held)
     }
 
-    /// By how much entries that nothing was reserved for may grow its states.
+    /// By how many bytes the core's states may grow through entries for which nothing was reserved.
     pub(super) fn spare(&self) -> u64 {
         let alone = self.is_alone().then(|| self.config.overdrawn_max());
         alone.unwrap_or(self.portion().state_max).saturating_sub(self.held.state)
     }
 
-    /// Whether something on the node waits for more than is free.
+    /// Whether some request on the node waits for more memory than is free.
     pub(super) fn is_squeezed(&self) -> bool {
         if self.is_alone() { self.memory.share.lack.needed > 0 } else { self.portion().is_squeezed }
     }
 
-    /// Whether writes that need memory are refused: the node holds more than it may, or next to as much, and has less
-    /// than it last refused.
+    /// Whether writes that need memory are refused: the node holds more than it may, has less free
+    /// than it last refused, or is at `maxmemory`.
     pub(crate) fn is_out_of_memory(&self) -> bool {
         let Some(free) = self.config.memory_max.checked_sub(self.node_state()) else { return true };
         self.memory.share.refused.is_some_and(|bytes| free < bytes) || self.is_at_maxmemory()
     }
 
-    /// The node has refused a group so many bytes more.
+    /// Notes that the node has refused to let a group grow by `bytes`.
     pub(super) fn note_refusal(&mut self, bytes: u64) {
-        /// A node with this part of its memory free is not full, whatever it refuses.
+        /// A node with one part in `FREE_PART` of its memory free is not full, whatever it refuses.
         const FREE_PART: u64 = 16;
         self.memory.share.refused = Some(bytes.min(self.config.memory_max / FREE_PART));
     }
@@ -80,8 +81,8 @@ impl Core {
         &self.memory.share.portion
     }
 
-    /// Asks for a round in which this core has yet to report. Returns its number: on a node with one core, of one that
-    /// has ended.
+    /// Asks for a round in which this core has yet to report, and returns its number. A node with
+    /// one core has no rounds, and gets a number that counts as ended.
     pub(super) fn want_round(&mut self) -> u64 {
         if self.is_alone() {
             return 0;
@@ -98,7 +99,8 @@ impl Core {
         share.asked
     }
 
-    /// Asks for a round if the others had better know what this core holds now, and begins one that is due.
+    /// Asks for a round if the other cores should learn what this one holds now, and begins one
+    /// that is due.
     pub(super) fn review_share(&mut self, now: Time) {
         if self.memory.share.refused.is_some() && !self.is_out_of_memory() {
             self.memory.share.refused = None;
@@ -121,7 +123,7 @@ impl Core {
 
     fn has_news(&self) -> bool {
         let (usage, Tally { usage: told, lack }) = (self.usage(), self.memory.share.told);
-        // The others are to begin giving room back, or to stop.
+        // The other cores are to begin giving memory back, or to stop.
         let needs = self.memory.share.lack.needed > 0;
         let is_settled = self.memory.share.has_settled(self.memory.share.reported);
         if is_settled && needs != (lack.needed > 0 && self.portion().is_squeezed) {
@@ -146,12 +148,12 @@ impl Core {
             || usage.held < told.held && self.portion().is_squeezed
     }
 
-    /// Another core says something about memory.
+    /// Handles another core's message about memory.
     pub(crate) fn memory_word(&mut self, now: Time, from: CoreId, word: &MemoryWord) {
         self.hear(now, from, word.0.clone());
     }
 
-    /// Says something to a core, which may be this one.
+    /// Sends a message about memory to a core, which may be this one.
     pub(super) fn tell(&mut self, now: Time, to: CoreId, word: Word) {
         if to == self.config.core {
             self.hear(now, to, word);
@@ -202,12 +204,14 @@ impl Core {
         (share.portion, share.settled, share.is_news) = (portion, share.reported, true);
     }
 
-    /// Whether images have used half of their room: who reads them is to do so as fast as it can.
+    /// Whether images have used half of their room, so that they are to be sent as fast as
+    /// possible.
     pub(crate) fn is_hurried(&self) -> bool {
         self.memory.image_bytes > self.image_room() / 2
     }
 
-    /// What this core's images may cost: cores cut back in proportion.
+    /// The bytes that this core's images may cost. Cores cut back in proportion to what their
+    /// images hold.
     pub(crate) fn image_room(&self) -> u64 {
         let (others, own) = (self.memory.share.others(), self.memory.image_bytes);
         let taken = self.node_state() + self.held.received + others.received;
@@ -218,5 +222,5 @@ impl Core {
     }
 }
 
-/// Images always have this part of the node's memory.
+/// Images may always take the node's memory divided by this.
 const LEAST_PART: u64 = 8;

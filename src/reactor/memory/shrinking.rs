@@ -8,11 +8,11 @@ use crate::effects::Effects;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// All groups together may have shrunk by this part of the node's memory without a snapshot, and by half of their sizes:
-/// so one costs no more than twice what was freed.
+/// Without a snapshot, all groups together may shrink by the node's memory divided by this, and
+/// each by half of its size. So a snapshot costs no more than twice what was freed.
 const SHRUNK_PART: u64 = 4;
 
-/// Less is never worth one.
+/// The fewest freed bytes that are worth a snapshot.
 const SHRUNK_MIN: u64 = 1 << 20;
 
 impl Replica {
@@ -40,7 +40,7 @@ pub(crate) fn cover_shrunk(host: &mut Host, effects: &mut Effects) {
             continue;
         }
         if replica.machine.is_suspended() {
-            // `note_size` names it again.
+            // `note_size` lists the group again after its next turn.
             continue;
         }
         replica.room.peak = replica.counted.state;

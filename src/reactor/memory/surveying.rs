@@ -23,16 +23,17 @@ use crate::state::memory::pressure::Survey;
 use crate::state::memory::quotas::{Terms, quotas};
 use crate::state::memory::share::BANK;
 
-/// From the end of a survey to the next, at least. It is longer than an entry takes, as a rule.
+/// The shortest pause between two surveys. As a rule it is longer than an entry takes to commit.
 const SURVEY_PAUSE: Micros = Micros::from_millis(5);
 
 /// Keys that the groups of a node sample for a survey, all together.
 const SAMPLES: u64 = 128;
 
-/// A leader's answer is awaited for this part of an election timeout.
+/// A survey waits for a leader's answer for an election timeout divided by this.
 const PATIENCE_PART: u64 = 4;
 
-/// Does what is due of the core's part in a survey.
+/// Takes the core's next steps in a survey: asks its groups' leaders, reports to core 0, and passes
+/// quotas on.
 pub(super) fn survey(host: &mut Host, now: Time) {
     let (core, replicas) = (&mut host.core, &mut host.replicas);
     core.maybe_begin_canvass(now);
@@ -80,13 +81,14 @@ impl Core {
         }
     }
 
-    /// On core 0: keys are to be evicted for a command.
+    /// On core 0: notes that a command waits for keys to be evicted.
     pub(super) fn take_shortfall(&mut self, shortfall: Shortfall) {
         let largest = &mut self.memory.pressure.canvass.shortfall;
         *largest = largest.filter(|it| it.bytes > shortfall.bytes).or(Some(shortfall));
     }
 
-    /// On core 0: a core has asked its groups' leaders.
+    /// On core 0: takes the reports of one core's groups, and decides the quotas once all cores
+    /// have reported.
     pub(super) fn take_reports(&mut self, now: Time, from: CoreId, reports: Vec<Report>) {
         let canvass = &mut self.memory.pressure.canvass;
         canvass.reports.push((from, reports));
@@ -108,7 +110,7 @@ impl Core {
         }
     }
 
-    /// A leader answers the survey of this number.
+    /// Takes a leader's answer to the survey `number`.
     pub(super) fn take_report(&mut self, now: Time, number: u64, report: Report) {
         let pressure = &mut self.memory.pressure;
         let Some(survey) = pressure.survey.as_mut().filter(|it| it.number == number) else {
@@ -143,20 +145,22 @@ impl Replica {
         }
     }
 
-    /// What counts for a group whose leader does not answer. Any of its data may be gone by now, so no key goes for it.
+    /// The report for a group whose leader does not answer. Any of its data may be gone by now, so
+    /// no key is evicted on its account.
     fn unconfirmed_report(&self) -> Report {
         let data = self.counted.data;
         Report { group: self.group, data, unsure: data, ..Report::default() }
     }
 
-    /// The leader may run a program that answers no survey. No member knows all reads, so groups give way by their sizes.
+    /// The report for a group in cluster version 5, whose leader may run a program that answers no
+    /// survey. No member knows all reads, so groups give way by their sizes.
     fn report_as_in_version_5(&mut self, core: &Core, now: Time) -> Report {
         let report = Report { ranks: Vec::new(), ..self.own_report(core, now) };
         let each = report.evictable.div_ceil(SAMPLES);
         Report { ranks: (0..SAMPLES).map(|tie| (LEAST_RANK + tie, each)).collect(), ..report }
     }
 
-    /// A member asks.
+    /// On a leader: answers a member's survey with the group's sizes and a sample of ranks.
     pub(super) fn answer_survey(&mut self, core: &mut Core, now: Time, node: NodeId, number: u64) {
         if !self.governs() {
             return;
@@ -203,7 +207,7 @@ impl Replica {
     }
 }
 
-/// The ranks of a report as they are sent.
+/// Decodes the ranks of a report.
 pub(super) fn read_ranks(bytes: &[u8]) -> Vec<(u64, u64)> {
     let pairs = bytes.as_chunks().0.as_chunks().0.iter();
     pairs.map(|&[rank, bytes]| (u64::from_le_bytes(rank), u64::from_le_bytes(bytes))).collect()

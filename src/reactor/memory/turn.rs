@@ -1,4 +1,4 @@
-//! Memory's part of a turn: passes messages on, and serves those who wait for room.
+//! Memory's part of a turn: passes messages on, and serves the groups that wait for memory.
 
 use sunstar_base::{Micros, NodeId, Term, Time};
 use sunstar_wire::peer::{PeerBody, RoomMessage};
@@ -9,10 +9,10 @@ use crate::host::Host;
 use crate::messages::memory::{Lack, Quota, Report};
 use crate::replica::Replica;
 
-/// How often unused reservations are asked for while something waits for them.
+/// How often unused reservations are asked back while some group waits for memory.
 const RECLAIM_EVERY: Micros = Micros::from_millis(20);
 
-/// Another member of a group says something about room.
+/// Passes another member's message about memory to the replica at `i`.
 pub(crate) fn room_message(
     host: &mut Host,
     now: Time,
@@ -26,7 +26,8 @@ pub(crate) fn room_message(
     }
 }
 
-/// Goes on with what waits for memory or for time. Runs before anything is proposed.
+/// Goes on with the requests and stalls that wait for memory or for a timer. Runs before anything
+/// is proposed.
 #[inline]
 pub(crate) fn review_memory(host: &mut Host, now: Time) {
     let memory = &mut host.core.memory;
@@ -38,7 +39,7 @@ pub(crate) fn review_memory(host: &mut Host, now: Time) {
     }
 }
 
-/// Looks at what a replica's entries came to.
+/// Updates a replica's reservations, requests and size after its entries were applied.
 #[inline]
 pub(crate) fn note_memory(host: &mut Host, now: Time, i: usize) {
     let (replica, core) = (&mut host.replicas[i], &mut host.core);
@@ -50,7 +51,8 @@ pub(crate) fn note_memory(host: &mut Host, now: Time, i: usize) {
     replica.note_size(core);
 }
 
-/// Tells the other cores what they have to know, and has those who wait looked at if room was made.
+/// At the end of a turn: reports to the other cores if needed, and has waiting groups served if
+/// memory was freed.
 #[inline]
 pub(crate) fn settle_memory(core: &mut Core, now: Time) {
     let Lack { needed, stalled, .. } = core.memory.share.lack;
@@ -77,7 +79,8 @@ fn ring_alarms(host: &mut Host, now: Time) {
     }
 }
 
-/// Answers claims in the order in which they came, and takes back for them what others do not use.
+/// Answers the waiting requests in the order in which they came, and takes back for them what other
+/// groups do not use.
 fn serve_waiting(host: &mut Host, now: Time) {
     let mut lack = Lack::default();
     let mut still = Vec::new();
@@ -107,14 +110,14 @@ fn reclaim_room(host: &mut Host, now: Time) {
             }
         }
     }
-    // Requests may be lost or come at a bad moment.
+    // A request to give memory back may be lost or come at a bad moment, so it is repeated.
     let (at, core) = (host.core.memory.reclaim_at, &mut host.core);
     if let Some(replica) = host.replicas.iter_mut().find(|it| it.counted.reserved > 0) {
         replica.room.wake(&mut core.memory, replica.group, at);
     }
 }
 
-/// Has the replicas try again whose entries wait for room.
+/// Has the stalled replicas try again to apply their entries.
 fn wake_stalled(host: &mut Host) {
     let mut least = None::<u64>;
     for group in host.core.memory.stalled.clone() {
@@ -132,7 +135,7 @@ fn wake_stalled(host: &mut Host) {
 }
 
 impl Replica {
-    /// Says something to a member, which may be this one.
+    /// Sends a message about memory to a member, which may be this node.
     pub(super) fn say_of_room(
         &mut self,
         core: &mut Core,

@@ -1,4 +1,5 @@
-//! Where what a lane hands on comes in, on the core of its group's state.
+//! The state's end of a lane: it takes the lane's committed entries in, on the core of the group's
+//! state.
 
 use sunstar_base::{Bytes, GroupId, Index, Time, WallTime};
 use sunstar_placement::ShardMap;
@@ -14,7 +15,7 @@ use crate::state::clients::answers::Context;
 use crate::state::merging::ends::{Inlet, Inlets, Wanted};
 use crate::state::merging::{Merging, entry_of, meta_of};
 
-/// Says something to another lane of a group whose state is at home here.
+/// Sends a message to a further lane of a group whose state lives on this core.
 pub(super) fn tell_lane(host: &mut Host, lane: GroupId, word: ToLane) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane, smp);
@@ -25,7 +26,7 @@ pub(super) fn tell_lane(host: &mut Host, lane: GroupId, word: ToLane) {
     host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
 }
 
-/// A lane says something to its group's state.
+/// Handles a lane's message to its group's state.
 pub(super) fn lane_told(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes>) {
     let base = lane.base();
     let inlet = host.merges.inlet(lane);
@@ -60,7 +61,7 @@ pub(super) fn lane_told(host: &mut Host, now: Time, lane: GroupId, word: FromLan
     host.merges.look_at(base);
 }
 
-/// Entries of a lane are committed.
+/// Passes a lane's committed entries to the merge, and keeps the requests that await them.
 fn take_entries(
     host: &mut Host,
     now: Time,
@@ -74,7 +75,7 @@ fn take_entries(
     let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
     let merging = replica.and_then(|replica| replica.lanes.merging.as_mut());
     let inlet = host.merges.inlet(lane);
-    // Those of an earlier question come again.
+    // Entries sent for an earlier request are dropped: they come again.
     let mut merging = merging.filter(|it| !it.is_new && inlet.wanted == Wanted::Entries(asked));
     let mut lost = Vec::new();
     for entry in entries {
@@ -91,7 +92,7 @@ fn take_entries(
     refuse_for(&mut host.core, lane, &lost, Outcome::Unknown);
 }
 
-/// A read round that a lane was asked for has its index, or failed.
+/// Takes the read index of a round that a lane was asked for; `None` if the round failed.
 fn round_ended(host: &mut Host, lane: GroupId, round: u64, index: Option<Index>) {
     let inlet = host.merges.inlet(lane);
     let Some(at) = inlet.rounds.iter().position(|(known, _)| *known == round) else { return };
@@ -100,8 +101,9 @@ fn round_ended(host: &mut Host, lane: GroupId, round: u64, index: Option<Index>)
     host.replicas[i].requests.round_ended(context, index);
 }
 
-/// Whether a lane's log may go on behind `upto`: as far must the state be, for good. If it is not, that is to come
-/// first. A state that is not to stay, or is not here, says nothing.
+/// Answers a lane that asks whether its log may skip to `upto`. The state must first durably
+/// include that entry, so this asks for a snapshot or for the leader's state. A state that is
+/// leaving or absent has no objection.
 fn answer_skip(host: &mut Host, now: Time, lane: GroupId, upto: Index) {
     let state = host.position(lane.base());
     let stays = |&i: &usize| host.replicas[i].membership.stays();
@@ -118,7 +120,8 @@ fn answer_skip(host: &mut Host, now: Time, lane: GroupId, upto: Index) {
     }
 }
 
-/// Tells the lanes what the merge wants of them. Returns whether what it needs next is nowhere on this node.
+/// Tells the lanes what the merge wants of them. Returns whether an entry that it needs next is
+/// nowhere on this node.
 pub(super) fn tell_lanes(host: &mut Host, merging: &mut Merging, inlets: &mut Inlets) -> bool {
     let (is_new, map) = (std::mem::take(&mut merging.is_new), host.core.map.clone());
     merging.has_covered = false;
@@ -157,8 +160,8 @@ pub(super) fn tell_lanes(host: &mut Host, merging: &mut Merging, inlets: &mut In
     lacks
 }
 
-/// There is no state, or none that merges yet: lanes led here keep up all the same, since elsewhere they may be
-/// waited for.
+/// Keeps the lanes led here writing up to the others' timestamps, although this node has no merging
+/// state. Other nodes may be waiting for them.
 pub(super) fn tell_lanes_without_state(host: &mut Host, base: GroupId, inlets: &mut Inlets) {
     let own = host.position(base).map(|i| host.replicas[i].raft.last_timestamp());
     let stamps = inlets.values().map(|inlet| inlet.standing.appended).chain(own);
@@ -166,7 +169,7 @@ pub(super) fn tell_lanes_without_state(host: &mut Host, base: GroupId, inlets: &
     for (&lane, inlet) in inlets {
         if own.is_none() && inlet.wanted != Wanted::Nothing {
             inlet.wanted = Wanted::Nothing;
-            // Who asked for them went with the state. One that comes numbers its rounds anew.
+            // The reads went with the state. A new state numbers its rounds anew.
             inlet.rounds.clear();
             let asked = host.core.next_number();
             tell_lane(host, lane, ToLane::Wants { asked, next: None });
@@ -176,7 +179,7 @@ pub(super) fn tell_lanes_without_state(host: &mut Host, base: GroupId, inlets: &
     }
 }
 
-/// Tells who leads a lane how far others are that wait for it, if it is here and has not heard.
+/// Tells a lane that is led here the timestamp that others wait for, unless it was told already.
 fn tell_stamp(host: &mut Host, lane: GroupId, inlet: &mut Inlet, stamp: Option<WallTime>) {
     let leads = inlet.standing.role == Role::Leads;
     if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > inlet.up_to) {
@@ -185,7 +188,7 @@ fn tell_stamp(host: &mut Host, lane: GroupId, inlet: &mut Inlet, stamp: Option<W
     }
 }
 
-/// Whoever awaits entries of lanes that are not merged here cannot be told what became of them.
+/// Answers `Unknown` to the requests whose lanes' entries will not be merged here.
 pub(super) fn give_up_unmerged(core: &mut Core, merging: &Merging, inlets: &mut Inlets, all: bool) {
     for (&lane, inlet) in inlets {
         let merged = merging.merge.point(lane).map_or(Index::ZERO, |point| point.index);
@@ -194,14 +197,14 @@ pub(super) fn give_up_unmerged(core: &mut Core, merging: &Merging, inlets: &mut 
     }
 }
 
-/// Has a read round begin at a lane.
+/// Asks a lane for the read index of the round `context`.
 pub(super) fn ask_lane(host: &mut Host, lane: GroupId, inlet: &mut Inlet, context: u64) {
     let round = host.core.next_number();
     inlet.rounds.push((round, context));
     tell_lane(host, lane, ToLane::Read { round });
 }
 
-/// Refuses what came for a lane that is not here.
+/// Replies with `outcome` to requests that `lane` cannot answer here.
 pub(super) fn refuse_for(core: &mut Core, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
     let (group, epoch) = (lane.base(), core.map.epoch);
     let context = Context { group, epoch, leader: core.known_leader(lane) };

@@ -1,4 +1,5 @@
-//! Groups with several leaders: what their lanes' logs hold becomes one order, and that the group's state.
+//! Groups with several leaders: their lanes' logs are merged into one order, which gives the
+//! group's state.
 //!
 //! ```text
 //!      cores of their own      ╎   the group's core
@@ -8,18 +9,20 @@
 //!                              ╎                 └─▶ who leads a lane that is behind writes an entry without contents
 //! ```
 //!
-//! A lane is a Raft group like any other, and the first one is the group itself. The others live on cores of their
-//! own: their replicas have no state, and hand on what is committed (`outlet`). Where the group's state is, that is
-//! merged (`inlet`, `turn`). What one core says to the other is said in the same way on one core (`messages::lanes`).
+//! A lane is a Raft group like any other, and the first one is the group itself. The *further*
+//! lanes live on cores of their own. Their replicas have no state, and hand on what is committed
+//! (`outlet`) to the core with the group's state, which merges it (`inlet`, `turn`). The same
+//! messages are used when both are on one core (`messages::lanes`).
 //!
 //! - The group begins with one lane, and its log says when another takes part (`following` has it say so). From then
 //!   on the state counts entries as they are merged, and goes on counting where it was.
 //! - **Clients** write and read where the state is. Commands and read rounds go on from there to a lane that is led
 //!   on this node, and come back as entries and places in its log.
-//! - **Snapshots** are of the group, and say how far each lane is merged. Lanes are told once one is durable, and
-//!   free their logs up to there. A follower that lacks more of a lane is sent that place alone. It takes it once its
-//!   state is as far, and is set aside until then, to get its leader's (`quarantine`): what a member acknowledges
-//!   must be of use with what it has itself, or two of three could have all entries between them, and no state.
+//! - **Snapshots** are of the group, and say how far each lane is merged. Lanes are told once one
+//!   is durable, and free their logs up to there. A follower that lacks more of a lane is sent only
+//!   that position. It takes it once its state is as far, and until then is quarantined, to get its
+//!   leader's state (`quarantine`). A member must be able to use what it acknowledges, or two of
+//!   three could have all entries between them, and no state.
 //! - **Reads** take the read index of a lane, and are answered when all of that moment is merged here.
 //!
 //! Offers the lane and the stamp for a request, and the merge itself (`turn`). The state's place in each log is the

@@ -1,8 +1,8 @@
 //! Where a lane's log leaves its core: the replica of a lane has no state, and hands on what is committed.
 //!
-//! The lane is a Raft group like any other. Its snapshots are small: they say where the log goes on, and nothing
-//! else. They never say more than a durable snapshot of the state has, wherever that is: what the log lets go, the
-//! state has for good.
+//! The lane is a Raft group like any other. Its snapshots are small: they only say where the log
+//! goes on. They never reach further than a durable snapshot of the state, so the state keeps for
+//! good all that the log drops.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::ShardMap;
@@ -34,7 +34,7 @@ impl Replica {
         Standing { appended: self.raft.last_timestamp(), role, hears_all: self.hears_all(own) }
     }
 
-    /// Begins the read rounds that are wanted of a lane, as far as somebody can be asked.
+    /// Begins the read rounds that the state wants of a lane, as far as a leader can be asked.
     fn ask_for_state(&mut self, now: Time) {
         let awaits = self.awaits_leader();
         let Some(outlet) = &mut self.lanes.outlet else { return };
@@ -42,13 +42,13 @@ impl Replica {
             match self.raft.read(now, round, &mut self.output) {
                 Ok(()) => {}
                 Err(ReadError::NoLeader) if !awaits => outlet.read(round, None),
-                // What changes that brings this replica back here.
+                // A leader or its first commit gives this replica another turn.
                 Err(ReadError::NotReady | ReadError::NoLeader) => outlet.rounds.push(round),
             }
         }
     }
 
-    /// Whether a lane's replica has something to say to the state.
+    /// Whether a lane's replica has something to report to its group's state.
     pub(super) fn has_to_tell(&self, own: NodeId) -> bool {
         let Some(outlet) = &self.lanes.outlet else { return false };
         let behind = match outlet.wants {
@@ -61,7 +61,7 @@ impl Replica {
     }
 }
 
-/// Says something to the state of a lane's group.
+/// Sends a message from a lane to the state of its group.
 fn tell_state_of(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes>) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane.base(), smp);
@@ -72,7 +72,7 @@ fn tell_state_of(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes
     host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
 }
 
-/// The state of a lane's group says something to the lane.
+/// Handles a message from a group's state to one of its lanes.
 pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
     let Some(i) = host.position(lane) else {
         return told_in_vain(host, now, lane, word);
@@ -103,7 +103,8 @@ pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, word: ToLane
     host.merges.tell(i);
 }
 
-/// The lane is not here (any more): nobody is to wait for it.
+/// Fails the commands or the read of a message for a lane that is not here, so that no client waits
+/// for it.
 fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
     match word {
         ToLane::Commands(draft, _) => {
@@ -116,8 +117,8 @@ fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
     }
 }
 
-/// A lane goes on as far as others are, and says what is new. Returns whether its replica has something to
-/// perform.
+/// Has a lane write up to the others' timestamps and report what is new. Returns whether its
+/// replica has effects to perform.
 pub(super) fn let_out(host: &mut Host, now: Time, i: usize) -> bool {
     let (own, lane) = (host.core.config.node, host.replicas[i].group);
     if !host.replicas[i].is_here() {
@@ -140,7 +141,7 @@ pub(super) fn let_out(host: &mut Host, now: Time, i: usize) -> bool {
     !host.replicas[i].output.is_empty()
 }
 
-/// Hands on the entries that are committed, as far as one turn may.
+/// Sends a lane's committed entries to the state, as many as one turn may.
 fn hand_on(host: &mut Host, now: Time, i: usize) {
     let replica = &mut host.replicas[i];
     let (lane, applied) = (replica.group, replica.raft.applied_index());
@@ -177,13 +178,13 @@ fn hand_on(host: &mut Host, now: Time, i: usize) {
     }
 }
 
-/// What the next entry of a lane's log is to be stamped with.
+/// The timestamp for the next entry of a lane's log.
 pub(super) fn lane_clock(host: &Host, i: usize, wall: WallTime) -> WallTime {
     host.replicas[i].lanes.outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
 }
 
-/// Whether a replica's log may go on behind `index`. That of a lane may if the state has what is before it; if
-/// that is not known here, the state is asked, and whoever offered the place will again.
+/// Whether a replica's log may skip to `index`. A lane's may if the state includes that entry. If
+/// that is not known here, the state is asked, and the leader offers the position again later.
 pub(crate) fn may_skip(host: &mut Host, now: Time, i: usize, index: Index) -> bool {
     let lane = host.replicas[i].group;
     let may = host.replicas[i].lanes.outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
@@ -193,8 +194,8 @@ pub(crate) fn may_skip(host: &mut Host, now: Time, i: usize, index: Index) -> bo
     may
 }
 
-/// The log has no room for a lane's entries that the state has, but not durably: it is asked for a snapshot.
-/// Returns whether that is to be waited for.
+/// Asks the state for a snapshot, because the log has no room for a lane's entries that the state
+/// has applied but not stored. Returns whether to wait for that snapshot.
 pub(crate) fn ask_to_cover(host: &mut Host, now: Time, i: usize) -> bool {
     let lane = host.replicas[i].group;
     let Some(outlet) = &mut host.replicas[i].lanes.outlet else { return false };
@@ -207,20 +208,21 @@ pub(crate) fn ask_to_cover(host: &mut Host, now: Time, i: usize) -> bool {
     is_first
 }
 
-/// A lane's replica goes.
+/// Tells the group's state that a lane's replica has left this node.
 pub(crate) fn lane_gone(host: &mut Host, now: Time, lane: GroupId) {
     if lane.lane() > 0 {
         tell_state_of(host, now, lane, FromLane::Gone);
     }
 }
 
-/// Whoever leads a lane writes as far as others have, who wait for it.
+/// Has a lane's leader propose an empty entry at `stamp`, which other lanes have reached and wait
+/// for.
 pub(super) fn write_up_to(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
-    // Without it the whole group stands still: only what no group can do without comes first.
+    // Without this entry the whole group stands still, so only terms and votes come first.
     let may_write = !host.core.persistence.is_reserve_low();
     let Replica { raft, output, .. } = &mut host.replicas[i];
     if may_write && stamp > raft.last_timestamp() {
-        // One that does not lead, or hands over, leaves it to the leader.
+        // A replica that does not lead, or is handing over, leaves the entry to the leader.
         let _ = raft.propose(now, stamp, Bytes::default(), output);
     }
 }

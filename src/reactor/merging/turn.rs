@@ -18,14 +18,15 @@ use crate::state::current_entry::apply_empty;
 use crate::state::merging::ends::{Inlet, Inlets};
 use crate::state::merging::{Lanes, Merging, entry_of};
 
-/// Bytes of entries that a group applies at once, about: as many as one with one lane does in a turn.
+/// Bytes of merged entries that a group applies at once, about: as many as a group with one lane
+/// applies in a turn.
 const TURN_BYTES: usize = 1 << 20;
 
-/// How often lanes and states of one core answer each other within a turn: what a state wants of a lane, and what
-/// comes of it.
+/// How often the lanes and states of one core exchange messages within a turn, so that a state's
+/// request is answered in the same turn.
 const EXCHANGES: usize = 3;
 
-/// Looks whether a replica has something new for the merge of its group.
+/// Schedules a merge or a lane's report, if the replica at `i` has something new.
 pub(crate) fn note_merging(host: &mut Host, i: usize) {
     let replica = &host.replicas[i];
     if replica.lanes.is_stateless() {
@@ -39,7 +40,7 @@ pub(crate) fn note_merging(host: &mut Host, i: usize) {
     }
 }
 
-/// Another core of this node says something of a lane, or to one.
+/// Handles another core's message from a lane or to one.
 pub(crate) fn lane_word(host: &mut Host, now: Time, lane: GroupId, word: LaneWord) {
     match word.0 {
         Word::FromLane(word) => lane_told(host, now, lane, word.received()),
@@ -47,8 +48,8 @@ pub(crate) fn lane_word(host: &mut Host, now: Time, lane: GroupId, word: LaneWor
     }
 }
 
-/// Lanes here say what is new, and states here go on with what they heard. Returns whether there is more to
-/// perform.
+/// Has the lanes here report, and the states here merge what is new. Returns whether some replica
+/// has effects to perform.
 pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     let mut touched = false;
     for _ in 0..EXCHANGES {
@@ -81,15 +82,15 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     touched
 }
 
-/// Lanes here hear what states here have said to them.
+/// Delivers the messages from states on this core to lanes on this core.
 fn deliver(host: &mut Host, now: Time) {
     while let Some((lane, word)) = host.merges.said.pop_front() {
         state_told(host, now, lane, word);
     }
 }
 
-/// The lane through which a client's command or read goes that came to this node, unless that is the first one.
-/// One that is led here, the lowest, so that what a client sends one after the other stays in order.
+/// The further lane that takes this node's commands and reads for a group; `None` for the first
+/// lane. It is the lowest one led here, so that a client's requests stay in order.
 pub(crate) fn lane_for(host: &Host, base: usize) -> Option<GroupId> {
     let replica = &host.replicas[base];
     let merging = replica.lanes.merging.as_ref()?;
@@ -112,7 +113,7 @@ pub(crate) fn admit(
     merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
 }
 
-/// Commands that came where their group's state is go on to the lane that takes them.
+/// Passes the commands queued at each group's state on to the further lane that takes them.
 pub(crate) fn pass_commands_on(host: &mut Host, now: Time) {
     if host.merges.inlets.is_empty() {
         return;
@@ -135,7 +136,7 @@ pub(crate) fn pass_commands_on(host: &mut Host, now: Time) {
     deliver(host, now);
 }
 
-/// What the next entry of a replica's log is to be stamped with.
+/// The timestamp for the next entry of a replica's log.
 pub(crate) fn next_stamp(host: &mut Host, i: usize, now: Time) -> WallTime {
     let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
     match &replica.lanes.merging {
@@ -144,7 +145,8 @@ pub(crate) fn next_stamp(host: &mut Host, i: usize, now: Time) -> WallTime {
     }
 }
 
-/// Merges what is new, and does what follows from it. Returns whether the replica has something to perform.
+/// Merges and applies a group's new entries, answers its reads and updates its lanes. Returns
+/// whether the replica has effects to perform.
 fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> bool {
     let wall = host.log_time(base, now);
     let mut merging = host.replicas[base].lanes.merging.take().expect("looked at before");
@@ -152,7 +154,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> 
     for (&lane, inlet) in &*inlets {
         merging.merge.appended(wall, lane, inlet.standing.appended);
     }
-    // What is part of a state that came from elsewhere is not merged here.
+    // Entries that an installed snapshot includes are not merged here, so their outcome is unknown.
     let replica = &mut host.replicas[base];
     let (group, is_quarantined) = (replica.group, replica.is_quarantined());
     let merged = merging.merge.point(group).map_or(Index::ZERO, |point| point.index);
@@ -248,7 +250,8 @@ pub(crate) fn cover_lanes(host: &mut Host, effects: &mut Effects) {
 }
 
 impl Merging {
-    /// Takes from the group's own log what is new. Returns whether all of it that is needed was still there.
+    /// Passes the new committed entries of the group's own log to the merge. Returns whether the
+    /// log still had all that the merge needs.
     fn take_from(&mut self, wall: WallTime, own: &Replica) -> bool {
         let (group, upto) = (own.group, own.raft.applied_index());
         self.saw = (upto, own.raft.last_timestamp());
@@ -264,7 +267,7 @@ impl Merging {
         true
     }
 
-    /// See [`lane_for`].
+    /// The further lane that takes this node's requests: see [`lane_for`].
     fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
         // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
         // so would lose the outage from its life.
@@ -284,7 +287,8 @@ impl Merging {
 }
 
 impl Replica {
-    /// Whether the merge has not seen all there is of its log, or has something else to do.
+    /// Whether the replica's log has entries that the merge has not seen, or the merge has other
+    /// work.
     fn is_news(&self) -> bool {
         let Some(merging) = &self.lanes.merging else { return true };
         merging.saw != (self.raft.applied_index(), self.raft.last_timestamp())
@@ -301,7 +305,7 @@ impl Replica {
             (merged.lane == self.group).then_some(merged.entry.term),
         );
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
-        // Terms are a lane's own. The state wants them in order, and makes nothing else of them.
+        // Each lane has its own terms. The state only needs them to ascend.
         let term = term.max(self.machine.applied().1);
         if let Content::Commands(payload) = content {
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };

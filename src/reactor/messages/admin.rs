@@ -6,21 +6,21 @@ use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, Index, NodeId, Term};
 use sunstar_raft::ReconfigureError;
 
-/// What is asked of a group.
+/// An administrator's operation on one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum GroupOperation {
-    /// Who belongs to it?
+    /// List the group's members.
     Members {},
-    /// Take a node in.
+    /// Add a node to the group.
     Add {
         /// The node.
         node: NodeId,
-        /// It is to receive the log only, and not to vote.
+        /// Whether the node only receives the log, without a vote.
         #[serde(default)]
         learner: bool,
     },
-    /// Put a node out.
+    /// Remove a node from the group.
     Remove {
         /// The node.
         node: NodeId,
@@ -30,8 +30,8 @@ pub enum GroupOperation {
         /// The node.
         node: NodeId,
     },
-    /// Make these the voters, all in one change, once the new ones among them have caught up and a majority
-    /// of them can decide. The present voters undo a change that waits for that.
+    /// Make these nodes the voters in one change, once the new ones have caught up and a majority
+    /// of them can decide. Naming the present voters undoes a change that is still waiting.
     Set {
         /// The nodes, in any order.
         voters: Vec<NodeId>,
@@ -40,7 +40,7 @@ pub enum GroupOperation {
     Replace {
         /// The node.
         node: NodeId,
-        /// What its new data directory is.
+        /// The incarnation of the node's new data directory.
         incarnation: Incarnation,
     },
     /// Hand the leadership to a voter.
@@ -54,7 +54,7 @@ impl GroupOperation {
     /// Parses a request's body. Other crates call this so as not to compile the parser again.
     ///
     /// # Errors
-    /// If it is no operation.
+    /// If the body is no operation.
     pub fn from_json(body: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(body)
     }
@@ -65,27 +65,27 @@ impl GroupOperation {
 pub struct GroupMembers {
     /// The group.
     pub group: GroupId,
-    /// Who leads.
+    /// The group's leader.
     pub leader: NodeId,
-    /// The term.
+    /// The leader's term.
     pub term: Term,
-    /// The last entry of its log.
+    /// The last entry of the leader's log.
     pub last_index: Index,
     /// The last committed entry.
     pub commit_index: Index,
-    /// Whether the members below are committed.
+    /// Whether the configuration in the fields below is committed.
     pub committed: bool,
     /// The voters.
     pub voters: Vec<NodeId>,
-    /// The voters that a change under way replaces.
+    /// The voters that a change in flight replaces.
     pub outgoing: Vec<NodeId>,
     /// Members that do not vote.
     pub learners: Vec<NodeId>,
-    /// The voters to be, once they have caught up.
+    /// The future voters, once they have caught up.
     pub voters_next: Vec<NodeId>,
-    /// Which incarnation of a member counts, where that is told.
+    /// The incarnation that counts for each member, where the configuration names one.
     pub incarnations: BTreeMap<NodeId, Incarnation>,
-    /// How far each member is.
+    /// The progress of each member's log.
     pub replicas: Vec<MemberProgress>,
 }
 
@@ -94,26 +94,26 @@ pub struct GroupMembers {
 pub struct MemberProgress {
     /// The member.
     pub node: NodeId,
-    /// Whether the leader's node can reach it.
+    /// Whether the leader's node can reach the member.
     pub up: bool,
-    /// Up to where its log is known to equal the leader's, durably.
+    /// The last entry up to which the member's log is known to equal the leader's, durably.
     pub match_index: Index,
-    /// Entries it lacks.
+    /// How many entries the member lacks.
     pub lag: u64,
 }
 
-/// Why something was not begun.
+/// Why an administrator's operation was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRefusal {
     /// The reason, for programs.
     pub reason: GroupReason,
     /// The reason, for people.
     pub message: String,
-    /// What to do about it.
+    /// What the operator can do about the refusal.
     pub remedy: String,
 }
 
-/// Reasons for not beginning something.
+/// The reasons for which an operation is not begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GroupReason {
@@ -125,13 +125,13 @@ pub enum GroupReason {
     NodeDown,
     /// The node is there, as the incarnation that is to be replaced.
     NodeUp,
-    /// Nobody is known to lead the group, or it cannot be reached, or it is handing over.
+    /// The group's leader is unknown, cannot be reached, or is handing over.
     NoLeader,
     /// The leader has just been elected.
     NotReady,
-    /// Another change is under way.
+    /// Another change is in flight.
     UnderWay,
-    /// It is so already.
+    /// The operation would change nothing.
     NoChange,
     /// The node does not belong to the group.
     NotAMember,
@@ -139,20 +139,20 @@ pub enum GroupReason {
     NotALearner,
     /// The node does not vote in the group.
     NotAVoter,
-    /// Without this node nobody would vote.
+    /// The group would have no voter without this node.
     LastVoter,
-    /// What is asked for makes no sense.
+    /// The operation makes no sense.
     Invalid,
-    /// The shard master says why.
+    /// The shard master has refused, for the reason in the message.
     Refused,
-    /// The disk has no room to take note of it.
+    /// The disk has no room to log the operation.
     NoRoom,
 }
 
-/// What became of a request.
+/// The result of an operation on a group.
 pub type GroupAnswer = Result<GroupMembers, GroupRefusal>;
 
-/// Why Raft did not begin a change.
+/// Converts Raft's reason for not beginning a change to a refusal.
 pub(crate) fn not_changed(error: &ReconfigureError) -> GroupRefusal {
     let reason = match error {
         ReconfigureError::NotLeader { .. } => GroupReason::NoLeader,

@@ -5,7 +5,7 @@ use sunstar_base::{Index, Term};
 /// A piece of a snapshot. Pieces come in order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chunk<'a> {
-    /// Names the sending.
+    /// Identifies the transfer.
     pub transfer: u64,
     /// The last entry the snapshot covers, and its term.
     pub index: Index,
@@ -15,7 +15,8 @@ pub(crate) struct Chunk<'a> {
     pub data: &'a [u8],
 }
 
-/// Everything below `next_offset` arrived; `failed`: the sending is of no use.
+/// The acknowledgement of all bytes below `next_offset`. With `failed`, the receiver gives the
+/// transfer up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChunkAck {
     pub transfer: u64,

@@ -1,4 +1,5 @@
-//! What the core of a lane and that of its group's state say to each other. Of one core they say it all the same.
+//! The messages between a lane and its group's state. They are the same whether or not both are on
+//! one core.
 
 use serde::Serialize;
 use sunstar_base::{AlignedBuf, Bytes, CoreId, GroupId, Index, NodeId, Term, WallTime};
@@ -6,7 +7,7 @@ use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
 use super::requests::{Draft, Waiting};
 
-/// What goes from core to core.
+/// A message between a lane and its group's state, on its way to another core.
 #[derive(Debug)]
 pub struct LaneWord(pub(crate) Word);
 
@@ -16,50 +17,50 @@ pub(crate) enum Word {
     ToLane(ToLane),
 }
 
-/// From a lane to its group's state. `P`: the contents of an entry, shared on one core and copied for another.
+/// A message from a lane to its group's state. `P`: an entry's payload, shared on one core and
+/// copied for another.
 #[derive(Debug)]
 pub(crate) enum FromLane<P = AlignedBuf> {
-    /// How it is, whenever that changes.
+    /// The lane's standing, sent whenever it changes.
     Stands(Standing),
-    /// The next entries that are committed, of those that were asked for under this number.
+    /// The next committed entries for the request numbered `asked`.
     Entries { asked: u64, entries: Vec<Handed<P>> },
-    /// What was asked for under this number is not there: the first entry that is.
+    /// The entries for the request numbered `asked` are gone. The log begins at `first`.
     Lacks { asked: u64, first: Index },
-    /// The read round of this number must see all up to this entry of the lane; `None`: nobody could be asked.
+    /// The read index of a round in this lane; `None` if no leader could be asked.
     Read { round: u64, index: Option<Index> },
-    /// The lane's log is to go on behind this entry: may it?
+    /// Asks whether the lane's log may skip to this entry.
     Skips { upto: Index },
-    /// The lane's log has no room for what the state has, but not durably.
+    /// The lane's log has no room for entries that the state has applied but not stored.
     Crowded,
-    /// The lane is here no more.
+    /// The lane has left this node.
     Gone,
 }
 
-/// From a group's state to a lane.
+/// A message from a group's state to one of its lanes.
 #[derive(Debug)]
 pub(crate) enum ToLane {
-    /// The entries from `next` on are wanted; `None`: there is no state here that could want any.
+    /// Requests the entries from `next` on; `None` if there is no state here that could want any.
     Wants { asked: u64, next: Option<Index> },
-    /// The state is durable up to this place of the lane.
+    /// The state is durable up to this position in the lane.
     Covered(Box<SnapshotMeta>),
-    /// The lane's log may go on behind this entry.
+    /// The lane's log may skip to this entry.
     MaySkip { upto: Index },
-    /// Other lanes have entries with this time stamp: whoever leads this one writes as far.
+    /// Other lanes have entries with this timestamp, so this lane's leader is to write up to it.
     UpTo(WallTime),
-    /// Clients' commands, for an entry.
-    /// With them the group's log time.
+    /// Clients' commands for an entry, with the group's log time.
     Commands(Draft, WallTime),
-    /// A read round of this number begins.
+    /// Requests a read index for the round of this number.
     Read { round: u64 },
 }
 
-/// How a lane is on its core.
+/// A lane's role and progress, as its replica reports them to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
-    /// The time stamp of the last entry in its log, committed or not.
+    /// The timestamp of the last entry in the lane's log, committed or not.
     pub appended: WallTime,
     pub role: Role,
-    /// Whether its replica hears of everything that happens to the lane.
+    /// Whether the lane's replica here receives all of its entries.
     pub hears_all: bool,
 }
 
@@ -73,7 +74,7 @@ pub(crate) enum Role {
     Leads,
 }
 
-/// A committed entry, and who awaits it on this node.
+/// A lane's committed entry, and the requests that await it on this node.
 #[derive(Debug)]
 pub(crate) struct Handed<P> {
     pub index: Index,
@@ -97,7 +98,7 @@ impl Handed<Bytes> {
 }
 
 impl<P> FromLane<P> {
-    /// The same, with other contents, and with who waits as another core knows them.
+    /// Converts the message's payloads with `payload`, and its waiting requests with `seen`.
     fn map<Q>(self, payload: impl Fn(P) -> Q, seen: impl Fn(&mut Vec<Waiting>)) -> FromLane<Q> {
         match self {
             Self::Entries { asked, entries } => {
@@ -126,21 +127,21 @@ impl<P> FromLane<P> {
 }
 
 impl FromLane<Bytes> {
-    /// As it goes from core `from` to core `to`.
+    /// Converts the message for its way from core `from` to core `to`.
     pub(crate) fn sent(self, from: CoreId, to: CoreId) -> FromLane {
         self.map(|payload| AlignedBuf::copy_of(&payload), |waiting| cross(waiting, from, to))
     }
 }
 
 impl FromLane {
-    /// As it is used where it came.
+    /// Converts a message from another core for use on this one.
     pub(crate) fn received(self) -> FromLane<Bytes> {
         self.map(Bytes::from, |_| {})
     }
 }
 
 impl ToLane {
-    /// As it goes from core `from` to core `to`.
+    /// Converts the message for its way from core `from` to core `to`.
     pub(crate) fn sent(mut self, from: CoreId, to: CoreId) -> Self {
         if let Self::Commands(draft, _) = &mut self {
             cross(&mut draft.waiting, from, to);
@@ -149,7 +150,7 @@ impl ToLane {
     }
 }
 
-/// Who waits, as core `to` knows them, and not `from`.
+/// Rewrites the origins of requests from the view of core `from` to that of core `to`.
 fn cross(waiting: &mut [Waiting], from: CoreId, to: CoreId) {
     for Waiting { origin, .. } in waiting {
         origin.core = Some(origin.core.unwrap_or(from)).filter(|&core| core != to);
@@ -159,15 +160,17 @@ fn cross(waiting: &mut [Waiting], from: CoreId, to: CoreId) {
 /// A lane of a group, as the merge of their logs sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LaneStatus {
-    /// Which.
+    /// The lane.
     pub lane: GroupId,
-    /// Who leads it, as far as is known here.
+    /// The lane's leader, as far as is known here.
     pub leader: Option<NodeId>,
-    /// Everything that it holds up to this time stamp is known here, µs since the Unix epoch.
+    /// The timestamp up to which all of the lane's entries are known here, in µs since the Unix
+    /// epoch.
     pub frontier_us: u64,
-    /// By how much that is behind what others wait for: 0 if nobody waits for this lane.
+    /// How far the frontier is behind what other lanes wait for, in µs; 0 if none waits for this
+    /// lane.
     pub lag_us: u64,
-    /// Its committed entries that wait for other lanes.
+    /// How many of the lane's committed entries wait for other lanes.
     pub waiting: usize,
 }
 

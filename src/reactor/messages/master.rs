@@ -20,12 +20,13 @@ pub enum MasterRequest {
     Govern {
         /// Who asks, for the history of epochs.
         author: Option<String>,
-        /// What is asked.
+        /// The operation.
         operation: PlacementOperation,
     },
     /// Replace the users. Answered with an empty view once they are in force.
     SetUsers(UserTable),
-    /// Somebody is changing a group by hand. Its leader reports the result, but may not be the one that was asked.
+    /// An administrator is changing a group by hand. The group's leader reports the result, but may
+    /// not be the node that was asked.
     Attribute {
         /// The group.
         group: GroupId,
@@ -38,14 +39,14 @@ pub enum MasterRequest {
     Report {
         /// The node.
         node: NodeId,
-        /// What it has measured.
+        /// The load that the node has measured.
         load: NodeLoad,
     },
-    /// How a node is. Not logged; answered with a view that has only an outlook.
+    /// A node's state. Not logged; answered with a view that has only an outlook.
     State {
         /// The node.
         node: NodeId,
-        /// What it sees.
+        /// The node's sizes and its view of the others.
         state: Box<NodeState>,
     },
 }
@@ -54,40 +55,40 @@ pub enum MasterRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum PlacementOperation {
-    /// Who owns what?
+    /// Show the shard map.
     Query {
-        /// In which epoch; the latest if none is named.
+        /// The epoch of the map; the latest if none is named.
         #[serde(default)]
         epoch: Option<u64>,
     },
-    /// What did the latest epochs change?
+    /// List what the latest epochs changed.
     History {
-        /// How many of them.
+        /// How many epochs to list.
         last: usize,
     },
-    /// Add so many groups, with an even share of the slots.
+    /// Add groups, each with an even share of the slots.
     Join {
-        /// How many.
+        /// How many groups to add.
         groups: u32,
-        /// How many leaders each is to have.
+        /// How many leaders each new group is to have.
         #[serde(default = "one")]
         lanes: u16,
     },
-    /// Have these groups own nothing.
+    /// Move all slots away from some groups.
     Leave {
-        /// Which.
+        /// The groups that are to own no slots.
         groups: Vec<GroupId>,
     },
     /// Give slots to a group.
     Move {
         /// Runs of slots, both ends included.
         slots: Vec<(u16, u16)>,
-        /// Whose they become.
+        /// The slots' new owner.
         to: GroupId,
     },
     /// Give all slots to one group, or if none has room to as few as fill the nodes evenly.
     Gather {
-        /// Whether the cluster may spread them again by itself.
+        /// Whether the cluster may spread the slots again by itself.
         #[serde(default)]
         auto: bool,
     },
@@ -101,14 +102,15 @@ pub enum PlacementOperation {
         client_address: String,
         /// Where other nodes reach it, `host:port`.
         peer_address: String,
-        /// The zone of a new one.
+        /// The zone of a new node.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         zone: Option<String>,
-        /// The `--memory` of a new one, which then gets only what fits. Programs before cluster version 6 refuse it.
+        /// The `--memory` of a new node, which then gets only what fits. Programs before cluster
+        /// version 6 refuse the field.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         memory: Option<u64>,
     },
-    /// Have a node hold nothing.
+    /// Move all replicas away from a node.
     Drain {
         /// The node.
         node: NodeId,
@@ -123,14 +125,14 @@ pub enum PlacementOperation {
         /// The node.
         node: NodeId,
     },
-    /// List a group no longer that has left.
+    /// Remove from the map a group that has left.
     Forget {
         /// The group.
         group: GroupId,
     },
-    /// Change those rules of placement that are given.
+    /// Change the rules of placement that are given, and keep the others.
     Policy {
-        /// Of each group.
+        /// How many replicas each group has.
         replicas: Option<u8>,
         /// Seconds after which a node that is down is replaced; 0: never.
         replace_after_s: Option<u32>,
@@ -138,29 +140,29 @@ pub enum PlacementOperation {
         balance: Option<bool>,
         /// Whether the cluster is to take no step by itself.
         paused: Option<bool>,
-        /// Where leaders are to be; empty: anywhere.
+        /// The zone in which leaders are to be; empty for any.
         leader_zone: Option<String>,
     },
     /// Mark a node as under maintenance, or as back.
     Away {
         /// The node.
         node: NodeId,
-        /// Which of the two.
+        /// Whether the node is under maintenance.
         away: bool,
     },
-    /// Have the cluster leave groups alone, or no longer.
+    /// Exempt groups from the cluster's own steps, or end that.
     Pin {
-        /// Which.
+        /// The groups.
         groups: Vec<GroupId>,
-        /// Which of the two.
+        /// Whether the groups are exempt.
         pinned: bool,
     },
     /// List the backups.
     Backups {
-        /// What is to change first.
+        /// A change to apply to the list or its schedule first.
         change: Option<CatalogueChange>,
     },
-    /// May these nodes be given a replica of this group?
+    /// Ask whether these nodes may be given a replica of this group.
     Fits {
         /// The group.
         group: GroupId,
@@ -177,11 +179,11 @@ pub enum PlacementOperation {
 /// The shard map of an epoch, as the shard master sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementView {
-    /// Which epoch.
+    /// The map's epoch.
     pub epoch: u64,
-    /// Its nodes, ascending.
+    /// The map's nodes, ascending.
     pub nodes: Vec<NodePlacement>,
-    /// Group 0: it owns no slots.
+    /// Group 0, which owns no slots.
     pub meta: GroupPlacement,
     /// The groups that own slots or have left, ascending.
     pub groups: Vec<GroupPlacement>,
@@ -203,11 +205,11 @@ pub struct PlacementView {
 pub struct NodePlacement {
     /// The node.
     pub node: NodeId,
-    /// Where clients reach it.
+    /// The address at which clients reach the node.
     pub client_address: String,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach the node.
     pub peer_address: String,
-    /// Whether it is to hold nothing.
+    /// Whether the node is being drained of its replicas.
     pub draining: bool,
 }
 
@@ -216,24 +218,24 @@ pub struct NodePlacement {
 pub struct GroupPlacement {
     /// The group.
     pub group: GroupId,
-    /// Who is to hold it.
+    /// The nodes that are to hold the group.
     pub members: Vec<NodeId>,
-    /// Since which epoch.
+    /// The epoch since which the map names these members.
     #[serde(default)]
     pub members_epoch: u64,
-    /// Who is to lead it.
+    /// The node that is to lead the group.
     pub preferred_leader: NodeId,
-    /// Of a group with several leaders: who else is to lead it.
+    /// For a group with several leaders: the nodes that are to lead its further lanes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_leaders: Vec<NodeId>,
-    /// Whether it is to own nothing.
+    /// Whether the group is to give all its slots away.
     pub leaving: bool,
-    /// How many slots it is to own.
+    /// How many slots the group is to own.
     pub slot_count: usize,
-    /// Which: runs, both ends included.
+    /// The slots that the group is to own, as runs with both ends included.
     pub slots: Vec<(u16, u16)>,
-    /// How far it is, as its leader said last; nothing if it has not said so to this leader of
-    /// group 0.
+    /// The group's progress, as its leader last reported it; `None` if it has not reported to this
+    /// leader of group 0.
     pub progress: Option<GroupProgress>,
 }
 
@@ -248,12 +250,12 @@ impl PlacementView {
     }
 }
 
-/// How far a group is behind the map.
+/// How far a group has followed the map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProgress {
-    /// The epoch that it has begun.
+    /// The epoch that the group has begun.
     pub epoch: u64,
-    /// The members of which epoch it has.
+    /// The latest epoch whose members the group has had.
     pub members_epoch: u64,
     /// Slots on their way in.
     pub arriving: u32,
@@ -267,7 +269,8 @@ impl GroupProgress {
         self.epoch >= epoch && self.arriving + self.leaving == 0
     }
 
-    /// Whether a group that was as far as `other` came to be so later: within an epoch slots only come and go.
+    /// Whether this report of a group is later than `other`: within an epoch, the slots in transit
+    /// only get fewer.
     pub(crate) fn is_later_than(&self, other: &Self) -> bool {
         let place = |it: &Self| (it.epoch, it.members_epoch, Reverse(it.arriving + it.leaving));
         place(self) > place(other)
@@ -277,13 +280,13 @@ impl GroupProgress {
 /// What an epoch changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochView {
-    /// Which.
+    /// The epoch.
     pub epoch: u64,
-    /// When it began, ms since 1970.
+    /// When the epoch began, in ms since 1970.
     pub at_ms: u64,
-    /// By what.
+    /// The change that began the epoch, in words.
     pub what: String,
-    /// Who asked for it, as `user@address`, if that is known.
+    /// Who asked for the change, as `user@address`, if that is known.
     #[serde(default)]
     pub by: Option<String>,
 }
@@ -292,12 +295,12 @@ impl PlacementOperation {
     /// Parses a request's body. Other crates call this so as not to compile the parser again.
     ///
     /// # Errors
-    /// If it is no operation.
+    /// If the body is no operation.
     pub fn from_json(body: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(body)
     }
 
-    /// Whether nothing changes by it, however often it is asked.
+    /// Whether the operation is a query, which changes nothing however often it is sent.
     pub const fn is_question(&self) -> bool {
         matches!(
             self,
@@ -308,7 +311,8 @@ impl PlacementOperation {
         )
     }
 
-    /// Whether it may move slots or replicas, so that the shard master checks whether it would do harm.
+    /// Whether the operation may move slots or replicas, so that the shard master checks whether it
+    /// would do harm.
     pub const fn is_checked(&self) -> bool {
         use PlacementOperation as O;
         matches!(
@@ -327,18 +331,18 @@ impl PlacementOperation {
         )
     }
 
-    /// The same, but without that check if `is_forced`.
+    /// Wraps the operation in `Force` if `is_forced` and the shard master would check it.
     #[must_use]
     pub fn forced(self, is_forced: bool) -> Self {
         if is_forced && self.is_checked() { Self::Force { change: Box::new(self) } } else { self }
     }
 }
 
-/// What became of a request to the shard master.
+/// The result of a request to the shard master.
 pub type PlacementAnswer = Result<PlacementView, GroupRefusal>;
 
-/// The shard master's command for what is asked; nothing for a question. `incarnations`: of the nodes,
-/// ascending.
+/// The shard master's command for an operation; `None` for a query. `incarnations`: those of the
+/// nodes, ascending.
 pub(crate) fn command_of(
     operation: &PlacementOperation,
     incarnations: &[(NodeId, Incarnation)],
@@ -348,7 +352,7 @@ pub(crate) fn command_of(
         | PlacementOperation::History { .. }
         | PlacementOperation::Fits { .. }
         | PlacementOperation::Backups { change: None } => return Ok(None),
-        // What can be forced is unwrapped where it arrives.
+        // `take_request` has unwrapped every change that can be forced.
         PlacementOperation::Force { .. } => {
             let message = "only a change that moves slots or replicas can be forced".to_owned();
             return Err(refusal(GroupReason::Invalid, message));
@@ -411,7 +415,7 @@ pub(crate) fn command_of(
     }))
 }
 
-/// An empty name stands for none.
+/// Checks the name of a zone. An empty name stands for no zone.
 fn checked_zone(name: &str) -> Result<String, GroupRefusal> {
     let checked = if name.is_empty() { Ok(()) } else { check_zone(name) };
     checked.map(|()| name.to_owned()).map_err(|cause| refusal(GroupReason::Invalid, cause))

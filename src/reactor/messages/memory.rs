@@ -3,7 +3,7 @@
 
 use sunstar_base::GroupId;
 
-/// What the cores of a node say to each other about memory.
+/// A message about memory between the cores of a node.
 #[derive(Debug)]
 pub struct MemoryWord(pub(crate) Word);
 
@@ -15,28 +15,28 @@ pub(crate) enum Word {
     Portion(Portion),
     /// To core 0: keys are to be evicted for a command.
     Shortfall(Shortfall),
-    /// From core 0: the leaders of the core's groups are to be asked.
+    /// From core 0: survey the leaders of this core's groups.
     Survey,
-    /// To core 0: what they have said.
+    /// To core 0: the leaders' answers to a survey.
     Reports(Vec<Report>),
     /// From core 0: what the core's groups are to evict, and how many of the node's evictable bytes commands use.
     Quotas(Vec<Quota>, u64),
 }
 
-/// A command or slot waits for memory.
+/// The memory that a waiting command or slot lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shortfall {
-    /// So much has to be freed for it.
+    /// The bytes that have to be freed.
     pub bytes: u64,
-    /// The node's data when that was found.
+    /// The bytes of the node's data when the shortfall was found.
     pub data: u64,
 }
 
-/// What a group has, in bytes.
+/// A group's sizes in a survey, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     pub group: GroupId,
-    /// Its data, without what is being evicted.
+    /// The group's data, without what is being evicted.
     pub data: u64,
     /// The part of `data` that may count in another group too, or that no leader has confirmed.
     pub unsure: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Report {
     pub evictable: u64,
     /// The part of `evictable` that waiting commands use.
     pub spared: u64,
-    /// A sample of its evictable keys: the rank of each, and the bytes that it stands for.
+    /// A sample of the group's evictable keys: the rank of each, and the bytes that it stands for.
     pub ranks: Vec<(u64, u64)>,
 }
 
@@ -52,11 +52,11 @@ pub(crate) struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quota {
     pub group: GroupId,
-    /// No more is to go.
+    /// The most bytes to evict.
     pub bytes: u64,
-    /// No less data is to stay. So the quotas of several members do not add up.
+    /// The fewest bytes of data that are to stay. So the quotas of several members do not add up.
     pub data: u64,
-    /// Only keys go that are as cold as one of this rank.
+    /// Only keys that are at least as cold as this rank are evicted.
     pub rank_min: u64,
 }
 
@@ -73,9 +73,9 @@ pub(crate) struct Usage {
     pub held: u64,
     /// Snapshots on their way in.
     pub received: u64,
-    /// What only images still hold.
+    /// The bytes that only images still hold.
     pub images: u64,
-    /// A count.
+    /// The number of replicas, not bytes.
     pub replicas: u64,
 }
 
@@ -97,34 +97,35 @@ impl Usage {
 /// Bytes that a core lacks beyond what it holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lack {
-    /// Commands or slots wait for them.
+    /// The bytes that commands or slots wait for.
     pub needed: u64,
-    /// On top of those, to reserve ahead of use.
+    /// Further bytes, to reserve ahead of use.
     pub wanted: u64,
-    /// By so much a committed entry may grow a state, which waits for that.
+    /// The bytes by which a stalled entry may grow its state.
     pub stalled: u64,
 }
 
-/// A core's report.
+/// A core's report for a round: the memory that it uses and lacks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tally {
     pub usage: Usage,
     pub lack: Lack,
 }
 
-/// What a round gives a core.
+/// The share of the node's memory that a round gives a core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Portion {
-    /// It may hold so much; nothing while the node holds more than it may.
+    /// The bytes that the core may hold; 0 while the node holds more than it may.
     pub bytes: u64,
-    /// Its part of the node's memory as the status shows it. Those of all cores add up to that.
+    /// The core's part of the node's memory as the status shows it. The parts of all cores add up
+    /// to the whole.
     pub shown: u64,
-    /// Entries that it has reserved nothing for may take its states so far.
+    /// The size that the core's states may reach through entries for which it has reserved nothing.
     pub state_max: u64,
     /// What the other cores hold.
     pub others: Usage,
     /// Some core needs more than is free: unused reservations are to be given back.
     pub is_squeezed: bool,
-    /// A core that is served before this one needs some.
+    /// A core that is served before this one needs memory.
     pub is_outranked: bool,
 }

@@ -2,7 +2,7 @@
 
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 
-/// Who awaits the fate of one frame.
+/// A client's request that awaits the outcome of one frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiting {
     pub origin: Origin,
@@ -10,18 +10,19 @@ pub(crate) struct Waiting {
     pub request: u64,
 }
 
-/// An entry in the making: `waiting[i]` awaits the fate of the i-th frame of `payload`.
+/// The next entry of a log, before it is proposed: `waiting[i]` awaits the outcome of the i-th
+/// frame of `payload`.
 #[derive(Debug, Default)]
 pub(crate) struct Draft {
     pub payload: AlignedBuf,
     pub waiting: Vec<Waiting>,
 }
 
-/// Who awaits an answer.
+/// The connection that awaits an answer, and its core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin {
-    /// The core that holds the connection, if it is another one than ours.
+    /// The core that holds the connection, unless it is this one.
     pub core: Option<CoreId>,
-    /// The connection there.
+    /// The connection on that core.
     pub connection: ConnectionId,
 }

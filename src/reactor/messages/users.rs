@@ -2,15 +2,15 @@
 
 use sunstar_base::{NodeId, UserTable};
 
-/// What the cores of a node tell each other.
+/// A message about the table of users between the cores of a node.
 #[derive(Clone, Debug)]
 pub enum UsersWord {
     /// From core 0: the newest table.
     Table(UserTable),
     /// From core 0: whether the node reaches a majority, and the highest version that it has heard of.
     Contact(bool, u64),
-    /// To core 0: the sender enforces this version.
+    /// To core 0: the sending core enforces this version of the table.
     Applied(u64),
-    /// To core 0: this node has named this version.
+    /// To core 0: another node has said that it has this version of the table.
     Heard(NodeId, u64),
 }

@@ -3,16 +3,16 @@
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::Configuration;
 
-/// Where a group is.
+/// An announcement of a group's members and leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Whereabouts {
-    /// The last entry that was known to be committed when this was told: its term and index.
+    /// The term and index of the last entry that was known to be committed at the announcement.
     pub committed: (Term, Index),
-    /// Who belongs to the group as of that entry.
+    /// The group's members as of the entry `committed`.
     pub configuration: Configuration,
     /// The term in which `leader` leads.
     pub term: Term,
-    /// Who leads, or last led as far as is known.
+    /// The node that leads the group, or last led it as far as is known.
     pub leader: NodeId,
 }
 

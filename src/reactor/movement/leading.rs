@@ -11,31 +11,31 @@ use crate::state::movement::report::progress_of;
 use crate::state::movement::view::{Means, View};
 
 impl Replica {
-    /// Whether it decides about its group's slots.
+    /// Whether this replica is the leader that decides about its group's slots.
     pub(super) fn leads_movement(&self) -> bool {
         let leads = self.governs() && self.is_here();
         let has_slots = self.group != META && self.group.lane() == 0;
-        // Before that there may be more of its predecessors' in its log than in its state.
+        // Until then its log may hold orders of earlier leaders that its state lacks.
         leads && has_slots && self.has_applied_own_term()
     }
 
-    /// Whether its group is not where the map of epoch `newest` has it, or not everybody was told so.
+    /// Whether the group has yet to follow the map of epoch `newest`, or to report that it has.
     fn is_to_move(&self, newest: u64) -> bool {
         self.slots.is_pending()
             || self.slots.epoch() < newest
-            // Members on their way come late, and that is to be told then.
+            // New members arrive late, and that has to be reported too.
             || self.slots.members_epoch() < self.membership.epoch()
             || self.moves.report.left > 0
-            // What was said last was said often enough, and then came the end.
+            // The last report may have been repeated often enough before the move ended.
             || self.moves.report.said.is_some_and(|(said, _)| said != progress_of(&self.slots))
     }
 
-    /// Whether no slot moves until a census is over.
+    /// Whether the group's slots stay put until a reconciliation is over.
     fn is_halted(&self, in_force: ClusterVersion) -> bool {
         self.slots.halt().is_some() || self.owes_recovery(in_force)
     }
 
-    /// Whether there is something new to be looked at.
+    /// Whether the leader has something new to decide about its group's slots.
     pub(super) fn has_moved(&self, newest: u64, in_force: ClusterVersion) -> bool {
         if !self.leads_movement() || !(self.is_to_move(newest) || self.is_halted(in_force)) {
             return self.moves.term.is_some();
@@ -43,12 +43,13 @@ impl Replica {
         self.moves.term != Some(self.raft.term()) || self.moves.seen != self.slots.changes()
     }
 
-    /// Bytes that slots on their way in were promised, each.
+    /// The bytes of room promised to each arriving slot.
     pub(super) fn promised(&self) -> impl Iterator<Item = u64> {
         self.moves.gaining.promised()
     }
 
-    /// Does what is to be done about the group's slots.
+    /// Takes the next steps in moving the group's slots, if this replica leads, and returns their
+    /// effects.
     pub(super) fn move_on(&mut self, (map, means): (&ShardMap, Means), now: Time) -> Doings {
         let is_halted = self.is_halted(means.in_force);
         if !self.leads_movement() || !(self.is_to_move(map.epoch) || is_halted) {
@@ -59,7 +60,7 @@ impl Replica {
         moves.go_on(view, map, is_halted, now)
     }
 
-    /// The leader of another group, or of group 0, says something to this one.
+    /// Handles a message from the leader of another group, or of group 0, if this replica leads.
     pub(super) fn moves_told(&mut self, message: Message<'_>, means: Means, now: Time) -> Doings {
         if !self.leads_movement() {
             return Doings::default();
@@ -69,7 +70,7 @@ impl Replica {
         moves.told(view, message, is_halted, now)
     }
 
-    /// What is known of its movements in this term, and what they go by.
+    /// The leader's state of moves in this term, and the view that its decisions read.
     fn moves_and_view(&mut self, means: Means) -> (&mut Moves, View<'_>) {
         let term = Some(self.raft.term());
         if self.moves.term != term {

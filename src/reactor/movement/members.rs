@@ -12,14 +12,15 @@ use super::Movement;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// How often a full disk is told of.
+/// How often a member repeats that its disk is full.
 const TELL_EVERY: Micros = Micros::from_millis(300);
 
-/// For so long it is believed.
+/// How long a member's report of a full disk counts.
 const BELIEVED_FOR: Micros = Micros::from_millis(1_000);
 
 impl Movement {
-    /// Now and then while the disk is full, and once afterwards: tells the other voters of the groups that have a replica here.
+    /// Tells the other voters of every group here that the disk is full, at intervals, and once
+    /// that it has room again.
     pub(crate) fn tell_disk_full(&mut self, host: &mut Host, now: Time) {
         let (node, is_full) = (host.core.config.node, host.core.persistence.is_full());
         let message = match self.full_told_at {
@@ -28,7 +29,8 @@ impl Movement {
             _ => return,
         };
         self.full_told_at = is_full.then(|| now + TELL_EVERY);
-        // A lane too: it may be alone on a core that is full before the others, and its group stops with it.
+        // A further lane reports too: its core may fill before the others, and its group stops with
+        // it.
         let has_slots = |it: &&Replica| it.is_here() && it.group != META;
         for replica in host.replicas.iter().filter(has_slots) {
             replica.tell_voters(&mut host.core, replica.group.base(), &message);
@@ -37,7 +39,7 @@ impl Movement {
 }
 
 impl Replica {
-    /// A member says that its disk is full.
+    /// Records a member's report that its disk is full.
     pub(super) fn note_full(&mut self, node: NodeId, now: Time) {
         let since = self.full_since(node, now).unwrap_or(now);
         self.moves.full.insert(node, (since, now));
@@ -48,7 +50,8 @@ impl Replica {
         (now < last + BELIEVED_FOR).then_some(first)
     }
 
-    /// Whether the disks of so many members have been full for so long that others alone cannot commit.
+    /// Whether the other voters cannot commit without those whose disks have been full for at least
+    /// `long`.
     pub(crate) fn has_full_majority(&self, long: Micros, now: Time) -> bool {
         let told =
             |node: &&NodeId| self.full_since(**node, now).is_some_and(|since| since + long <= now);

@@ -1,7 +1,7 @@
 //! Slots on their way between groups.
 //!
-//! Owns the core's [`Movement`]. A leader decides in `state::movement` (`leading`), and `turn` carries that out. Offers
-//! to reach another group's leader (`ways`, `sending`).
+//! Owns the core's [`Movement`]. A leader decides in `state::movement` (`leading`), and `turn`
+//! carries that out. Offers to reach another group's leader (`paths`, `sending`).
 //!
 //! # The problem
 //! The shard master says in each epoch which group is to have which slot. Getting there takes time: a slot may
@@ -53,27 +53,27 @@ use sunstar_base::{AlignedBuf, GroupId, Time};
 
 use self::ways::{Origin, Ways};
 
-/// What a core knows of movements beside its replicas.
+/// A core's queues and timers for moving slots.
 #[derive(Debug)]
 pub(crate) struct Movement {
-    /// Messages that are to be looked at, oldest first: each with the group that it is for, and where it came from if
-    /// that was another node.
+    /// Messages that wait for the end of the turn, oldest first: each with the group that it is
+    /// for, and its origin if that is another node.
     inbox: VecDeque<(GroupId, Option<Origin>, AlignedBuf)>,
-    /// Replicas to be looked at in the next turn.
+    /// The positions of the replicas that decide about slots in the next turn.
     ready: VecSet<usize>,
-    /// When others are: `replicas[i].moves.due`.
+    /// When other replicas decide next: `replicas[i].moves.due`.
     due: BTreeSet<(Time, usize)>,
     /// Replicas that lead groups which have promised room to slots.
     promising: VecSet<usize>,
-    /// Replicas that read slots out.
+    /// Replicas that export slots.
     exporting: VecSet<usize>,
-    /// Replicas that have dropped slots whose memory is not given back yet.
+    /// Replicas that have dropped slots whose memory is not freed yet.
     reclaiming: VecSet<usize>,
-    /// When to give it back.
+    /// When to free more of the dropped slots.
     reclaim_at: Option<Time>,
     /// When to tell leaders elsewhere that the disk is full.
     full_told_at: Option<Time>,
-    /// By which way other groups' leaders are reached.
+    /// The paths by which other groups' leaders are reached.
     ways: Ways,
 }
 
@@ -92,7 +92,7 @@ impl Movement {
         }
     }
 
-    /// When a turn is wanted.
+    /// When moves next need a turn.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if !self.inbox.is_empty() || !self.ready.is_empty() {
             return Some(Time(0));
@@ -101,12 +101,12 @@ impl Movement {
         due.into_iter().chain(self.reclaim_at).chain(self.full_told_at).min()
     }
 
-    /// Whether slots may be being read out.
+    /// Whether some replica may be exporting slots.
     pub(crate) fn has_exports(&self) -> bool {
         !self.exporting.is_empty()
     }
 
-    /// How many messages wait.
+    /// How many messages wait in the inbox.
     pub(crate) fn messages(&self) -> usize {
         self.inbox.len()
     }

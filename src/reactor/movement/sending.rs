@@ -1,4 +1,5 @@
-//! Sends a message to the leader of another group by the `ways` that are known, and passes on those of others.
+//! Sends a message to the leader of another group by the known `paths`, and relays other nodes'
+//! messages.
 
 use sunstar_base::{AlignedBuf, GroupId, NodeId, Term, Time};
 use sunstar_placement::ShardMap;
@@ -12,20 +13,22 @@ use crate::host::Host;
 use crate::peers::Peers;
 use crate::planted::{Mistake, makes};
 
-/// So often a message is sent: by who says it, and by two who pass it on.
+/// The most hops of a message: from its sender, and from two relays.
 const SENT_MAX: u8 = 3;
 
-/// So many nodes are asked to pass one message on, beside the members of the group that it is for.
+/// How many nodes outside the target group are asked to relay a message.
 const OTHERS_MAX: usize = 2;
 
-/// Members of the group that are asked to.
+/// How many members of the target group are asked to relay a message.
 const MEMBERS_MAX: usize = 4;
 
-/// What is longer is passed on by one node: it answers a question, which came by a way that works.
+/// The longest message that goes to several relays. A longer one answers a request, which came by a
+/// path that works.
 const SHORT: usize = 4 << 10;
 
 impl Movement {
-    /// Another node says something for the leader of `group`: if it leads here it is told, else who does is.
+    /// Takes another node's message for the leader of `group`: queues it if the group is led here,
+    /// and relays it otherwise.
     pub(crate) fn came(
         &mut self,
         host: &mut Host,
@@ -58,7 +61,8 @@ impl Movement {
         send(&mut host.core.peers, &to, group, (origin.sender, sent + 1), frame);
     }
 
-    /// Says something to whoever leads `group`, as far as that is known here, for the leader of `sender`.
+    /// Sends a message from the leader of `sender` to the leader of `group`, as far as that is
+    /// known here.
     pub(crate) fn send_to_leader(
         &mut self,
         host: &mut Host,
@@ -91,7 +95,8 @@ impl Movement {
         send(&mut host.core.peers, &to, group, (sender, 1), &frame);
     }
 
-    /// Who may reach the leader of a group: its members do, or most of them, and others may.
+    /// The nodes that are asked to relay a message to a group's leader: its members, most of which
+    /// reach it, and a few others.
     fn go_betweens(
         &mut self,
         core: &Core,

@@ -1,4 +1,5 @@
-//! Movement's part of a turn: hands messages to the leaders here, and carries out their `Doings`.
+//! Movement's part of a turn: hands messages to the leaders here, and carries out their
+//! `MoveEffects`.
 
 use sunstar_base::{AlignedBuf, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::{Command, META};
@@ -19,14 +20,15 @@ use crate::state::movement::view::Means;
 /// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
 const INBOX_BYTES_MAX: usize = 32 << 20;
 
-/// Keys of dropped slots whose memory one turn gives back, about: some tenths of a millisecond.
+/// Keys of dropped slots that one turn frees, about: some tenths of a millisecond.
 const TURN_KEYS: usize = 4_096;
 
-/// When to look again at dropped slots that a snapshot still holds.
+/// How soon to try again to free dropped slots that a snapshot still holds.
 const HELD_FOR: Micros = Micros::from_secs(1);
 
 impl Movement {
-    /// The leader of another group says something to that of `group`. It is looked at when the turn ends.
+    /// Queues a message from another group's leader to the leader of `group`, for the end of the
+    /// turn.
     pub(crate) fn told(
         &mut self,
         core: &mut Core,
@@ -40,8 +42,8 @@ impl Movement {
         }
     }
 
-    /// Tells the leader of group 0 again how far the groups are that are led here: it is another one,
-    /// or there is another map.
+    /// Has every group led here report its progress again, because group 0 has a new leader or
+    /// there is a new map.
     pub(crate) fn report_all(&mut self, host: &mut Host) {
         for i in 0..host.replicas.len() {
             if host.replicas[i].leads_movement() {
@@ -50,8 +52,8 @@ impl Movement {
         }
     }
 
-    /// A node may have missed what it was told: if that leads group 0, it hears again how far the groups
-    /// are that are led here.
+    /// Has every group led here report its progress again, if `node` leads group 0 and may have
+    /// missed it.
     pub(crate) fn report_all_to(&mut self, host: &mut Host, node: NodeId) {
         if host.core.known_leader(META) == Some(node) {
             self.report_all(host);
@@ -65,7 +67,8 @@ impl Movement {
         self.ready.insert(i);
     }
 
-    /// The oldest message, unless its group is in the middle of a long call: then it waits behind the others.
+    /// Takes the oldest message. If its group is in the middle of a long call, moves it to the back
+    /// instead.
     pub(crate) fn next_message(
         &mut self,
         host: &mut Host,
@@ -79,7 +82,7 @@ impl Movement {
         Some((group, origin, frame))
     }
 
-    /// Has the leaders go on that have something to do about their slots.
+    /// Has each leader that is ready or due decide about its slots, and carries that out.
     pub(crate) fn move_on(&mut self, host: &mut Host, now: Time) {
         while let Some(&(at, i)) = self.due.first().filter(|(at, _)| *at <= now) {
             self.due.remove(&(at, i));
@@ -104,7 +107,8 @@ impl Movement {
         }
     }
 
-    /// Looks whether what was applied concerns slots on their way.
+    /// Schedules a decision or the freeing of dropped slots, if a replica's turn has given cause
+    /// for it.
     pub(crate) fn note(&mut self, host: &mut Host, i: usize) {
         let replica = &host.replicas[i];
         let term = replica.raft.term();
@@ -119,7 +123,7 @@ impl Movement {
         }
     }
 
-    /// Has slots that wait for memory looked at, if their group has got more.
+    /// Schedules a decision for a group whose arriving slots wait for memory, if it has got more.
     #[inline]
     pub(crate) fn note_room_for_slots(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
@@ -128,7 +132,7 @@ impl Movement {
         }
     }
 
-    /// Says what the slots cost that are being read out.
+    /// Adds the memory that the exports of slots hold to `costs`.
     pub(crate) fn measure_exports(&mut self, host: &mut Host, now: Time, costs: &mut Vec<Cost>) {
         self.exporting.retain(|&i| {
             let replica = &mut host.replicas[i];
@@ -137,14 +141,14 @@ impl Movement {
         });
     }
 
-    /// Keys of dropped slots, and of states that are of no use any more, whose memory is not given back yet.
+    /// The keys of dropped slots and discarded states whose memory is not freed yet.
     pub(crate) fn unreclaimed_keys(&self, host: &Host) -> u64 {
         let reclaiming = self.reclaiming.iter();
         let dropped = reclaiming.map(|&i| host.replicas[i].machine.unreclaimed_keys() as u64);
         dropped.sum::<u64>() + host.core.remains.keys() as u64
     }
 
-    /// Gives back memory of dropped slots, as far as one turn may.
+    /// Frees the memory of dropped slots and discarded states, as much as one turn may.
     pub(crate) fn reclaim(&mut self, host: &mut Host, now: Time) {
         host.core.reclaim(now);
         if self.reclaim_at.is_none_or(|at| at > now) {
@@ -161,7 +165,8 @@ impl Movement {
         self.reclaim_at = held.then_some(if more { Time(0) } else { now + HELD_FOR });
     }
 
-    /// A message of `length` bytes has come for replica `i`, which is not of group 0. Returns how many bytes came of it.
+    /// Handles a message of `length` bytes for the replica at `i`, which is not of group 0. Returns
+    /// the bytes of the resulting messages and orders.
     pub(crate) fn group_told(
         &mut self,
         host: &mut Host,
@@ -171,7 +176,8 @@ impl Movement {
         (message, length): (Message<'_>, usize),
     ) -> usize {
         let crowded = host.is_crowded(length);
-        // A piece may be of a newer version, of which this node heard with it: the group raises itself first.
+        // A piece may be of a newer version, which this node heard of in the same batch. The group
+        // must raise itself first.
         let is_outdated = host.replicas[i].machine.version() < host.core.version_wanted();
         if (crowded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
@@ -191,7 +197,7 @@ impl Movement {
         0
     }
 
-    /// What a group's movements may use.
+    /// The room and settings for the moves of the replica at `i`.
     fn means(&self, host: &Host, now: Time, i: usize) -> Means {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full = persistence.is_full() || host.replicas[i].has_full_majority(Micros(0), now);
@@ -214,7 +220,8 @@ impl Movement {
         }
     }
 
-    /// `origin`: where the message came from that is answered, if one is.
+    /// Carries out a leader's decision. `origin`: where the message came from that it answers, if
+    /// any.
     fn carry_out(
         &mut self,
         host: &mut Host,
@@ -263,7 +270,8 @@ impl Movement {
         }
     }
 
-    /// Somebody did something to a group by hand: the map is to say so, too. Whether it will is not known.
+    /// Asks the shard master to record a manual change of `group` in the map. The message may be
+    /// lost.
     pub(crate) fn tell_done_by_hand(
         &mut self,
         host: &mut Host,
@@ -277,7 +285,7 @@ impl Movement {
     }
 }
 
-/// Lets go of a slot that is being read out: its arrival begins anew.
+/// Drops the export of a slot, whose arrival then begins anew.
 pub(crate) fn drop_export(host: &mut Host, group: GroupId, slot: Slot) {
     if let Some(i) = host.position(group) {
         host.replicas[i].moves.giving.drop_dear(slot);

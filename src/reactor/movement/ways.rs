@@ -1,62 +1,63 @@
-//! By which way the leaders of two groups reach each other.
+//! The paths by which the leaders of two groups reach each other.
 //!
-//! One link may be down while everybody else is connected, and neither end need know it. So what is said to
-//! another group's leader and goes unanswered is said again by way of other nodes:
+//! One link may be down while all other nodes are connected, and neither end need know it. So an
+//! unanswered message to another group's leader is sent again through other nodes:
 //!
 //! ```text
 //!  leader of A ──────────╳──────────▶ leader of B        not answered
-//!        └──▶ a member of B ──passed on──▶ ┘             asked again, by all ways
+//!        └──▶ a member of B ──passed on──▶ ┘             asked again, by all paths
 //!        ◀──────────────── the answer comes back as the question came ──┘
 //! ```
 //!
-//! Any node passes on what it is told for a group that it does not lead, to who does as far as it knows; that
-//! also finds a leader that the sender has not heard of yet. Nothing is passed on more than twice, so nothing
-//! goes in circles, and what comes twice does no harm: leaders say things again anyway.
+//! A node that gets a message for a group that it does not lead relays it to the leader that it
+//! knows. That also finds a leader that the sender has not heard of yet. No message is relayed more
+//! than twice, so none goes in circles, and duplicates do no harm: leaders repeat their messages
+//! anyway.
 //!
-//! The way by which a group's leader was heard is used until that one is silent. A link that works again is found by the
-//! next question that is asked by all ways.
+//! The path by which a group's leader was heard is used until it falls silent. A link that works
+//! again is found by the next request that goes by all paths.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 
-/// For so long after a group's leader was heard its way is believed to be open.
+/// How long a path is believed to work after a group's leader was heard by it.
 const OPEN_FOR: Micros = Micros::from_secs(1);
 
 /// Where a message came from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
-    /// Whose leader says it.
+    /// The group whose leader sent the message.
     pub sender: GroupId,
-    /// The node that it came from: the leader's, or one that passed it on.
+    /// The node that the message came from: the leader's own, or a relay.
     pub node: NodeId,
 }
 
-/// How something is to be said to the leader of another group.
+/// The path for a message to the leader of another group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum By {
-    /// As far as is known by which way it is reached.
+    /// The path by which that leader was last heard, or else the direct one.
     Usual,
-    /// As the question came.
+    /// Through the node that the request came from.
     Node(NodeId),
-    /// By all ways: it was said before, and not answered.
+    /// All paths at once, because the message was sent before and not answered.
     Any,
 }
 
-/// How a group's leader was heard.
+/// The paths by which one group's leader was last heard.
 #[derive(Clone, Copy, Debug, Default)]
 struct Way {
-    /// From its own node, last.
+    /// The leader's own node, and when it was last heard directly.
     directly: Option<(NodeId, Time)>,
-    /// Through which node last, and when.
+    /// The last relay through which the leader was heard, and when.
     through: Option<(NodeId, Time)>,
 }
 
-/// What a core knows of ways to the leaders of other groups.
+/// What a core knows of paths to the leaders of other groups.
 #[derive(Debug)]
 pub(super) struct Ways {
-    /// Of the groups whose leaders spoke to one here.
+    /// The paths to the groups whose leaders have sent messages to this core.
     heard: VecMap<GroupId, Way>,
-    /// Chooses who is asked to pass something on.
+    /// Chooses the nodes that are asked to relay a message.
     random: fastrand::Rng,
 }
 
@@ -65,7 +66,7 @@ impl Ways {
         Self { heard: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
     }
 
-    /// The leader of `origin.sender` was heard; `passed`: its words were passed on.
+    /// Records that the leader of `origin.sender` was heard. `passed`: its message was relayed.
     pub(super) fn heard(&mut self, now: Time, origin: Origin, passed: bool) {
         let way = self.heard.entry(origin.sender).or_default();
         if !passed {
@@ -75,14 +76,14 @@ impl Ways {
         }
     }
 
-    /// The node by which the group's leader was heard of late: its own, or one that passes on.
+    /// The node through which the leader of `group` was lately heard: its own, or a relay.
     pub(super) fn to(&self, now: Time, group: GroupId) -> Option<NodeId> {
         let way = self.heard.get(&group)?;
         let (node, at) = way.through.or(way.directly)?;
         (now < at + OPEN_FOR).then_some(node)
     }
 
-    /// Some of these, in any order.
+    /// Up to `count` of `nodes`, chosen at random.
     pub(super) fn some_of(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
         self.random.shuffle(&mut nodes);
         nodes.truncate(count);

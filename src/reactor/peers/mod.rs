@@ -28,34 +28,36 @@ const BATCH_BYTES: usize = 4 << 20;
 struct Peer {
     incarnation: Incarnation,
     smp: u16,
-    /// Since when it is up as this process.
+    /// Since when the node's present process is up.
     since: Time,
-    /// The newest version that its program knows, once it has said so.
+    /// The newest cluster version that the node's program knows, once it has said so.
     knows: Option<ClusterVersion>,
 }
 
 /// Another node's clocks.
 #[derive(Clone, Copy, Debug)]
 struct NodeClock {
-    /// What the monotonic one showed at a moment of this node's. Of what was told that counts which shows most: it was
-    /// the shortest time on its way.
+    /// The node's monotonic clock at this node's moment `at`. The highest reading counts, because
+    /// it spent the least time in transit.
     shown: Time,
     at: Time,
-    /// What to add to that one for the wall clock. It changes when that is set, however long messages take.
+    /// What to add to the node's monotonic clock to get its wall clock. It changes only when that
+    /// is set, however long messages take.
     wall_offset: u64,
 }
 
-/// The other nodes, and what this turn says to them.
+/// The other nodes, and this turn's messages for them.
 #[derive(Default)]
 pub(crate) struct Peers {
     /// Which incarnation each node was when it was last reached, and whether none was known before.
     identities: VecMap<NodeId, (Incarnation, bool)>,
     up: VecMap<NodeId, Peer>,
-    /// What this core says of versions in each batch.
+    /// The cluster versions that this core announces in each batch.
     pub versions: Versions,
-    /// The same of the table of users.
+    /// The version of the table of users that this core announces in each batch.
     pub users_version: u64,
-    /// The version in force is no mere leftover of the start (`master/versions`).
+    /// The version in force is confirmed, and not merely what snapshots said at the start
+    /// (`master/versions`).
     pub trusts_version: bool,
     /// The nodes in the zone that is to lead, this one included; empty if any zone may.
     pub leader_zone: Vec<NodeId>,
@@ -63,11 +65,12 @@ pub(crate) struct Peers {
     clocks: VecMap<NodeId, NodeClock>,
     batches: VecMap<PeerCore, Outgoing>,
     strangers: Strangers,
-    /// A hub has sent a shard map in this turn. Its builders are not kept: each would hold on to the size of a map.
+    /// This hub has sent a shard map in this turn. The builders are then dropped, since each would
+    /// keep a buffer the size of a map.
     sent_map: bool,
 }
 
-/// One peer core's batch in the making; its builder is reused from turn to turn.
+/// The batch being built for one peer core. Its builder is reused from turn to turn.
 #[derive(Default)]
 struct Outgoing {
     builder: PeerBatchBuilder,
@@ -84,7 +87,7 @@ impl Outgoing {
 }
 
 impl Peers {
-    /// A node was reached. Returns whether it was down before, or came back as another process.
+    /// Marks a node as up. Returns whether it was down before, or came back as another process.
     pub(crate) fn up(
         &mut self,
         now: Time,
@@ -99,13 +102,15 @@ impl Peers {
         true
     }
 
-    /// A node's program knows versions up to `newest`, if it has said anything. Returns whether that is news.
+    /// Records the `newest` version that a node's program knows, or `None` to forget it. Returns
+    /// whether that is new.
     pub(crate) fn knows(&mut self, node: NodeId, newest: Option<ClusterVersion>) -> bool {
         let peer = self.up.get_mut(&node);
         peer.is_some_and(|peer| std::mem::replace(&mut peer.knows, newest) != newest)
     }
 
-    /// The newest version that a node's program is known to know: the first one of a node that is down.
+    /// The newest version that a node's program is known to support; version 1 if the node is down
+    /// or has not said.
     pub(crate) fn known_by(&self, node: NodeId) -> ClusterVersion {
         self.said_by(node).unwrap_or(ClusterVersion::FIRST)
     }
@@ -115,12 +120,12 @@ impl Peers {
         self.up.get(&node)?.knows
     }
 
-    /// The version that the cluster cannot be beyond, by what this program and the others have said.
+    /// The highest version that the cluster can be in, by what this program and the others know.
     pub(crate) fn version_max(&self) -> ClusterVersion {
         self.up.values().filter_map(|peer| peer.knows).fold(self.versions.knows, Ord::min)
     }
 
-    /// A node is reached as this incarnation.
+    /// Records the incarnation as which a node was reached.
     pub(crate) fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
         self.identities.insert(node, (incarnation, first));
     }
@@ -130,7 +135,7 @@ impl Peers {
         self.identities.get(&node).copied()
     }
 
-    /// The incarnation as which a member is up, if `members` mean another one.
+    /// The incarnation as which `node` is up, if `members` expect another one.
     pub(crate) fn other_incarnation(
         &self,
         members: &raft::Configuration,
@@ -143,8 +148,9 @@ impl Peers {
 
     /// Whether a replica with these members may count what `node` answers.
     ///
-    /// Of a node that is down it is only known who it was. Another disk's link may be let in before the failure detector
-    /// has reached that disk, and the members may name the former one again by then.
+    /// For a node that is down only its former incarnation is known. Another disk's link may be
+    /// admitted before the failure detector has reached that disk, and the members may name the
+    /// former one again by then.
     pub(crate) fn counts(&self, members: &raft::Configuration, node: NodeId) -> bool {
         self.identity(node).is_some_and(|(incarnation, first)| {
             members.counts(node, incarnation, first)
@@ -152,8 +158,8 @@ impl Peers {
         })
     }
 
-    /// What replicas are to know of a node. A process that came back was down meanwhile, so that
-    /// the time of its coming tells its lives apart.
+    /// The input that tells Raft whether `node` is up. A restarted process was down meanwhile, so
+    /// the time of its return tells its lives apart.
     pub(crate) fn liveness(&self, node: NodeId) -> raft::Input {
         self.up.get(&node).map_or(raft::Input::PeerDown { peer: node }, |peer| {
             raft::Input::PeerUp { peer: node, incarnation: peer.since.0 }
@@ -165,7 +171,7 @@ impl Peers {
         self.clocks.remove(&node);
     }
 
-    /// A node says what its clocks show. Returns whether its wall clock is another one than was known.
+    /// Records a node's clocks. Returns whether its wall clock's offset is new.
     pub(crate) fn note_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
         let wall_offset = clock.wall.0.saturating_sub(clock.clock.0);
         let told = NodeClock { shown: clock.clock, at: now, wall_offset };
@@ -177,7 +183,7 @@ impl Peers {
         known.wall_offset != wall_offset
     }
 
-    /// What a node's wall clock shows, if it said so since it is up.
+    /// The wall clock of `node` at `now`, if the node has reported it since it came up.
     pub(crate) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
         let &NodeClock { shown, at, wall_offset } = self.clocks.get(&node)?;
         Some(WallTime((shown + now.since(at)).0.saturating_add(wall_offset)))
@@ -209,14 +215,14 @@ impl Peers {
         }
     }
 
-    /// Queues what this node knows of the time, for the core that has the group it names.
+    /// Queues this node's clocks for the core of `to` that has the group named in `clock`.
     pub(crate) fn tell_clock(&mut self, to: NodeId, clock: PeerClock) {
         if let Some(outgoing) = self.outgoing(to, clock.group) {
             outgoing.builder.push_clock(clock);
         }
     }
 
-    /// Queues a piece of a snapshot or its answer. Returns whether the node is up.
+    /// Queues a message for the core of `to` that has `group`. Returns whether the node is up.
     pub(crate) fn send_body(
         &mut self,
         to: NodeId,
@@ -240,7 +246,7 @@ impl Peers {
         }
     }
 
-    /// Hands the turn's batches out.
+    /// Moves the turn's batches to `effects`.
     pub(crate) fn take(&mut self, effects: &mut Effects) {
         for (&to, outgoing) in &mut self.batches {
             if !outgoing.builder.is_empty() {
@@ -275,13 +281,13 @@ impl Peers {
 /// This core's place in a large cluster.
 #[derive(Default)]
 pub(super) struct Strangers {
-    /// Up to this many nodes there are no strangers. `None`: there never are.
+    /// The most nodes of a cluster without strangers; `None` if there is no limit.
     mesh_max: Option<usize>,
-    /// As last reported in `Effects::strangers`.
+    /// The strangers, as last reported in `Effects::strangers`.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The cluster is large, and this node holds group 0.
     is_hub: bool,
-    /// The two above are computed again at the end of the turn.
+    /// `nodes` and `is_hub` are to be computed again at the end of the turn.
     is_stale: bool,
 }
 

@@ -25,7 +25,7 @@ impl Peers {
         self.up.keys().copied().filter(|node| !self.strangers.nodes.contains(node)).collect()
     }
 
-    /// Whether others rely on this node for what their strangers announce.
+    /// Whether this node is a hub, which relays announcements between strangers.
     pub(crate) const fn is_hub(&self) -> bool {
         self.strangers.is_hub
     }
@@ -35,12 +35,13 @@ impl Peers {
         self.review_strangers_soon();
     }
 
-    /// The map has changed, or a group that concerns this core.
+    /// Has the strangers computed again, because the map or a group of this core has changed.
     pub(crate) const fn review_strangers_soon(&mut self) {
         self.strangers.is_stale = true;
     }
 
-    /// Notices a stranger in the group of a replica here: a quiet group relies on the failure detector.
+    /// Has the strangers computed again if one of them is in a replica's group: a quiet group
+    /// relies on the failure detector.
     pub(crate) fn note_partners(&mut self, group: GroupId, raft: &Raft) {
         let Strangers { nodes, is_stale, .. } = &mut self.strangers;
         if !nodes.is_empty() {
@@ -83,14 +84,15 @@ impl Peers {
         let mut behind = self.audience();
         behind.retain(|node| becomes_hub || before.contains(node));
         for &node in behind.iter().filter(|node| before.contains(node)) {
-            // It may have stopped unnoticed, to run an older program.
+            // The node may have restarted unnoticed, with an older program.
             self.knows(node, None);
         }
         behind
     }
 }
 
-/// A new replica has a leader before it has a configuration.
+/// The members of a replica's group and its leader. A new replica has a leader before it has a
+/// configuration.
 fn partners(raft: &Raft) -> impl Iterator<Item = NodeId> {
     raft.configuration().members().chain(raft.leader())
 }

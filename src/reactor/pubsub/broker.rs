@@ -12,10 +12,11 @@ use super::stream::{Parcel, RESEND_AFTER, Stream};
 
 /// Bytes in flight to another node, about. Raft's messages may have to wait behind them.
 pub(super) const REMOTE_FLIGHT: usize = 256 << 10;
-/// The same within the node.
+/// Bytes in flight to another core of this node or to the gateway, about.
 const LOCAL_FLIGHT: usize = 1 << 20;
 
-/// How long a core's replies wait for a script's message to arrive. Other clients wait too, so it is less than a publisher's patience.
+/// How long a core's replies wait for a script's message to arrive. Other clients wait too, so it
+/// is shorter than a publisher's timeout.
 const ORDER_PATIENCE: Micros = Micros::from_millis(100);
 
 /// Whom a broker exchanges packets with.
@@ -38,7 +39,7 @@ enum Asker {
 struct Job {
     asker: Asker,
     answers: Vec<Answer>,
-    /// Streams that hold a parcel with this job.
+    /// How many streams still hold a parcel of this job.
     awaited: usize,
 }
 
@@ -57,16 +58,17 @@ pub(crate) struct Broker {
     /// Numbers jobs and batches.
     numbered: u64,
     jobs: BTreeMap<u64, Job>,
-    /// Only those that have something to deliver.
+    /// The streams by destination; only those that have something to deliver.
     streams: VecMap<Party, Stream>,
     /// The newest batch of each other node's core and, once it is served, its answers.
     received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
     pub(super) setting: Notifications,
-    /// The batches with messages of scripts that may not have arrived everywhere, and until when that is waited for.
+    /// The numbers of batches with scripts' messages that may not have arrived everywhere, each
+    /// with the end of the wait for it.
     scripted: VecDeque<(u64, Time)>,
     /// When `flush` is due.
     due: Option<Time>,
-    /// To be sent.
+    /// The packets to send at the end of the turn.
     pub(super) packets: Vec<(Party, Packet)>,
     /// The outcomes of the gateway's tickets; `None` for one that was refused.
     pub(super) outcomes: Vec<(u64, Option<Vec<Answer>>)>,
@@ -100,12 +102,12 @@ impl Broker {
         self.setting = self.setting.max(stored.unwrap_or_default());
     }
 
-    /// The batch that was just submitted has a script's message.
+    /// Notes that the batch just submitted has a script's message, which replies must wait for.
     pub(super) fn note_scripted(&mut self, now: Time) {
         self.scripted.push_back((self.numbered, now + ORDER_PATIENCE));
     }
 
-    /// The numbers of such batches that a gateway which answers has yet to get.
+    /// The numbers of the batches with scripts' messages that a responsive gateway has yet to get.
     #[inline]
     pub(crate) fn undelivered(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
         let &(last, _) = self.scripted.back()?;
@@ -154,7 +156,8 @@ impl Broker {
         }
     }
 
-    /// A node was reached. If it has restarted, it has forgotten the setting.
+    /// Resumes the stream to a node that has come up, and sends it `notify-keyspace-events`, which
+    /// a restart would have lost.
     pub(crate) fn node_up(&mut self, now: Time, node: NodeId) {
         let party = self.party_of(node);
         if let Some(stream) = self.streams.get_mut(&party) {
@@ -252,7 +255,7 @@ impl Broker {
         }
     }
 
-    /// One stream is done with a job.
+    /// Adds one stream's answers to a job, and finishes the job if that was the last stream.
     fn answered(&mut self, number: u64, answers: impl Iterator<Item = Answer>) {
         let job = self.jobs.get_mut(&number).expect("a job outlives its parcels");
         job.answers.iter_mut().zip(answers).for_each(|(sum, answer)| sum.add(answer));
@@ -274,7 +277,7 @@ impl Broker {
         }
     }
 
-    /// The ways to all gateways of this node.
+    /// The parties through which all gateways of this node are reached.
     fn own_node(&self) -> impl Iterator<Item = Party> + use<> {
         let own = self.core;
         (0..self.smp)

@@ -28,12 +28,14 @@ impl Publisher {
         self.applying = None;
     }
 
-    /// In each turn of a replica that leads. It has one before any entry of its term is durable.
+    /// Records that the replica leads `term`. A leader has a turn, and so calls this, before any
+    /// entry of its term is durable.
     pub(crate) const fn lead(&mut self, term: Term) {
         self.led = Some(term);
     }
 
-    /// Before an entry is applied to `machine`. `term` is the entry's, if it is of the group's own log.
+    /// Tells `machine` whether to record the events of the next entry. `term` is the entry's, if it
+    /// is of the group's own log.
     #[inline]
     pub(crate) fn prepare(&mut self, machine: &mut Machine, broker: &Broker, term: Option<Term>) {
         let (Self { led, applying }, setting) = (self, &broker.setting);
@@ -64,7 +66,7 @@ impl Broker {
     }
 }
 
-/// Whether it travels in pieces, and so needs a batch of its own.
+/// Whether an event's message travels in pieces, and so needs a batch of its own.
 const fn is_long(event: &Event) -> bool {
     matches!(event, Event::Message { message, .. } if message.len() > VALUE_MAX)
 }

@@ -44,7 +44,7 @@ impl Broker {
         }
     }
 
-    /// At the end of a turn.
+    /// At the end of a turn: sends the broker's packets and outcomes, if any are due.
     #[inline]
     pub(crate) fn review(
         &mut self,
@@ -115,7 +115,8 @@ impl Nodes<'_> {
             && matches!(batch.requests().next(), Some(Request::Publish(..)))
     }
 
-    /// Whether the cluster stays at a version without Pub/Sub. A new cluster has one too, but only for a moment.
+    /// Whether the cluster stays at a version without Pub/Sub. A new cluster has such a version
+    /// too, but only for a moment.
     fn is_upgrade_pending(self, now: Time) -> bool {
         let last_came = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
         !self.peers.versions.in_force.rules().has_pubsub()

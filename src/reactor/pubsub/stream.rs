@@ -13,12 +13,12 @@ use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Request};
 
 /// Bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_MAX: usize = 32 << 20;
-/// The same for long messages, which are counted apart.
+/// Bytes of long messages that may be queued. They are counted apart from other requests.
 const LONG_QUEUED_MAX: usize = LONG_VALUE_MAX + QUEUED_MAX;
 /// What a queued parcel costs besides its bytes, about.
 const PARCEL_OVERHEAD: usize = 128;
 
-/// When a batch is first sent again. The pause then doubles, up to [`PATIENCE`].
+/// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
 pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
 /// How long publishers wait for a node that is up but does not acknowledge.
 pub(super) const PATIENCE: Micros = Micros::from_secs(2);
@@ -36,11 +36,11 @@ pub(super) struct Parcel {
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// Not acknowledged yet. Those in flight come first.
+    /// The parcels that are not acknowledged yet. Those in flight come first.
     parcels: VecDeque<Parcel>,
-    /// Their cost, apart from long messages.
+    /// The cost of the queued parcels, apart from long messages.
     bytes: usize,
-    /// That of long messages.
+    /// The cost of the queued long messages.
     long_bytes: usize,
     /// If the first parcel is a long message that has subscribers: how many of its bytes are acknowledged.
     sent: Option<usize>,
@@ -69,7 +69,8 @@ impl Parcel {
         self.batch.size() + PARCEL_OVERHEAD
     }
 
-    /// Adds what follows the `sent` bytes of its long message to `batch`. Returns how many are then sent, unless all are.
+    /// Adds to `batch` the piece of the parcel's long message that follows the `sent` bytes.
+    /// Returns the bytes sent with it, or `None` if it is the last.
     fn push_piece(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
         let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
         let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
@@ -110,7 +111,7 @@ impl Stream {
         if self.flight.is_some() || self.is_done() {
             return None;
         }
-        // The setting may have been among what was lost.
+        // The dropped parcels may have held a new `notify-keyspace-events`.
         let report = |at| [Request::Lost(now.since(at)), Request::Configure(setting)];
         let mut batch: Batch = self.lost.into_iter().flat_map(report).collect();
         let (mut parcels, mut sent) = (0, None);
@@ -162,7 +163,8 @@ impl Stream {
         self.flight.as_ref().is_some_and(|flight| now.since(flight.began) >= PATIENCE)
     }
 
-    /// The destination does not answer. Drops what is too old, and returns the jobs that wait no longer.
+    /// Marks the destination as unresponsive and drops parcels that are too old. Returns the jobs
+    /// that no longer wait for it.
     pub(super) fn stall(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
@@ -176,7 +178,7 @@ impl Stream {
         jobs
     }
 
-    /// The destination is back.
+    /// Marks the destination as responsive, and has the batch in flight resent at once.
     pub(super) const fn resume(&mut self, now: Time) {
         self.is_stalled = false;
         if let Some(flight) = &mut self.flight {
@@ -189,12 +191,12 @@ impl Stream {
         self.flight.is_some() || !self.parcels.is_empty()
     }
 
-    /// The number of its oldest parcel, unless the destination does not answer.
+    /// The number of the stream's oldest parcel, unless the destination does not answer.
     pub(super) fn first_awaited(&self) -> Option<u64> {
         self.parcels.front().filter(|_| !self.is_stalled).map(|parcel| parcel.id.number)
     }
 
-    /// Whether the destination knows all there is.
+    /// Whether the destination has acknowledged every parcel and every loss.
     pub(super) fn is_done(&self) -> bool {
         self.parcels.is_empty() && self.lost.is_none()
     }
@@ -203,7 +205,8 @@ impl Stream {
         if parcel.is_long() { &mut self.long_bytes } else { &mut self.bytes }
     }
 
-    /// A parcel in flight may still arrive, but counts as lost. It is never sent under another number.
+    /// Drops the oldest parcel if no job awaits it and `may` agrees. A parcel in flight may still
+    /// arrive, but counts as lost, and is never sent under another number.
     fn drop_oldest(&mut self, may: impl Fn(&Parcel) -> bool) -> bool {
         let Some(parcel) = self.parcels.pop_front_if(|it| it.job.is_none() && may(it)) else {
             return false;

@@ -1,8 +1,8 @@
-//! Waiting at a first start: who is missing, told in the log.
+//! Logs which nodes a group waits for at its first start.
 //!
-//! A group forms when all its first members have met once, since a disk that is blank may have been
-//! wiped (`raft::Doubt::Blank`). From then on any majority will do. Whoever starts fewer nodes than the
-//! group has members is told what for it waits, or thinks that it hangs.
+//! A group forms when all its first members have met once, since a blank disk may have been wiped
+//! (`raft::Doubt::Blank`). From then on any majority will do. An operator who starts fewer nodes
+//! than the group has members must be told what it waits for, or would think that it hangs.
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
@@ -11,26 +11,26 @@ use sunstar_raft::Doubt;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// How long nodes that are started together may take to meet, before anything is said.
+/// How long nodes that are started together may take to meet, before the wait is logged.
 const FIRST_LINE_AFTER: Micros = Micros::from_secs(1);
 
-/// How often it is said again.
+/// How often the wait is logged again.
 const LINE_INTERVAL: Micros = Micros::from_secs(10);
 
-/// When the log is told next; never once nobody waits.
+/// When a first start's wait is logged next; `None` once no group waits.
 #[derive(Debug)]
 pub(crate) struct FirstStart {
     line_at: Option<Time>,
 }
 
 impl FirstStart {
-    /// At a start.
+    /// Schedules the first log line, for a core that starts at `now`.
     pub(crate) fn new(now: Time) -> Self {
         Self { line_at: Some(now + FIRST_LINE_AFTER) }
     }
 
-    /// Tells whom this core waits for. Replicas in doubt want a tick each election timeout, so that this
-    /// needs no timer of its own.
+    /// Logs the nodes that this core waits for. Replicas in doubt want a tick each election
+    /// timeout, so this needs no timer of its own.
     pub(crate) fn tell_who_is_awaited(&mut self, host: &Host, now: Time) {
         if self.line_at.is_none_or(|at| now < at) {
             return;
@@ -53,12 +53,12 @@ impl FirstStart {
 }
 
 impl Replica {
-    /// Whether it may be its group's first start.
+    /// Whether the replica's disk is blank, so that this may be its group's first start.
     fn is_blank(&self) -> bool {
         self.is_here() && self.raft.doubt() == Some(Doubt::Blank)
     }
 
-    /// The log is told when doubt ends, unless it was a first start: then there was nothing to repair.
+    /// Logs the end of a replica's doubt, unless it was a first start, which has nothing to repair.
     pub(crate) fn tell_certainty(&self) {
         let (term, last) = (self.raft.term(), self.raft.last_index());
         let begins = term == Term(0) && last == Index::ZERO;

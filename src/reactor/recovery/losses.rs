@@ -1,7 +1,7 @@
 //! What a disk has lost of a group, and what its replica must doubt therefore.
 //!
-//! Found once by recovery, noted in the log before anything else is written, and found there at every
-//! start until the replica's peers have repaired it (`raft::Doubt`).
+//! Recovery finds a loss once, and records it in the log before anything else is written. Every
+//! start finds it there until the replica's peers have repaired it (`raft::Doubt`).
 //!
 //! A disk that knows nothing of a group to which its node belongs is in doubt too: this is the replica's
 //! first start, or all was lost, and nothing here tells which.
@@ -12,26 +12,26 @@ use sunstar_wal::{DoubtRecord, RecoveredGroup};
 
 use crate::planted::{Mistake, makes};
 
-/// What is lost of one group.
+/// What a disk has lost of one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Losses {
-    /// What the log says, noted at an earlier start or found at this one.
+    /// The doubt that the log gives, recorded at an earlier start or found at this one.
     log: Option<Doubt>,
-    /// Whether some of it was found at this start.
+    /// Whether some loss was found at this start, and so is not recorded yet.
     found: bool,
-    /// The newest snapshot, which the log does not do without.
+    /// Whether the newest snapshot is lost, and the log cannot do without it.
     snapshot: bool,
 }
 
 impl Losses {
-    /// Nothing is known of the group. Only if others can tell what this replica has said: where it is
-    /// the only voter, whatever is here is all there is.
+    /// The losses of a disk that knows nothing of a group. Only for groups with other founders, who
+    /// can tell what this replica has said: a sole voter has all there is.
     pub(super) fn of_a_blank_disk() -> Self {
         let log = Some(Doubt::Blank).filter(|_| !makes(Mistake::BlankDiskVotes));
         Self { log, found: log.is_some(), snapshot: false }
     }
 
-    /// `snapshot`: the newest one is lost.
+    /// The losses that a group's recovered `log` shows. `snapshot`: its newest snapshot is damaged.
     pub(super) fn of(log: &RecoveredGroup, snapshot: bool) -> Self {
         // A group that left this node keeps its votes only.
         let snapshot = snapshot && !log.retired && !is_complete(log);
@@ -45,14 +45,15 @@ impl Losses {
         self.log.or(self.snapshot.then_some(Doubt::Entries))
     }
 
-    /// What is to be noted, the group's log going on after `last`; nothing if it is.
+    /// The record of a new loss, for a log that goes on after `last`; `None` if nothing new was
+    /// found.
     pub(super) fn record(self, last: Index) -> Option<DoubtRecord> {
         let kind = self.doubt().filter(|_| self.found).map(number_of)?;
         Some(DoubtRecord { kind, resume_after: last })
     }
 
-    /// Whether the log is of no use behind the snapshot, or the beginning, at `after`: it has lost what
-    /// comes right behind it, or what it goes on from is lost. The leader sends all of it.
+    /// Whether the log is of no use after the snapshot that ends at `after`: it has lost the next
+    /// entries, or the snapshot that it goes on from is lost. The leader then sends all of it.
     pub(super) fn begins_anew(self, after: Index, log: &RecoveredGroup) -> bool {
         let gap = log.entries.first().is_some_and(|first| first.index > after.next());
         let marked = log.reset.is_some_and(|reset| reset.index > after);
@@ -60,29 +61,30 @@ impl Losses {
     }
 }
 
-/// Whether the log holds everything from the first entry on, so that no snapshot is needed; or says
-/// already that this is to be sent.
+/// Whether the log needs no snapshot: it holds every entry from the first on, or already records
+/// that all are to be sent again.
 fn is_complete(log: &RecoveredGroup) -> bool {
     let begun = log.reset.is_none_or(|mark| mark.index == Index::ZERO);
     let noted = log.doubt.is_some() && log.entries.is_empty();
     begun && log.entries.first().map_or(noted, |first| first.index == Index::ZERO.next())
 }
 
-/// What an empty disk is taken to say of a group that its node joined after the founding: the replica begins
-/// when a leader writes to it, but there may have been one before.
+/// The log that an empty disk is taken to have for a group that its node joined after the founding.
+/// The replica begins when a leader writes to it, but in doubt, since there may have been one
+/// before.
 pub(super) fn of_an_emptied_disk() -> RecoveredGroup {
     let doubt = Losses::of_a_blank_disk().record(Index::ZERO);
     RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() }
 }
 
-/// What a replica may have forgotten that left its group, if it is taken in again: what the log says of
-/// it from then on.
+/// The doubt of a replica that has left its group, should it be taken in again. The log records the
+/// same.
 pub(crate) fn after_leaving(before: Option<Doubt>) -> Option<Doubt> {
     let noted = |doubt| DoubtRecord { kind: number_of(doubt), resume_after: Index(u64::MAX) };
     DoubtRecord::of_retired(before.map(noted)).map(|record| doubt_of(record.kind))
 }
 
-/// As the status says it.
+/// The name of a doubt in the status.
 pub(crate) fn word(doubt: Doubt) -> &'static str {
     match doubt {
         Doubt::Entries => "entries",
@@ -99,7 +101,8 @@ fn number_of(doubt: Doubt) -> u8 {
     }
 }
 
-/// A number not known here may mean anything: then votes are in doubt, too.
+/// Decodes the kind of a doubt. An unknown number may mean anything, so votes are then in doubt
+/// too.
 fn doubt_of(number: u8) -> Doubt {
     match number {
         DoubtRecord::ENTRIES => Doubt::Entries,

@@ -7,8 +7,8 @@
 //! The log is written as a running core writes it, so that the node, started again, finds an entry
 //! like any other. No time passes here and nobody is talked to: no replica stands for election.
 //!
-//! Behind the new voters the log says `Recovered`, so that the group serves nothing before it is reconciled with the
-//! others (`master::census`).
+//! After the new voters the log says `Recovered`, so that the group serves nothing before it is
+//! reconciled with the others (`master::reconciling`).
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, NodeId, SlotSet, Term, Time, WallTime};
@@ -26,7 +26,7 @@ use crate::replica::Replica;
 use crate::state::movement::state::slots_of;
 use crate::state::storage::persistence::Stager;
 
-/// No time passes.
+/// The time of every step: none passes while the node does not run.
 const NOW: Time = Time(0);
 
 /// What one replica on a disk has.
@@ -34,41 +34,43 @@ const NOW: Time = Time(0);
 pub struct Survivor {
     /// The group.
     pub group: GroupId,
-    /// The latest term it has seen.
+    /// The latest term that the replica has seen.
     pub term: Term,
-    /// Its last entry; which survivor is furthest is told by the term, then the index.
+    /// The replica's last entry. Survivors are compared by its term, then by its index.
     pub last_index: Index,
-    /// That entry's term.
+    /// The term of the replica's last entry.
     pub last_term: Term,
-    /// The members, as its log says.
+    /// The group's members, as the replica's log has them.
     pub configuration: Configuration,
-    /// The stamp of its last entry.
+    /// The timestamp of the replica's last entry.
     pub last_timestamp: WallTime,
-    /// The version that its log ends in.
+    /// The cluster version at the end of the replica's log.
     pub version: ClusterVersion,
-    /// The slots that it holds or awaits in the epoch that its log ends in.
+    /// The slots that the replica holds or awaits at the end of its log.
     pub slots: SlotSet,
 }
 
 impl Survivor {
-    /// Whether its group is reconciled with the others before it serves again.
+    /// Whether the replica's group is reconciled with the others before it serves again.
     pub fn will_be_reconciled(&self) -> bool {
         self.version.rules().reconciles()
     }
 }
 
-/// What the operator decides, and what follows from it for all groups of a node alike.
+/// The operator's decision to force new voters, with what follows from it for all groups of a node.
 #[derive(Clone, Debug)]
 pub struct Forcing {
     voters: Vec<NodeId>,
     abandoned: Vec<GroupId>,
-    /// Of each group: a stamp after all that its lanes hold, and after the entries that name the voters. Lanes are
-    /// merged by stamp, and `Recovered` must come behind every old entry and before every new one.
+    /// For each group: a timestamp after all entries of its lanes, and after those that name the
+    /// new voters. Lanes are merged by timestamp, and `Recovered` must come after every old entry
+    /// and before every new one.
     stamps: VecMap<GroupId, WallTime>,
 }
 
 impl Forcing {
-    /// `abandoned`: groups of which no replica is left anywhere. `survivors`: those of all cores of the node.
+    /// `abandoned`: the groups of which no replica is left anywhere. `survivors`: the replicas of
+    /// all cores of the node.
     pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[Survivor]) -> Self {
         let mut stamps: VecMap<GroupId, WallTime> = VecMap::new();
         for survivor in survivors {
@@ -86,27 +88,27 @@ pub struct Offline {
 }
 
 impl Offline {
-    /// A core as it was when its process ended.
+    /// Recovers a core as it was when its process ended.
     ///
     /// # Errors
-    /// If its node could not start from it either.
+    /// If the node could not start from this data either.
     pub fn recover(config: ReactorConfig, recovered: Recovered) -> Result<Self, RecoverError> {
         let (core, mut replicas) = recovery::recover(NOW, config, recovered)?;
-        // Of a group that left, nothing survives here but a vote.
+        // Of a group that has left this node, only a vote survives here.
         replicas.retain(Replica::is_here);
         Ok(Self { core, replicas })
     }
 
-    /// What the replicas have, by group.
+    /// What each replica of the core has, by group.
     pub fn survivors(&self) -> Vec<Survivor> {
         self.replicas.iter().map(survivor).collect()
     }
 
-    /// Makes the voters the whole group: see `Raft::force_configuration`. Durable once what `issue`
-    /// asks for is done.
+    /// Makes the voters of `forcing` the whole group: see `Raft::force_configuration`. That is
+    /// durable once the effects of `issue` are done.
     ///
     /// # Errors
-    /// If it cannot be done; then nothing is to be written.
+    /// If the voters cannot be forced. Nothing is to be written then.
     ///
     /// # Panics
     /// If the group is not among the survivors.
@@ -124,23 +126,23 @@ impl Offline {
         Ok(survivor(replica))
     }
 
-    /// Adds what is to be written, and the segments it needs, to `effects`.
+    /// Adds the staged log writes, and the segments that they need, to `effects`.
     pub fn issue(&mut self, effects: &mut Effects) {
         self.core.persistence.issue(NOW, effects);
     }
 
-    /// A segment that was asked for exists.
+    /// Notes that a requested segment exists.
     pub fn segment_ready(&mut self, segment: SegmentId) {
         self.core.persistence.segment_ready(segment);
     }
 
-    /// A write is durable.
+    /// Notes that a log write is durable.
     pub fn written(&mut self, write: WriteId) {
-        // Nobody waits for it: what it releases are words to a Raft that ends here.
+        // The released messages are for a Raft that never runs, so they are dropped.
         drop(self.core.persistence.written(write));
     }
 
-    /// Whether all that was forced is on the disk.
+    /// Whether every forced change is on the disk.
     pub fn is_durable(&self) -> bool {
         self.core.persistence.is_quiescent()
     }

@@ -28,10 +28,10 @@ use crate::state::catching_up::CatchingUp;
 use crate::state::snapshots::stream::{Loaded, LoadedSnapshot};
 use crate::state::storage::persistence::Persistence;
 
-/// Append messages on their way to one follower, at most.
+/// The most append messages in flight to one follower.
 const IN_FLIGHT_MESSAGES_MAX: usize = 256;
 
-/// Bytes of them, at most.
+/// The most bytes of append messages in flight to one follower.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 
 /// Payload bytes of one append message, at most, unless one entry alone is larger.
@@ -68,10 +68,11 @@ pub(crate) fn recover(
             logs.insert(group, log);
         }
     }
-    // A group is on the disk only if a map that was kept before named it: it was forgotten since.
+    // A group is on the disk only if a stored map named it. So one that is not in the map was
+    // forgotten since.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
     for group in forgotten.collect::<VecSet<_>>() {
-        // The first map has forgotten nothing. A node goes by it again if its kept one is lost.
+        // The first map has forgotten nothing. A node falls back to it if its stored map is lost.
         if map.epoch == FIRST_EPOCH && logs.get(&group).is_none_or(|log| !log.retired) {
             return Err(RecoverError::MapLost { group });
         }
@@ -151,8 +152,8 @@ pub(crate) fn recover(
     Ok((core, replicas))
 }
 
-/// The groups this core has, or had, something of: those that its node founded, and those that came. Any
-/// may have come, if the log has lost what it said of any.
+/// The groups that this core has or had a replica of: those that its node founded, and those that
+/// came later. If the log has lost whole groups, any may have come.
 fn groups_of<'a>(
     config: &'a ReactorConfig,
     snapshots: &VecMap<GroupId, Loaded>,
@@ -167,7 +168,8 @@ fn groups_of<'a>(
     config.shard_map.all_groups().filter(ours).collect()
 }
 
-/// The groups at home on this core of which the map makes its node a member, but no founder.
+/// The groups whose home is this core, and of which the map makes this node a member but no
+/// founder.
 fn joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
     let ours = |info: &&GroupInfo| {
         ShardMap::home_core(info.id, config.smp) == config.core
@@ -177,7 +179,8 @@ fn joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
     config.shard_map.all_groups().filter(ours).map(|info| info.id)
 }
 
-/// Whether there is a replica, as opposed to a memory of one.
+/// Whether the disk holds a replica of the group, and not just the term and vote of one that has
+/// left.
 fn is_here(
     config: &ReactorConfig,
     info: &GroupInfo,
@@ -192,7 +195,8 @@ fn is_here(
     !log.retired && (begun || first || lost || reset > Some(Index::ZERO))
 }
 
-/// Whether the disk knows nothing of a group that the node is a founder of. A replica's first doubt is the first thing written of it, so that this tells the truth after a crash.
+/// Whether the disk knows nothing of a group that the node founded with others. A replica's doubt
+/// is the first record written for it, so the answer is still true after a crash.
 fn is_blank(
     config: &ReactorConfig,
     info: &GroupInfo,
@@ -218,18 +222,19 @@ fn has_begun_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) 
     }
 }
 
-/// Whether others can tell what the replica here has said.
+/// Whether this node founded the group with others, who can tell what its replica has said.
 fn is_founded_with_others(config: &ReactorConfig, info: &GroupInfo) -> bool {
     let others = info.founders.iter().any(|founder| *founder != config.node);
     others && info.founders.contains(&config.node)
 }
 
-/// The first replica of a group that this node is a founder of, the map that names the group having come just
-/// now; and what its log is to note of it before anything else.
+/// Builds the first replica of a group that this node founds by a map that has just come. Also
+/// returns the doubt that its log is to record before anything else.
 ///
-/// A map is kept before anybody goes by it. So the disk that the group began with, which did not know of the
-/// group until now, has said nothing in it, and its replica is in no doubt: the group forms as soon as
-/// a majority of its founders are there. Another disk's may have said anything before it was lost.
+/// A map is stored before any core goes by it. So the disk that the map names as founder has never
+/// voted or acknowledged in the group, and its replica is in no doubt: the group forms as soon as a
+/// majority of its founders are up. On any other disk of the node, the lost one may have done
+/// either.
 pub(crate) fn founded(
     now: Time,
     config: &ReactorConfig,
@@ -249,14 +254,14 @@ pub(crate) fn founded(
     (replica, record)
 }
 
-/// What is remembered of a group that is not here.
+/// The vacant replica of a group that has left this node, with its term and vote.
 fn left(now: Time, config: &ReactorConfig, group: GroupId, log: &RecoveredGroup) -> Replica {
     let votes = (hard_state_of(log), Losses::of(log, false).doubt());
     vacant(now, config, group, votes, 0)
 }
 
-/// The place of a replica that is not here. `salt`: another one for each life of the replica within the
-/// process's.
+/// The placeholder for a replica that is not here. `salt` must differ for each life of the replica
+/// within the process.
 pub(crate) fn vacant(
     now: Time,
     config: &ReactorConfig,
@@ -279,7 +284,7 @@ fn hard_state_of(log: &RecoveredGroup) -> HardState {
     record.unwrap_or_default()
 }
 
-/// The newest of each group.
+/// The newest snapshot of each group.
 fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, Loaded> {
     let mut newest: VecMap<GroupId, Loaded> = VecMap::new();
     for LoadedSnapshot(loaded) in snapshots {
@@ -291,7 +296,8 @@ fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, Loaded> {
     newest
 }
 
-/// `begins_anew`: the log goes on after the snapshot with nothing of what it holds.
+/// Builds a replica from its snapshot and its log. `begins_anew`: the log's entries are dropped,
+/// and it goes on after the snapshot.
 fn replica(
     now: Time,
     config: &ReactorConfig,
@@ -318,15 +324,15 @@ fn replica(
     Ok(replica)
 }
 
-/// Where the log must begin anew because it does not reach, or does not fit, the snapshot: that came
-/// from a leader, and the crash came before the log was told. Nothing of such a log was ever
-/// acknowledged beyond the snapshot.
+/// The position at which the log must begin anew, if it does not reach or does not fit the
+/// snapshot. That snapshot came from a leader, and a crash came before the log recorded it. Nothing
+/// of such a log was ever acknowledged beyond the snapshot.
 fn missed_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotMark> {
     let at = |record: &&wal::EntryRecord| record.index == meta.index;
     let marked = log.reset.is_some_and(|mark| mark.index >= meta.index);
     let fits = match log.entries.iter().find(at) {
         Some(record) => record.term == meta.term,
-        // Trimmed up to the snapshot, or not as far as that.
+        // The log fits if it was trimmed past the snapshot's entry, and not if it ends before that.
         None => log.entries.first().is_some_and(|first| first.index > meta.index),
     };
     (!fits && !marked).then_some(wal::SnapshotMark { index: meta.index, term: meta.term })
@@ -349,8 +355,9 @@ fn entries_after(
     entries.ok_or(RecoverError::LaterVersion { group })
 }
 
-/// Before its first entry a founder's replica has the founders as its configuration. One that came later
-/// has none: it knows only what its log will tell, or an empty replica could vote.
+/// The position before a group's first entry. A founder's replica has the founders as its
+/// configuration there. One that came later has none until its log gives one, or an empty replica
+/// could vote.
 fn first_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta {
     let first = log.reset.is_none();
     let configuration = if first { first_configuration(info) } else { Configuration::default() };
@@ -385,13 +392,13 @@ fn raft_config(
     }
 }
 
-/// Replicas of one seed must not campaign in step.
+/// The seed of one replica. It differs by node and group, so that replicas do not campaign in step.
 fn seed(seed: u64, node: NodeId, group: GroupId) -> u64 {
     seed ^ node.0.rotate_left(32) ^ u64::from(group.0)
 }
 
-/// The state of a group before its first entry: the same wherever and whenever a replica begins with that.
-/// Which slots it has, and when it goes by newer rules, its log says.
+/// The state of a group before its first entry, which is the same on every replica. Only the log
+/// gives it slots and newer rules.
 fn first_state(group: GroupId) -> Machine {
     Machine::of_version(ClusterVersion::FIRST, group, &SlotSet::new())
 }
@@ -399,7 +406,7 @@ fn first_state(group: GroupId) -> Machine {
 /// What this core found on its disk.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// What the log holds.
+    /// The contents of the core's log.
     pub log: wal::Recovered,
     /// Every snapshot of this core that is whole, in any order.
     pub snapshots: Vec<LoadedSnapshot>,

@@ -17,7 +17,7 @@ impl Replica {
         let mut committed = std::mem::take(&mut self.output.committed);
         let mut done = 0;
         for entry in &committed {
-            // From there on the merge takes them, out of the log.
+            // In a group with several lanes, the merge takes the entries out of the log instead.
             if self.is_merged() || self.begins_to_merge(entry) {
                 done = committed.len();
                 break;
@@ -30,7 +30,7 @@ impl Replica {
         }
         let cost = committed[..done].iter().map(raft::Entry::cost).sum();
         let last = committed.drain(..done).next_back().map(|entry| entry.index);
-        // Kept for its storage, unless it was much.
+        // The vector is kept for its storage, unless that is large.
         committed.shrink_to(COMMITTED_KEPT_MAX);
         self.output.committed = committed;
         if let Some(last) = last {
@@ -39,7 +39,7 @@ impl Replica {
         }
     }
 
-    /// Returns whether the entry is applied, and not suspended.
+    /// Applies one committed entry. Returns false if it is suspended.
     fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
@@ -61,7 +61,8 @@ impl Replica {
         true
     }
 
-    /// An entry that was suspended is applied. Raft has been told of a merged one when the merge took it.
+    /// Finishes an entry that was suspended and is now applied. Raft was told of a merged entry
+    /// when the merge took it.
     pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
         self.note_applied(entry.index);
         self.count_removals(core);
@@ -70,14 +71,15 @@ impl Replica {
         }
     }
 
-    /// Entries of this `cost` are applied, up to `last`.
+    /// Tells Raft and the core that the entries up to `last` are applied, which take `cost` bytes.
     fn tell_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
         core.retention.applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
     }
 
-    /// Puts a newer state in the place of ours. Whether commands proposed here are part of it cannot
-    /// be told: their clients learn just that, and a retry within the session settles it.
+    /// Replaces the replica's state with a newer one. Whether that includes the commands proposed
+    /// here cannot be told. Their clients learn just that, and a retry within the session settles
+    /// it.
     pub(crate) fn install(
         &mut self,
         (machine, cut): (Machine, Option<Cut>),
@@ -86,13 +88,13 @@ impl Replica {
     ) {
         self.take_state((machine, cut), core);
         self.durable.installed(snapshot_index);
-        // Committed in this very turn, and part of the new state already.
+        // These entries were committed in this very turn, and the new state includes them.
         self.output.committed.clear();
         self.end_quarantine();
         self.give_up_awaited(core, snapshot_index);
     }
 
-    /// Puts a state in the place of this one, which is freed little by little.
+    /// Replaces the replica's state. The old one is freed little by little.
     pub(crate) fn take_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
         self.abandon_suspended(core);
         self.take_place(cut);
@@ -104,7 +106,8 @@ impl Replica {
         core.remains.add_machine(std::mem::replace(&mut self.machine, machine));
     }
 
-    /// Notes the hash if it is wanted after this entry, which was just applied.
+    /// Notes the state's hash if the leader wants it after the entry `index`, which was just
+    /// applied.
     #[inline]
     pub(crate) fn note_applied(&mut self, index: Index) {
         if self.agreement.hashes.is_wanted(index) {
@@ -113,7 +116,7 @@ impl Replica {
         }
     }
 
-    /// The state is the leader's now.
+    /// Ends a quarantine and forgets old hashes, because the state is now the leader's.
     pub(crate) fn end_quarantine(&mut self) {
         self.agreement.hashes.begin_anew();
         self.agreement.noted = None;
@@ -127,7 +130,7 @@ impl Replica {
         }
     }
 
-    /// There is room, or another state, which does not go on with the same entries.
+    /// Ends a stall, because there is memory or the state was replaced.
     pub(crate) fn end_stall(&mut self, core: &mut Core) {
         let Some(stall) = self.room.gate.stall.take() else { return };
         core.memory.stalled.remove(&self.group);
@@ -137,5 +140,5 @@ impl Replica {
     }
 }
 
-/// Committed entries that a replica keeps room for between turns.
+/// The capacity that the vector of committed entries keeps between turns.
 const COMMITTED_KEPT_MAX: usize = 16;

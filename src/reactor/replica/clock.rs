@@ -31,13 +31,13 @@ impl Replica {
             if makes(Mistake::StampsWallClock) {
                 self.time.log_clock.observe(now, core.config.wall(now));
             }
-            // The log may have the last word.
+            // The log's last timestamp may be later still.
             self.note_log_time(now);
         }
         self.time.log_clock.read(now)
     }
 
-    /// Takes note of what the log says.
+    /// Updates the log clock from the last timestamp in the log.
     pub(crate) fn note_log_time(&mut self, now: Time) {
         let last = self.raft.last_timestamp().max(self.machine.clock());
         // A busy leader sends no heartbeats: its entries say what time it is.
@@ -49,7 +49,7 @@ impl Replica {
         }
     }
 
-    /// Sends a message of Raft's, and the time with it where somebody may need that.
+    /// Sends a Raft message, and this replica's clocks with it if the receiver may need them.
     pub(crate) fn send(&mut self, core: &mut Core, now: Time, message: &Message) {
         // A heartbeat commits what the member has acknowledged. Another disk may hold other entries there.
         if matches!(message.body, MessageBody::Heartbeat { .. })
@@ -68,8 +68,8 @@ impl Replica {
     }
 }
 
-/// Whether the time goes with it. Not with what replicas say all the time; what begins a conversation, or decides who
-/// leads, is not that.
+/// Whether a message carries the sender's clocks. Heartbeats, elections and a leader's first
+/// appends do; the frequent messages of a busy group do not.
 fn tells_time(body: &MessageBody) -> bool {
     match body {
         MessageBody::Append { entries, .. } => {
@@ -88,7 +88,8 @@ fn tells_time(body: &MessageBody) -> bool {
     }
 }
 
-/// What the log says last is to be added to log time for the date. After a start it is not applied before somebody leads.
+/// The date's latest offset from log time in the log. The state may lack it, since after a start
+/// nothing is applied before there is a leader.
 pub(crate) fn logged_date_ahead(raft: &Raft, machine: &Machine) -> i64 {
     let log = (raft.first_index().0..=raft.last_index().0).rev();
     let log = log.filter_map(|index| raft.entry(Index(index)));

@@ -1,14 +1,15 @@
-//! Members of a group with several lanes that change, and what those who stay need of those who leave.
+//! Changing the members of a group with several lanes, so that the new members can get its state.
 //!
-//! Members change when those who are to decide have the log. Here that is not enough: a state is made of all lanes'
-//! logs, and of these a replica may get no more than where they go on. It then waits for its leader's state; and if
-//! all who have one went at once, there would be nobody left to give it. So:
+//! Raft changes members when the new voters have the log. Here that is not enough. A state is made
+//! of all lanes' logs, and of a lane a replica may get only the position where the log goes on. It
+//! then waits for its leader's state, and if all members with a state left at once, none could send
+//! it. So:
 //!
 //! 1. Lanes take in learners as soon as their group does (`following`).
-//! 2. A change of voters is prepared first, and carried out when a majority of those who are to vote, and all new
-//!    ones, have in their state the entry that names them (`raft::staging`).
-//! 3. From that entry on, until the change is over, members take no snapshots. So what their logs let go is older,
-//!    and part of those states.
+//! 2. A change of voters is staged first. It is carried out when a majority of the future voters,
+//!    and all new ones, have in their state the entry that names them (`raft::staging`).
+//! 3. From that entry on, until the change is over, members take no snapshots. So all entries that
+//!    their logs drop are older, and part of those states.
 
 use sunstar_base::{Index, NodeId, Time};
 
@@ -16,8 +17,8 @@ use super::Replica;
 use crate::core::Core;
 
 impl Replica {
-    /// Has Raft know how far the state has come, where that is not simply what was committed of this log. Of a replica
-    /// that does not vote it never is: it may not have heard yet that its group has lanes.
+    /// Tells Raft how far the state has come, where that may differ from this log's commit index.
+    /// For a learner it always may, since that may not have heard yet that its group has lanes.
     pub(crate) fn tell_state(&mut self, core: &Core, now: Time) {
         let group = self.group;
         let is_merged = self.lanes.merging.is_some() || core.map.has_lanes(group);
@@ -32,7 +33,8 @@ impl Replica {
         self.raft.note_state(now, index, &mut self.output);
     }
 
-    /// Whether others may come to need what this replica's group has in its logs, since its members change.
+    /// Whether a group with several lanes must keep its logs, because its members are changing and
+    /// others may need the entries.
     pub(crate) fn keeps_logs(&self, own: NodeId) -> bool {
         let configuration = self.raft.configuration();
         let changes = configuration.is_staged() || configuration.is_joint();

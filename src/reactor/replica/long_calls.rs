@@ -9,8 +9,8 @@
 //! [`Machine::is_suspended`](sunstar_kv::Machine::is_suspended) and waits. It is not starved by one long call after
 //! another, because nothing begins in the turn in which one ends.
 //!
-//! Of a core's calls that have run for many slices only one goes on at a time. So neither the length of a turn nor the
-//! memory of half-made results grows with the number of groups.
+//! Each core runs only one *heavy* call at a time: one that has run for many slices. So neither the
+//! length of a turn nor the memory of half-made results grows with the number of groups.
 
 use sunstar_base::{Time, WallTime};
 use sunstar_kv::Machine;
@@ -128,7 +128,8 @@ impl Replica {
         }
     }
 
-    /// Whoever awaits suspended work gets no answer from it. An entry goes on, and a read waits for the next.
+    /// Detaches the clients from suspended work. An entry goes on, and its clients get `Unknown`. A
+    /// read is abandoned, and its round put back.
     pub(super) fn disown_suspended(&mut self, core: &mut Core) {
         match self.requests.suspension.work.as_deref_mut() {
             Some(Work::Entry { waiting, rest, .. }) => {
@@ -141,7 +142,7 @@ impl Replica {
         }
     }
 
-    /// Before the state is replaced or dropped.
+    /// Drops any suspended work, before the state is replaced or dropped.
     pub(crate) fn abandon_suspended(&mut self, core: &mut Core) {
         self.disown_suspended(core);
         self.end_suspension(core);

@@ -38,26 +38,27 @@ use crate::state::time::GroupTime;
 pub(crate) struct Replica {
     pub group: GroupId,
     pub raft: Raft,
-    /// What Raft asked for and the turn's end has not performed yet.
+    /// The effects that Raft has asked for, until the end of the turn performs them.
     pub output: raft::Output,
     /// State at `machine.applied()`: advanced only by committed entries, in order. A lane that is not its group's
     /// first has none: this one stays empty.
     pub machine: Machine,
-    /// What it holds, as the core last counted it: part of `Core::held`.
+    /// The bytes that the replica holds, as the core last counted them: part of `Core::held`.
     pub counted: Holdings,
-    /// How far the group is in moving its slots: what the machine's annex says.
+    /// The group's epoch and moving slots, decoded from the machine's annex.
     pub slots: GroupState,
-    /// Orders not yet in the log. In the order of their being given, and dropped if they cannot go there.
+    /// Orders that are not yet in the log, oldest first. They are dropped if they cannot be
+    /// proposed.
     pub orders: Queue,
     /// The last entry of orders that this leader proposed. 0 if it proposed none.
     pub ordered: Index,
     /// Whether this replica is on the turn's list.
     pub touched: bool,
-    /// The last turn left committed entries to this one, which must not do the same.
+    /// The last turn deferred applying its committed entries, so this turn must apply them.
     pub apply_deferred: bool,
-    /// The deadline as it stands in the core's timer table.
+    /// Raft's deadline as it stands in `Host::timers`.
     pub timer: Time,
-    /// When its reads are late, as it stands in the core's table of those.
+    /// When the replica's reads are late, as it stands in `Host::reads_timers`.
     pub reads_timer: Option<Time>,
 
     // The topics' own state.
@@ -117,7 +118,8 @@ impl Replica {
         self.raft.role() == RoleKind::Leader
     }
 
-    /// The last entry that the state has; of a lane that has no state, the last one applied.
+    /// The last entry that the state includes; for a further lane, the last one that Raft has
+    /// handed out.
     pub(crate) fn applied_index(&self) -> Index {
         if self.lanes.is_stateless() { self.raft.applied_index() } else { self.machine.applied().0 }
     }
@@ -128,17 +130,18 @@ impl Replica {
         self.catching_up.follow(&self.raft);
     }
 
-    /// The group is new, and this replica has said nothing in it.
+    /// Tells Raft that the group is new, and that this replica has never voted or acknowledged in
+    /// it.
     pub(crate) fn tell_certain(&mut self) {
         self.raft.tell_certain(&mut self.output);
     }
 
-    /// Whether there is something to be made an entry of.
+    /// Whether commands or orders wait to be proposed.
     pub(crate) fn has_to_propose(&self) -> bool {
         self.requests.has_commands() || !self.orders.is_empty()
     }
 
-    /// What must hold between the parts after every turn.
+    /// Asserts what must hold between the replica's parts after every turn.
     pub(crate) fn check_invariants(&self) {
         self.raft.check_invariants();
         let (applied, commit) = (self.log_applied().0, self.raft.commit_index());
@@ -147,13 +150,14 @@ impl Replica {
         assert!(snapshot <= applied, "{}: snapshot {snapshot} > applied {applied}", self.group);
     }
 
-    /// Whether there is more to apply: Raft hands out what one turn may spend on it.
+    /// Whether the replica needs another turn to apply entries. Raft hands out only what one turn
+    /// may apply.
     pub(crate) fn has_more_to_apply(&self) -> bool {
         !self.output.committed.is_empty() && (self.apply_deferred || !self.waits_to_apply())
             || self.machine.is_suspended()
     }
 
-    /// What it holds in memory now.
+    /// The bytes that the replica holds in memory now.
     fn holdings(&self, core: &Core) -> Holdings {
         let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
         let data = if pressure.limits_data() { self.machine.data() } else { Data::default() };
@@ -176,18 +180,19 @@ impl Replica {
         }
     }
 
-    /// Says something to the other voters' replicas of `group`: any of them may lead the group, or one of its lanes.
+    /// Sends a message to the other voters' replicas of `group`: any of them may lead the group, or
+    /// one of its lanes.
     pub(crate) fn tell_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        // No other group's leader says it: there is nothing to be learnt of ways.
+        // `sent: 0` marks a message that is not from another group's leader, and so shows no path.
         let body = PeerBody::Movement { body: &frame, sender: group, sent: 0 };
         for &voter in &self.raft.configuration().voters {
             core.peers.send_body(voter, group, Term(0), &body);
         }
     }
 
-    /// Takes note of what it holds now.
+    /// Updates the core's totals with the bytes that the replica holds now.
     pub(crate) fn count(&mut self, core: &mut Core) {
         let held = self.holdings(core);
         let before = std::mem::replace(&mut self.counted, held);

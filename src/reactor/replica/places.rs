@@ -9,12 +9,13 @@ use super::Replica;
 use crate::state::merging::{Merging, lane_added, meta_of};
 
 impl Replica {
-    /// Whether its log is one of several that a state is made of.
+    /// Whether the replica's log is one of several that are merged into a state.
     pub(crate) fn is_merged(&self) -> bool {
         self.lanes.merging.is_some() || self.lanes.is_stateless()
     }
 
-    /// The last entry of its own log that the state has; of a lane that has no state, the last one applied.
+    /// The last entry of the replica's own log that the state includes; for a further lane, the
+    /// last one that Raft has handed out.
     pub(crate) fn log_applied(&self) -> (Index, Term) {
         if self.lanes.is_stateless() {
             let index = self.raft.applied_index();
@@ -25,12 +26,13 @@ impl Replica {
         own.map_or((index, term), |point| (point.index, point.term))
     }
 
-    /// Whether it has applied an entry of its current term, and so all that earlier terms have committed.
+    /// Whether the replica has applied an entry of its current term, and so all that earlier terms
+    /// have committed.
     pub(crate) fn has_applied_own_term(&self) -> bool {
         self.log_applied().1 == self.raft.term()
     }
 
-    /// Up to where the log of `lane` is in this group's state.
+    /// The last entry of `lane` that this group's state includes.
     pub(crate) fn covers(&self, lane: GroupId) -> Index {
         match &self.lanes.merging {
             Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
@@ -39,7 +41,7 @@ impl Replica {
         }
     }
 
-    /// The last entry that the state will come to with what is known here.
+    /// The index that the state will reach once all entries known here are applied.
     pub(crate) fn state_end(&self) -> Index {
         self.lanes.merging.as_ref().map_or_else(
             || self.raft.last_index(),
@@ -54,7 +56,8 @@ impl Replica {
         self.raft.last_index().0 - self.raft.applied_index().0 + waiting
     }
 
-    /// Where its log and those of the other lanes go on behind the present state.
+    /// The present state's position in the replica's own log and, with several lanes, in all of
+    /// them.
     pub(crate) fn place(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
         let (mut index, mut term, mut timestamp) = self.machine.applied();
         let cut = self.lanes.merging.as_ref().map(|merging| merging.merge.cut());
@@ -68,12 +71,12 @@ impl Replica {
         (SnapshotMeta { index, term, timestamp, configuration }, cut)
     }
 
-    /// Whether the logs here go on behind a later state than a received one is.
+    /// Whether a received state at `cut` is older than the snapshot from which the logs here go on.
     pub(crate) fn has_passed(&self, cut: Option<&Cut>) -> bool {
         self.lanes.merging.as_ref().is_some_and(|merging| merging.has_passed(cut))
     }
 
-    /// A snapshot of the state is durable; `cut` says where the lanes go on.
+    /// Notes that a snapshot of the state is durable. `cut`: its position in each lane.
     pub(crate) fn note_covered(&mut self, cut: Option<Cut>) {
         if let Some((merging, cut)) = self.lanes.merging.as_mut().zip(cut) {
             (merging.covered, merging.durable) = (cut.index, Some(cut));
@@ -81,7 +84,7 @@ impl Replica {
         }
     }
 
-    /// The state is another one, of a group with lanes if there is a `cut`.
+    /// Restarts the merge at `cut` for a new state, or ends it if that state has one lane.
     pub(crate) fn take_place(&mut self, cut: Option<Cut>) {
         match (&mut self.lanes.merging, cut) {
             (Some(merging), Some(cut)) => merging.replace(cut),
@@ -89,13 +92,13 @@ impl Replica {
         }
     }
 
-    /// If the next entry says that another lane takes part, the group is one with lanes from there on.
+    /// Begins to merge if `entry` adds a second lane to the group. Returns whether it did.
     pub(crate) fn begins_to_merge(&mut self, entry: &raft::Entry) -> bool {
         if entry.kind != EntryKind::Command || lane_added(&entry.payload).is_none() {
             return false;
         }
         let (index, term, timestamp) = self.machine.applied();
-        // One that came later may not have been told yet who held the group at first.
+        // A replica that joined later may not know the group's first members yet.
         let configuration = self.raft.configuration_at(index);
         let is_known = !configuration.voters.is_empty();
         let configuration = if is_known { configuration.encode() } else { Bytes::default() };
@@ -107,8 +110,7 @@ impl Replica {
         true
     }
 
-    /// The next lane that the map gives a group and its log has not named, once it has a leader: without one all
-    /// would wait for it.
+    /// The next lane that the map gives the group and that its log has not added yet.
     pub(crate) fn missing_lane(&self, map: &ShardMap) -> Option<GroupId> {
         if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.is_born() {
             return None;
@@ -121,32 +123,34 @@ impl Replica {
         map.lanes_of(self.group).find(is_new)
     }
 
-    /// Up to where a snapshot of a lane's place would free its log, if that is further than the last one.
+    /// For a further lane: the position up to which a snapshot would free its log, if that is
+    /// beyond the last one.
     pub(crate) fn place_covered(&self) -> Option<&SnapshotMeta> {
         let covered = &self.lanes.outlet.as_ref()?.covered;
-        // It may be behind a state that came from elsewhere.
+        // The lane's log may lag behind an installed state.
         let is_new = self.durable.snapshot_index() < covered.index;
         (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
     }
 
-    /// A snapshot up to `snapshot` is durable: the log on the disk before it may go. What is in memory
-    /// goes when it is old.
+    /// Tells Raft that a snapshot is durable, so that the log on the disk before it may go. Entries
+    /// in memory go when they are old.
     pub(crate) fn compacted(&mut self, now: Time, snapshot: SnapshotMeta) {
         self.durable.snapshot_index = self.durable.snapshot_index.max(snapshot.index);
         let keep_from = self.raft.first_index().min(snapshot.index.next());
         self.step(now, raft::Input::Compacted { snapshot, keep_from });
     }
 
-    /// The applied entries up to `upto` leave memory, if they can be read back by then. Returns whether
-    /// they could; `stored_from`: the first entry in the log.
+    /// Drops the applied entries up to `upto` from memory, if they can be read back. Returns
+    /// whether it could. `stored_from`: the first entry in the log.
     pub(crate) fn evict(&mut self, now: Time, upto: Index, stored_from: Option<Index>) -> bool {
-        // A replica that began anew may not have come so far yet.
+        // A replica that began anew may not have reached `upto` yet.
         let mut upto = upto.min(self.raft.applied_index());
         if upto > self.durable.index.max(self.durable.snapshot_index) {
             return false;
         }
         let taken = self.lanes.taken(self.group, upto);
-        // The rest goes with what comes behind it. Others do not wait for this group.
+        // Entries that the merge has not taken leave with later ones, so other groups do not wait
+        // for this one.
         upto = upto.min(taken.max(self.durable.snapshot_index));
         let keep_from = upto.next();
         let stored_from = stored_from.unwrap_or(keep_from).max(self.durable.withheld.next());

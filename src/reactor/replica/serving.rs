@@ -22,7 +22,8 @@ impl Replica {
         }
     }
 
-    /// Who awaits the entry at a place. Those whose own entry was replaced by it learn that theirs never happens.
+    /// Takes out the requests that await the entry at this term and index. Requests whose own entry
+    /// it has replaced are answered `Superseded`.
     pub(crate) fn settle(&mut self, core: &mut Core, (term, index): (Term, Index)) -> Vec<Waiting> {
         let mut waiting = Vec::new();
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
@@ -36,7 +37,7 @@ impl Replica {
         waiting
     }
 
-    /// Begins a read round, if one is wanted and someone can be asked.
+    /// Begins a read round, if one is wanted and there is a leader to ask.
     pub(crate) fn ask(&mut self, core: &mut Core, now: Time) {
         // A round confirmed just now makes room for the next.
         self.confirm_reads(core);
@@ -47,7 +48,8 @@ impl Replica {
         }
         match self.raft.read(now, context, &mut self.output) {
             Ok(()) => self.requests.reads.begun(context, None),
-            // The leader's first entry is on its way: its commit brings this replica back here.
+            // The leader's first entry is in flight, and its commit gives this replica another
+            // turn.
             Err(ReadError::NotReady) => {}
             Err(ReadError::NoLeader) if self.awaits_leader() => {}
             Err(ReadError::NoLeader) => {
@@ -138,21 +140,22 @@ impl Replica {
         false
     }
 
-    /// Whether there are more reads to answer than one turn may spend on it.
+    /// Whether reads are ready that the last turn had no room to answer.
     pub(crate) fn has_more_to_answer(&self) -> bool {
         !self.is_merged()
             && self.requests.reads.has_applied(self.applied_index(), self.machine.clock())
     }
 
-    /// Whether what was proposed here up to `index` is part of a state that came from elsewhere cannot be told.
+    /// Answers `Unknown` to the requests for entries up to `index`: whether an installed state
+    /// includes them cannot be told.
     pub(crate) fn give_up_awaited(&mut self, core: &mut Core, index: Index) {
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
             self.refuse_all(core, &awaited.by, Outcome::Unknown);
         }
     }
 
-    /// Whoever waits for anything here waits in vain. What became of commands on their way cannot be
-    /// told; a retry within the session settles it.
+    /// Refuses every request that waits at this replica. Proposed commands get `Unknown`, and a
+    /// retry within the session settles that.
     pub(crate) fn turn_everyone_away(&mut self, core: &mut Core) {
         self.disown_suspended(core);
         self.refuse_proposed(core, Outcome::Unknown);
@@ -170,7 +173,7 @@ impl Replica {
         core.outbox.refuse_all(waiting, outcome, context);
     }
 
-    /// Whether nothing of a client's waits here.
+    /// Whether no client's request waits at this replica.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.requests.queue.is_empty()
             && self.requests.proposed.is_empty()
@@ -178,7 +181,8 @@ impl Replica {
             && !self.machine.is_suspended()
     }
 
-    /// Of all replicas that remove a key because it is due or evicted, the leader's counts.
+    /// Counts the keys that were expired or evicted. All replicas remove them, but only the leader
+    /// counts them.
     pub(crate) fn count_removals(&mut self, core: &mut Core) {
         let (expired, evicted) = (self.machine.take_expired(), self.machine.take_evicted());
         if self.is_leader() {
@@ -190,7 +194,7 @@ impl Replica {
         }
     }
 
-    /// Gives `outcome` to all who await entries that were proposed here.
+    /// Replies with `outcome` to all requests that await entries proposed here.
     pub(crate) fn refuse_proposed(&mut self, core: &mut Core, outcome: Outcome) {
         while let Some(awaited) = self.requests.proposed.take_first() {
             self.refuse_all(core, &awaited.by, outcome);

@@ -8,13 +8,13 @@ use crate::core::Core;
 use crate::state::membership::Presence;
 
 impl Replica {
-    /// Whether messages and clients reach it.
+    /// Whether the replica is on this core, so that messages and clients reach it.
     pub(crate) fn is_here(&self) -> bool {
         matches!(self.membership.presence, Presence::Here | Presence::Leaving { .. })
     }
 
-    /// A map says who ought to lead, who the members ought to be, and since when; and whether there are other lanes,
-    /// which wait on every node for what is committed here.
+    /// Takes from a new map the group's preferred leader, its members and their epoch. With several
+    /// lanes, every node also has to learn commits at once, since other lanes wait for them.
     pub(crate) fn follow(&mut self, map: &ShardMap) {
         let info = map.group(self.group);
         self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
@@ -29,13 +29,13 @@ impl Replica {
         self.agreement.quarantine.is_some()
     }
 
-    /// Whether it leads, with a state that it may decide by.
+    /// Whether the replica leads and is not quarantined, so that it may decide by its state.
     pub(crate) fn governs(&self) -> bool {
         self.is_leader() && !self.is_quarantined()
     }
 
-    /// Whether a state at `index` is wanted in the place of this one. Not one before the newest snapshot
-    /// here: that would count again after a restart.
+    /// Whether a received state at `index` is to replace this one. It must not be older than the
+    /// newest snapshot here, which would count again after a restart.
     pub(crate) fn wants_state(&self, index: Index) -> bool {
         let heals = self.is_quarantined() && index >= self.durable.snapshot_index();
         self.raft.wants_snapshot(index) || heals
@@ -46,7 +46,8 @@ impl Replica {
         self.leadership.waits() || self.raft.transfer_target().is_some()
     }
 
-    /// Whether it hears of everything that happens to its group.
+    /// Whether the replica receives every entry of its group: it is a sound voter that stays and
+    /// knows its leader.
     pub(crate) fn hears_all(&self, node: NodeId) -> bool {
         self.membership.stays()
             && self.raft.leader().is_some()
@@ -54,13 +55,14 @@ impl Replica {
             && !self.is_quarantined()
     }
 
-    /// Whether it must serve nothing, because its group was recovered and its slots may be another's.
+    /// Whether the replica must serve nothing, because its group was recovered and its slots may be
+    /// another group's.
     pub(crate) fn is_fenced(&self, core: &Core) -> bool {
         self.slots.is_fenced() || self.owes_recovery(core.peers.versions.in_force)
     }
 
-    /// Whether its log has to say again that it was recovered: it went by rules that know no census then, but the
-    /// cluster does by now.
+    /// Whether the log has to repeat `Recovered`: the group was recovered under rules that know no
+    /// reconciliation, and the cluster has newer ones by now.
     pub(crate) fn owes_recovery(&self, in_force: ClusterVersion) -> bool {
         self.slots.early_recovery().is_some() && in_force.rules().reconciles()
     }
@@ -70,7 +72,7 @@ impl Replica {
         self.room.gate.stall.is_some() || self.room.gate.is_paused
     }
 
-    /// Whether they have for a while.
+    /// Whether committed entries have waited for memory for at least an election timeout.
     pub(crate) fn is_stalled(&self) -> bool {
         self.room.gate.stall.is_some_and(|stall| stall.is_declared)
     }

@@ -25,8 +25,8 @@ pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
     }
 }
 
-/// The disk had no room for a snapshot: the one in the making is gone. A received one is to be sent
-/// again, by whoever sent it.
+/// Gives up the snapshot being written, for which the disk had no room. If it was a received one,
+/// its sender has to send it again.
 pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
     let Some(making) = host.core.snapshots.piece_failed(now, number) else { return };
     host.core.persistence.give_way(making.stream.frozen_bytes());
@@ -60,7 +60,7 @@ impl Core {
         self.make(replica.group, Purpose::Trim, stream, effects);
     }
 
-    /// A snapshot of a replica's state as it is now, and of where its logs go on.
+    /// A snapshot of a replica's state as it is now, at its `place` in the logs.
     pub(super) fn snapshot_of(
         &self,
         replica: &Replica,
@@ -84,21 +84,23 @@ impl Core {
         self.snapshots.write_due_piece(effects);
     }
 
-    /// A snapshot found no room on the disk. One for `replica` that was received is given up.
+    /// Drops a snapshot that found no room on the disk, and fails its transfer if it was a received
+    /// one.
     fn not_made(&mut self, making: Making, replica: &mut Replica) {
         if let Purpose::Install(install) = making.purpose {
             self.give_up(*install, replica);
         }
     }
 
-    /// A received state is not installed.
+    /// Frees a received state without installing it, and fails its transfer.
     pub(crate) fn give_up(&mut self, install: Install, replica: &mut Replica) {
         let Install { from, transfer, bytes, machine, .. } = install;
         self.remains.add_machine(machine);
         replica.end_receiving(self, (from, transfer, bytes), false);
     }
 
-    /// Takes a finished snapshot into account for `replica`.
+    /// Acts on a snapshot of `replica` that has become durable: trims the log, or installs the
+    /// received state.
     fn made(&mut self, making: Making, replica: &mut Replica, now: Time) {
         let SnapshotStream { meta, cut, .. } = making.stream;
         self.persistence.snapshot_made();
@@ -112,8 +114,8 @@ impl Core {
         }
     }
 
-    /// Puts a received state in the place of a replica's, unless the replica has caught up by other
-    /// ways meanwhile.
+    /// Replaces a replica's state with a received one, unless the replica has caught up in another
+    /// way meanwhile.
     fn install(&mut self, install: Install, meta: SnapshotMeta, replica: &mut Replica, now: Time) {
         let wanted = replica.raft.wants_snapshot(meta.index);
         if !wanted && replica.wants_state(meta.index) {
@@ -133,7 +135,8 @@ impl Core {
 }
 
 impl Replica {
-    /// Puts the right state in the place of the wrong one, once that has come as far.
+    /// Replaces a quarantined state with the leader's, once this replica's log has reached that
+    /// one's index.
     pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
         if self.machine.is_suspended() {
             return;
@@ -146,7 +149,7 @@ impl Replica {
         let Some((meta, install)) = healing else { return };
         let Install { from, transfer, bytes, machine, cut } = install;
         let healed = match cut {
-            // What comes behind it is merged anew.
+            // The entries after the cut are merged anew.
             Some(cut) => Some((machine, Some(cut))),
             None if self.lanes.merges() => None,
             None => self.caught_up(core, machine).map(|machine| (machine, None)),
@@ -163,7 +166,8 @@ impl Replica {
         }
     }
 
-    /// Applies to `machine` what this replica has applied since; nothing if that is not in memory.
+    /// Applies to `machine` the entries that this replica has applied beyond it; `None` if they are
+    /// not in memory.
     fn caught_up(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
         let (context, map, group) = (self.context(core), core.map.clone(), self.group);
         let mut slots = GroupState::of(&machine).expect("an annex is read where it is taken in");

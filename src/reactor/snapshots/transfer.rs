@@ -6,14 +6,14 @@
 //!                                              └──── acknowledged ────┘              └─ acknowledged ─┘
 //! ```
 //!
-//! A state of millions of keys takes long to restore: that is done piece by piece as they come, and other
-//! groups of the core are served in between. Nobody looks at a state in the making, and nothing of it is on
-//! the disk before it is whole: if the process ends halfway, the leader sends it again.
+//! A state of millions of keys takes long to restore. That is done piece by piece as they come, and
+//! other groups of the core are served in between. Nothing reads a partly restored state, and none
+//! of it is on the disk before it is whole: if the process ends halfway, the leader sends it again.
 //!
-//! A piece is acknowledged when it is restored, so that no more of them wait here than are sent without
-//! an answer. A repetition or one after a gap is answered with how much there is; the sender goes on from
-//! there (`sendings`). The last piece is acknowledged when the state is installed: until then nobody need
-//! send the same again.
+//! A piece is acknowledged when it is restored, so no more pieces wait here than the sender's
+//! window allows. A repeated piece, or one after a gap, is answered with the bytes that have
+//! arrived, and the sender goes on from there (`sendings`). The last piece is acknowledged when the
+//! state is installed, so that the snapshot is not sent again meanwhile.
 
 use sunstar_base::{GroupId, NodeId, Term, Time};
 use sunstar_raft as raft;
@@ -28,23 +28,23 @@ use crate::state::snapshots::receiving::{Receiving, Sender, Taken};
 use crate::state::snapshots::sendings::{FrozenMax, Progress};
 use crate::state::snapshots::stream::PIECE_BYTES;
 
-/// Bytes of snapshots that a node takes in, at most, beyond what it may hold anyway.
+/// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVED_SLACK: u64 = 64 << 20;
 
-/// Old and new states of so many bytes together are not worth giving the old ones up.
+/// The bytes of old and received states together below which the old ones are always kept.
 const KEPT_ANYWAY: u64 = 4 << 20;
 
 /// Bytes of snapshots that one turn of a core restores, about: a millisecond or two, where keys are small.
 const TURN_BYTES: usize = PIECE_BYTES;
 
 impl Replica {
-    /// Raft asks for a snapshot to be sent: begins, unless one is on its way already.
+    /// Begins to send a snapshot to the follower `to`, unless one is in flight already.
     pub(crate) fn begin_sending(&mut self, core: &mut Core, to: NodeId, now: Time) {
         if core.snapshots.sendings.contains(self.group, to) {
             return;
         }
         if self.machine.is_suspended() {
-            // Asked again in each turn, until the call has ended.
+            // The request is repeated in each turn, until the long call has ended.
             let is_asked = self.output.snapshots.iter().any(|request| request.to == to);
             let request = (self.is_leader() && !is_asked).then_some(raft::SnapshotRequest { to });
             return self.output.snapshots.extend(request);
@@ -58,7 +58,8 @@ impl Replica {
             return;
         }
         let place = if self.lanes.is_stateless() {
-            // Little, but of no use without a state that is as far: what others have need not reach further.
+            // A lane's snapshot is small, but useless without a state that is as far. So it reaches
+            // no further than it must.
             (self.raft.place_for(to), None)
         } else {
             self.place(&core.map)
@@ -68,7 +69,7 @@ impl Replica {
         core.snapshots.sendings.begin(now, (self.group, to), name, stream);
     }
 
-    /// A follower acknowledged pieces, or gave up.
+    /// Takes a follower's acknowledgement of pieces, or its word that it has given up.
     pub(crate) fn snapshot_acknowledged(
         &mut self,
         core: &mut Core,
@@ -83,7 +84,8 @@ impl Replica {
         }
     }
 
-    /// Ends transfers of another term: their sender leads no more.
+    /// Ends the transfers to and from this replica that began in another term, whose sender leads
+    /// no more.
     pub(crate) fn end_transfers_of_other_terms(&mut self, core: &mut Core) {
         let term = self.raft.term();
         core.snapshots.sendings.end_but_of(self.group, self.governs().then_some(term));
@@ -94,7 +96,7 @@ impl Replica {
         }
     }
 
-    /// A piece of a snapshot came in.
+    /// Takes a piece of a snapshot from the leader.
     pub(crate) fn snapshot_chunk(
         &mut self,
         core: &mut Core,
@@ -115,7 +117,7 @@ impl Replica {
         let begins =
             self.reception.receiving.as_ref().is_none_or(|receiving| receiving.sender != sender);
         if begins && chunk.offset > 0 {
-            // What came before is gone, here or on its way.
+            // The earlier pieces were lost, here or in transit.
             return self.acknowledge(core, sender, 0, false);
         } else if begins {
             self.give_up_receiving(core);
@@ -139,8 +141,8 @@ impl Replica {
         }
     }
 
-    /// Gives up the present state's keys if the node cannot hold them beside those that replace them. The disk still has
-    /// them; until the new state is installed the replica serves nothing, as one whose state is wrong.
+    /// Discards the present state's keys if the node cannot hold them beside the received ones. The
+    /// disk still has them, and the replica is quarantined until the new state is installed.
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
         let received = core.held.received + core.received_elsewhere();
         let is_tight = core.node_state() + received > core.footprint_max().max(KEPT_ANYWAY);
@@ -168,14 +170,14 @@ impl Replica {
         Some((bytes, more))
     }
 
-    /// What was received so far is of no use.
+    /// Discards the partly received snapshot.
     pub(crate) fn give_up_receiving(&mut self, core: &mut Core) {
         if let Some(receiving) = self.reception.receiving.take() {
             receiving.discard(&mut core.remains);
         }
     }
 
-    /// A received snapshot is in the place of our state, or is not needed any more.
+    /// Ends a transfer with its last acknowledgement: the snapshot was `installed`, or has failed.
     pub(crate) fn end_receiving(
         &mut self,
         core: &mut Core,
@@ -188,7 +190,7 @@ impl Replica {
         }
     }
 
-    /// Whether its sender has begun another since.
+    /// Whether `sender` has begun a later transfer since this one.
     fn is_past(&self, sender: Sender) -> bool {
         self.reception.receiving.as_deref().is_some_and(|Receiving { sender: newest, .. }| {
             (newest.node, newest.term) == (sender.node, sender.term)
@@ -196,7 +198,8 @@ impl Replica {
         })
     }
 
-    /// The last piece is restored: verifies the whole and has it written. Returns whether it was good.
+    /// Verifies a snapshot whose last piece is restored, and queues it to be written. Returns
+    /// whether it was good.
     fn install_received(&mut self, core: &mut Core) -> bool {
         let Some(receiving) = &mut self.reception.receiving else { return false };
         let Sender { node: from, transfer, .. } = receiving.sender;
@@ -229,7 +232,7 @@ impl Replica {
         core.peers.send_body(to.node, self.group, self.raft.term(), &ack);
     }
 
-    /// A member that is quarantined asks for the state.
+    /// Sends the state to a quarantined member that has asked for it.
     pub(crate) fn state_wanted(&mut self, core: &mut Core, from: NodeId, now: Time) {
         if self.governs() && self.raft.configuration().is_member(from) {
             self.begin_sending(core, from, now);
@@ -237,7 +240,7 @@ impl Replica {
     }
 }
 
-/// Ends a transfer whose state costs too much. The follower asks again.
+/// Ends a transfer that holds too much memory. The follower asks again.
 pub(crate) fn drop_sending(host: &mut Host, now: Time, group: GroupId, to: NodeId) {
     host.core.snapshots.sendings.drop_dear((group, to));
     if let Some(i) = host.position(group) {
@@ -245,7 +248,7 @@ pub(crate) fn drop_sending(host: &mut Host, now: Time, group: GroupId, to: NodeI
     }
 }
 
-/// Goes on with the states that are received, a piece of each in turn, as far as one turn may.
+/// Restores received pieces, one of each group in turn, as many as one turn may.
 pub(crate) fn restore_received(host: &mut Host) {
     let mut left = TURN_BYTES;
     while left > 0 {

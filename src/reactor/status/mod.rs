@@ -16,11 +16,11 @@ use crate::state::agreement::hashes::Difference;
 pub struct CoreStatus {
     /// The core.
     pub core: CoreId,
-    /// Its groups, by id.
+    /// The core's groups, by ID.
     pub groups: Vec<GroupStatus>,
     /// Bytes of state held: data and working memory.
     pub state_bytes: u64,
-    /// The part of them that is working memory, which `maxmemory` does not count.
+    /// The part of `state_bytes` that is working memory, which `maxmemory` does not count.
     pub working_bytes: u64,
     /// The core's share of the node's memory, which follows its states. The shares add up to `--memory`.
     pub memory_max: u64,
@@ -33,7 +33,7 @@ pub struct CoreStatus {
     pub data_limit: (Option<u64>, bool),
     /// Whether writes are refused because the log cannot grow.
     pub disk_full: bool,
-    /// Turns taken.
+    /// Turns that the core has taken.
     pub turns: u64,
     /// Commands applied.
     pub commands: u64,
@@ -43,32 +43,32 @@ pub struct CoreStatus {
     pub deduplicated: u64,
     /// Keys that expired in groups led here at the time.
     pub expired_keys: u64,
-    /// The same of those that were evicted.
+    /// Keys that were evicted in groups led here at the time.
     pub evicted_keys: u64,
     /// Log batches made durable.
     pub log_writes: u64,
-    /// Bytes of them.
+    /// Bytes of the log batches written.
     pub log_bytes: u64,
     /// Times the log waited for a segment file, the disk not being full: nothing was durable meanwhile.
     pub log_segment_waits: u64,
-    /// How long, altogether, ms.
+    /// The total length of the waits for a segment, in ms.
     pub log_segment_wait_ms: u64,
-    /// The longest of these waits, ms.
+    /// The longest wait for a segment, in ms.
     pub log_segment_wait_max_ms: u64,
     /// Reads of old entries from the log, for followers that are behind or to free a segment.
     pub log_reads: u64,
     /// Log segments in use.
     pub log_segments: u64,
-    /// Bytes of them.
+    /// Bytes of the log segments in use.
     pub log_size_bytes: u64,
     /// Bytes of log entries held in memory, about.
     pub entries_in_memory_bytes: u64,
     /// Bytes of commands and reads that wait, and of entries that are not applied.
     pub under_way_bytes: u64,
-    /// As many of them as may be; past it clients are told that this node is overloaded.
+    /// The limit of `under_way_bytes`; past it clients are told that this node is overloaded.
     pub under_way_max: u64,
-    /// Bytes of state that snapshots in the making or on their way to followers hold on to, at most:
-    /// what of it is written over meanwhile is in memory twice.
+    /// The most bytes of state that snapshots being written or sent may hold. What is overwritten
+    /// of it meanwhile is in memory twice.
     pub snapshots_frozen_bytes: u64,
     /// Bytes that only images for snapshots, moves and backups still hold, about.
     pub images_bytes: u64,
@@ -78,10 +78,10 @@ pub struct CoreStatus {
     pub unreclaimed_keys: u64,
     /// Snapshots finished.
     pub snapshots: u64,
-    /// Whether another is being written.
+    /// Whether a snapshot is being written.
     pub makes_snapshot: bool,
-    /// How often replicas here were found to hold another state than others, or others than them
-    /// without a majority to say who is right. Never anything but 0, unless memory or Sunstar failed.
+    /// How often a replica here was found to differ from the majority, or replicas to differ
+    /// without a majority. Always 0, unless memory or Sunstar has failed.
     pub divergences: u64,
 }
 
@@ -90,17 +90,17 @@ pub struct CoreStatus {
 pub struct GroupStatus {
     /// The group.
     pub group: GroupId,
-    /// `leader`, `follower`, `candidate` or `pre-candidate`.
+    /// The replica's role: `leader`, `follower`, `candidate` or `pre-candidate`.
     pub role: &'static str,
-    /// The term.
+    /// The replica's term.
     pub term: Term,
-    /// Who leads, if known.
+    /// The group's leader, if known.
     pub leader: Option<NodeId>,
     /// What the replica may have forgotten, so that it counts in no quorum: `entries`, `votes` or
     /// `everything`. Absent once its peers have repaired it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub doubt: Option<&'static str>,
-    /// Of which voters it has not heard yet what it needs for that.
+    /// The voters that the replica has yet to hear from before its doubt ends.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaits: Vec<NodeId>,
     /// The last committed entry known here.
@@ -111,39 +111,44 @@ pub struct GroupStatus {
     pub last_index: Index,
     /// The entry the newest snapshot covers.
     pub snapshot_index: Index,
-    /// Entries in the log that are not applied; of a group with several lanes, in any of their logs.
+    /// Entries in the log that are not applied; with several lanes, in any of their logs.
     pub unapplied: u64,
-    /// After a start: entries to apply until it has its own log and what its leader had committed then.
+    /// After a start: the entries left to apply, of the replica's own log and of what its leader
+    /// had committed then.
     pub catching_up: u64,
-    /// Of a group with several lanes: how long committed entries waited for other lanes of late, µs.
+    /// For a group with several lanes: how long committed entries have lately waited for other
+    /// lanes, in µs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_wait_us: Option<u64>,
-    /// Of a group with several lanes: how each of them is, as far as is known here.
+    /// For a group with several lanes: the status of each, as far as is known here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lanes: Vec<LaneStatus>,
     /// Slots served.
     pub slots: u32,
     /// Keys held.
     pub keys: u64,
-    /// Keys of those that have an expiry.
+    /// How many of the keys have an expiry.
     pub expiring_keys: u64,
-    /// How long these have on average, about, ms; 0 if there are none.
+    /// The mean time to live of the keys with an expiry, about, in ms; 0 if there are none.
     pub expiring_in_ms: u64,
     /// Sessions open.
     pub sessions: u64,
-    /// Its data and working memory.
+    /// Bytes of the replica's data and working memory.
     #[serde(skip)]
     pub state_bytes: u64,
-    /// Its group was recovered by force, and serves nothing until all groups are reconciled.
+    /// The group was recovered by force, and serves nothing until all groups are reconciled.
     pub recovering: bool,
-    /// Its state is not that of the majority: it serves nothing, and waits for the leader's state.
+    /// The replica's state is not that of the majority: it serves nothing, and waits for the
+    /// leader's state.
     pub quarantined: bool,
-    /// The node has no memory for its next entry: it applies and serves nothing until there is room.
+    /// The node has no memory for the replica's next entry, so that applies and serves nothing
+    /// until there is room.
     pub stalled: bool,
-    /// How often it asked its leader for that, in this quarantine and in those shortly before: more than
-    /// once or twice, and something keeps it from healing, as its log says.
+    /// How often the replica has asked its leader for the state, in this quarantine and in those
+    /// shortly before. More than once or twice means that something keeps it from healing, which
+    /// the node's log names.
     pub heal_attempts: u32,
-    /// The last entry after which this replica, leading, found all members' states equal.
+    /// The last entry after which this replica, as leader, found all members' states equal.
     pub agreed_index: Index,
     /// The last difference between members that was found.
     pub difference: Option<DifferenceStatus>,
@@ -151,46 +156,47 @@ pub struct GroupStatus {
     pub epoch: u64,
     /// The version of the cluster that the group's entries go by.
     pub version: u8,
-    /// Slots that it gives the group and that are not served yet.
+    /// Slots that the epoch gives the group and that are not served yet.
     pub arriving: usize,
-    /// Slots that it takes from the group and that are not dropped yet.
+    /// Slots that the epoch takes from the group and that are not dropped yet.
     pub leaving: usize,
     /// Hash of keys, values and sessions at `applied_index`, 16 hex digits; only when asked for.
     pub state_hash: Option<String>,
 }
 
-/// What a core holds, in bytes, for who checks after every turn that no node exceeds its memory.
+/// What a core holds, in bytes, for tests that check after every turn that no node exceeds its
+/// memory.
 ///
 /// Over the cores of a node, states and reservations stay within `--memory`, but for what sessions remember, slots that were
 /// frozen for it, and entries that it has reserved nothing for, which take the states up to `overdrawn_max`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryView {
-    /// Keys, values and sessions.
+    /// Bytes of keys, values and sessions.
     pub state: u64,
-    /// Reserved beyond those.
+    /// Bytes reserved beyond `state`.
     pub reserved: u64,
-    /// Held only by images, as last measured.
+    /// Bytes held only by images, as last measured.
     pub images: u64,
-    /// Snapshots on their way in.
+    /// Bytes of snapshots on their way in.
     pub received: u64,
     /// The node's bound on states for entries that were proposed without it.
     pub overdrawn_max: u64,
 }
 
-/// One group's replica, for who compares replicas after every turn.
+/// One group's replica, for tests that compare replicas after every turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaView {
     /// The group.
     pub group: GroupId,
-    /// The term.
+    /// The replica's term.
     pub term: Term,
-    /// Whether it leads.
+    /// Whether the replica leads.
     pub leads: bool,
-    /// Who leads, if known.
+    /// The group's leader, if known.
     pub leader: Option<NodeId>,
-    /// Whether it may count in quorums: it doubts nothing that it may have said.
+    /// Whether the replica may count in quorums: it has forgotten no vote or acknowledgement.
     pub certain: bool,
-    /// Whether its own configuration names its node as a voter.
+    /// Whether the replica's own configuration names its node as a voter.
     pub votes: bool,
     /// The last committed entry known here.
     pub commit_index: Index,
@@ -198,15 +204,15 @@ pub struct ReplicaView {
     pub applied_index: Index,
     /// The last entry in the log.
     pub last_index: Index,
-    /// Entries in the log that are not applied; of a group with several lanes, in any of their logs.
+    /// Entries in the log that are not applied; with several lanes, in any of their logs.
     pub unapplied: u64,
     /// The epoch of the shard map that the group has begun.
     pub epoch: u64,
-    /// Slots that it gives the group and that are not served yet.
+    /// Slots that the epoch gives the group and that are not served yet.
     pub arriving: usize,
-    /// Slots that it takes from the group and that are not dropped yet.
+    /// Slots that the epoch takes from the group and that are not dropped yet.
     pub leaving: usize,
-    /// The members of which epoch it has, or had last.
+    /// The latest epoch whose members the group has had.
     pub members_epoch: u64,
     /// Hash of keys, values and sessions at `applied_index`, as it is kept up to date; 0 of a lane that has no
     /// state of its own.
@@ -233,9 +239,9 @@ impl GroupStatus {
 /// Replicas that held different states after the same entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct DifferenceStatus {
-    /// The entry.
+    /// The entry after which the hashes differ.
     pub index: Index,
-    /// What each is known to have had, as 16 hex digits.
+    /// Each member's hash, as far as it is known, as 16 hex digits.
     pub hashes: Vec<(NodeId, String)>,
 }
 

@@ -12,47 +12,48 @@ use sunstar_kv::Machine;
 use crate::host::Host;
 use crate::state::clients::heat::SHOWN_MAX;
 
-/// A large key makes its slot large. So many of those are searched, each for so many keys at a time.
+/// How many of the largest slots are searched for large keys, and how many keys of each at a time.
+/// A large key makes its slot large.
 const SLOTS_SEARCHED: usize = 16;
 const KEYS_SEARCHED: usize = 128;
 
-/// The largest keys that are remembered.
+/// How many of the largest keys are remembered.
 const LARGEST_KEPT: usize = 10;
 
-/// One reading of a core.
+/// One reading of a core's bytes and commands by slot.
 #[derive(Clone, Debug, Default)]
 pub struct CoreUsage {
     /// Each group with those of its slots that have keys or commands, ascending. A group whose size is unknown is left out.
     pub groups: Vec<(GroupId, Vec<SlotUsage>)>,
     /// The reads that were served here for groups that are led elsewhere.
     pub followed: Vec<(GroupId, Slot, u32)>,
-    /// The first bytes of keys, with their commands since the last reading.
+    /// The hottest keys, cut to their first bytes, with their commands since the last reading.
     pub hottest: Vec<KeyUsage>,
-    /// Likewise, with their bytes.
+    /// The largest keys, cut to their first bytes, with their sizes.
     pub largest: Vec<KeyUsage>,
 }
 
-/// A slot in one reading.
+/// The bytes and commands of one slot in one reading.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotUsage {
     /// The slot.
     pub slot: Slot,
-    /// Of its keys and values.
+    /// Bytes of the slot's keys and values.
     pub bytes: u64,
-    /// Since the last reading, by a sample.
+    /// Commands on the slot since the last reading, estimated from a sample.
     pub commands: u32,
 }
 
-/// A key that stands out.
+/// A key that is among the hottest or the largest.
 #[derive(Clone, Debug)]
 pub struct KeyUsage {
-    /// Its slot.
+    /// The key's slot.
     pub slot: Slot,
-    /// Its database, where that is known.
+    /// The key's database, where that is known.
     pub database: Option<u8>,
     /// The key.
     pub key: Vec<u8>,
-    /// Its commands or bytes.
+    /// The key's commands or bytes.
     pub amount: u64,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    /// Reads the core, and begins to count commands anew.
+    /// Takes a reading of the core, and begins to count commands anew.
     pub(crate) fn read(&mut self, host: &mut Host) -> CoreUsage {
         let answers = &mut host.core.outbox.answers;
         let (writes, reads) = (take(&mut answers.write_heat), take(&mut answers.read_heat));
@@ -184,7 +185,7 @@ fn joined(sizes: &[(Slot, u64)], used: Vec<SlotUsage>) -> Vec<SlotUsage> {
     slots
 }
 
-/// The state that has a slot, if its group is led here.
+/// The state that has `slot`, if the slot's group is led here.
 fn leader_of(host: &Host, slot: Slot) -> Option<&Machine> {
     let replica = &host.replicas[host.position(host.core.map.group_of(slot))?];
     replica.is_leader().then_some(&replica.machine)

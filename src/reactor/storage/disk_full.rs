@@ -18,7 +18,8 @@
 //! voters in turn. One whose disk is full as well declines by not standing, and the transfer expires;
 //! when all have declined, there is a pause before they are asked again, and clients are refused.
 //!
-//! Of slots that another group has frozen the last pieces are let into the reserve: they were promised room (`movement`).
+//! The last pieces of slots that another group has frozen may use the reserve, because they were
+//! promised room (`movement`).
 //!
 //! A segment is asked for again every second (`state::storage::persistence`), so room is noticed without a
 //! restart. A snapshot that finds no room gets that of the log's spare segments, but for one, and is begun
@@ -33,8 +34,8 @@ use crate::host::Host;
 use crate::leadership::Handovers;
 use crate::planted::{Mistake, makes};
 
-/// A segment could not be made. If it was to be the only spare, what is led here had better be led
-/// elsewhere, at once, so that clients wait for the successor instead of being refused.
+/// Handles a segment that could not be made. If it was to be the only spare, the groups led here
+/// hand over at once, so that clients wait for the successor instead of being refused.
 pub(crate) fn segment_failed(
     host: &mut Host,
     handovers: &mut Handovers,
@@ -55,7 +56,7 @@ pub(crate) fn segment_failed(
     }
 }
 
-/// A segment is there.
+/// Handles a segment that has become ready, which ends a full disk.
 pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
     if core.persistence.is_full() {
         tracing::info!(core = %core.config.core, "the disk has room again");
@@ -63,7 +64,7 @@ pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
     core.persistence.segment_ready(segment);
 }
 
-/// Whether a message is not heard because the disk is full. It counts as lost on the way.
+/// Whether a Raft message is dropped as if lost, because the disk is full.
 pub(crate) fn is_declined(core: &Core, message: &Message) -> bool {
     match &message.body {
         MessageBody::TimeoutNow => core.persistence.is_full(),

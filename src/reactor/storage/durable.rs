@@ -7,7 +7,7 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::storage::persistence::Release;
 
-/// Delivers what has become durable.
+/// Performs the actions that waited for batches which are now durable.
 pub(crate) fn release(host: &mut Host, now: Time, ready: Vec<Release>) {
     for release in ready {
         match release {
@@ -20,19 +20,19 @@ pub(crate) fn release(host: &mut Host, now: Time, ready: Vec<Release>) {
                 let Some(i) = host.position(group) else { continue };
                 host.step_raft(now, i, raft::Input::Message(message));
             }
-            // What a replica vouched for that has gone since, it vouches for no longer.
+            // A replica that has left since no longer vouches for its vote or acknowledgement.
             Release::Message(group, message) => {
                 if let Some(i) = host.position(group) {
                     host.replicas[i].send(&mut host.core, now, &message);
                 }
             }
-            // The log has it that the group is gone: its snapshots may go too.
+            // The log records that the group has left, so its snapshots may go too.
             Release::Retired(group) => host.core.snapshots.remove(&[group]),
         }
     }
 }
 
-/// Applied entries leave memory, the oldest first, where there are too many.
+/// Drops the oldest applied entries from memory while they exceed the core's limit.
 pub(crate) fn let_go_of_entries(host: &mut Host, now: Time) {
     while let Some(oldest) =
         host.core.retention.trailing.excess(host.core.config.entries_memory_max)
@@ -48,7 +48,7 @@ pub(crate) fn let_go_of_entries(host: &mut Host, now: Time) {
 }
 
 impl Replica {
-    /// The entry at `index` of that term, and all before it, are durable here.
+    /// Tells Raft that the entry at `index` of `term`, and all before it, are durable here.
     fn appended(&mut self, now: Time, term: Term, index: Index) {
         if self.raft.term_at(index) == Some(term) {
             self.durable.index = self.durable.index.max(index);

@@ -8,7 +8,7 @@
 
 use crate::host::Host;
 
-/// The volume has so many bytes free.
+/// Decides from the volume's `free_bytes` whether the log may grow as large as the core's states.
 pub(crate) fn note_free_space(host: &mut Host, free_bytes: u64) {
     let config = &host.core.config;
     // All cores may begin a snapshot at once, and their logs go on meanwhile.
@@ -19,7 +19,7 @@ pub(crate) fn note_free_space(host: &mut Host, free_bytes: u64) {
     host.core.retention.segments_afforded = usize::try_from(afforded).unwrap_or(usize::MAX);
 }
 
-/// Whether the oldest segment is to be freed.
+/// Whether the log has too many segments, so that the oldest is to be freed.
 pub(super) fn is_too_long(host: &Host) -> bool {
     let limit = host.core.config.live_segments_max.max(host.core.retention.segments_afforded);
     host.core.persistence.log().live_segments() > limit

@@ -7,10 +7,10 @@
 //! rewriting ────────────┘              (few at a time)        └─▶ copies
 //! ```
 //!
-//! A segment that is read stays as it is until the read is done (`wal::Log::begin_read`). What was read
-//! is verified before anything is believed of it; damage is named in the log, and treated as if the
-//! entries were gone: the follower gets a snapshot. So it does if that is far less than what would be
-//! read: entries that change the same keys again and again are many, and their state is small.
+//! A segment that is read stays as it is until the read is done (`wal::Log::begin_read`). What was
+//! read is verified first. Damage is logged, and treated as if the entries were gone: the follower
+//! gets a snapshot. It also gets one if that is far smaller than the entries, as when they change
+//! the same keys again and again.
 
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
@@ -21,14 +21,14 @@ use crate::effects::Effects;
 use crate::host::Host;
 use crate::state::storage::old_entries::Wanted;
 
-/// Reads under way at once, at most: each holds its bytes in memory.
+/// The most reads of the log in flight at once: each holds its bytes in memory.
 const READS_MAX: usize = 4;
 
-/// Bytes of one read, at most, unless one batch alone is larger: what one turn spends on sending them, or on writing
-/// them again, is bounded by it.
+/// The most bytes of one read, unless one batch alone is larger. It bounds what one turn spends on
+/// sending or copying entries.
 const READ_BYTES_MAX: usize = 256 << 10;
 
-/// Begins reads that wait, a few at a time.
+/// Begins the waiting reads of the log, a few at a time.
 pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects) {
     while host.core.retention.old_entries.reading.len() < READS_MAX
         && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
@@ -55,10 +55,10 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
 /// Whether a follower had better be sent a snapshot than the entries it lacks.
 fn is_snapshot_cheaper(host: &Host, wanted: Wanted) -> bool {
     let Wanted::Entries { group, from, .. } = wanted else { return false };
-    // Where a lane goes on is little, but the state that lacks what is before it is not.
+    // A further lane's snapshot is small, but the follower would then need the group's whole state.
     let Some(i) = host.position(group).filter(|_| group.lane() == 0) else { return false };
     let (replica, log) = (&host.replicas[i], host.core.persistence.log());
-    // A state that is made of several logs may be behind what is wanted of this one.
+    // A merged state may not have reached the wanted entries of this log.
     let covered = replica.covers(group);
     if covered <= from {
         return false;
@@ -69,7 +69,7 @@ fn is_snapshot_cheaper(host: &Host, wanted: Wanted) -> bool {
     saved.is_some_and(|saved| prefers_snapshot(saved, replica.machine.bytes(), in_memory))
 }
 
-/// A read is done.
+/// Passes the entries of a finished read to the follower's Raft, or to the rewriting of a segment.
 pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
     let (wanted, stretch) = host.core.retention.old_entries.end(read);
     host.core.persistence.log_mut().end_read(&stretch);
@@ -88,7 +88,7 @@ pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
     }
 }
 
-/// What a follower lacks was read; nothing if it is gone.
+/// Gives Raft the entries that were read for a follower; none if they are gone.
 fn entries_read(
     host: &mut Host,
     now: Time,
@@ -101,14 +101,14 @@ fn entries_read(
     }
 }
 
-/// Whether a state of so many bytes is sent rather than `span` bytes of log read. A state is sent whole
-/// and takes the place of another at the follower, so it must be less by far; and what is in memory
-/// anyway is no reason.
+/// Whether sending a `state` of that many bytes beats reading `span` bytes of log. A state is sent
+/// whole and replaces the follower's, so it must be far smaller. The `in_memory` bytes of log need
+/// no reading, and do not count.
 fn prefers_snapshot(span: u64, state: u64, in_memory: u64) -> bool {
     span > SPAN_RATIO * state + in_memory
 }
 
-/// How many times as much log as state.
+/// How many times the state's size the log must have before a snapshot is preferred.
 const SPAN_RATIO: u64 = 2;
 
 #[cfg(test)]

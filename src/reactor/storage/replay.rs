@@ -9,10 +9,11 @@ use crate::host::Host;
 /// Instructions that a core's replay may take for each byte that its log may have: a few seconds by default.
 const WORK_PER_LOG_BYTE: u64 = 4;
 
-/// A snapshot must spare a replay that takes so many times as long as loading it, which keeps snapshots a small part of the work.
+/// The instructions of replay that a snapshot must spare for each byte of its state. This keeps
+/// snapshots a small part of the work.
 const WORK_PER_STATE_BYTE: u64 = 2;
 
-/// The cost is added up so often while it grows to its limit.
+/// How often the cost of a replay is added up while it grows to its limit.
 const LOOKS: u64 = 16;
 
 /// Begins the snapshot that shortens a long replay most, if there is one.
@@ -32,7 +33,7 @@ pub(super) fn cover_costly(host: &mut Host, effects: &mut Effects) {
         (is_long && is_behind && host.may_cover(i)).then_some((gain, i))
     };
     match (0..host.replicas.len()).filter_map(gain).max() {
-        // Its turn comes when its call ends.
+        // The replica gets its snapshot when its long call ends.
         Some((_, i)) if host.replicas[i].machine.is_suspended() => return,
         Some((_, i)) => host.core.make_trim(&mut host.replicas[i], effects),
         None => {}

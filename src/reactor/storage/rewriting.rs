@@ -1,5 +1,5 @@
-//! Segments of the log are freed, oldest first: by a snapshot of who needs the oldest for much, or by
-//! writing again what is needed of it if that is little.
+//! Frees the log's segments, oldest first: by a snapshot of the group that needs most of the
+//! oldest, or by copying the entries that are still needed if they are few.
 //!
 //! A core has thousands of groups, and most of them are written rarely. Each needs the segment that its
 //! last few entries lie in, until a snapshot covers them. To take a thousand snapshots whenever one busy
@@ -12,12 +12,12 @@
 //!        more: a snapshot of who needs it most, then look again
 //! ```
 //!
-//! What is little may still be more than the state that it led to: many entries that changed a few keys. Then too
-//! there is a snapshot.
+//! Even a few entries may be larger than the state that they led to, if they changed the same keys.
+//! Then too there is a snapshot.
 //!
-//! What is read is copied after all that the turn stages besides. An entry that is applied is copied as
-//! read, for it stays as it is; any other only if Raft still has it, so that no copy takes the place of
-//! what replaced the entry.
+//! Copies are staged after all else that the turn stages. An applied entry is copied as read, since
+//! it cannot change. Any other is copied only if Raft still has it, so that no copy displaces the
+//! entry that replaced it.
 
 use sunstar_base::{GroupId, Time};
 use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
@@ -34,14 +34,15 @@ use crate::merging::turn::cover_lanes;
 use crate::state::storage::Rewriting;
 use crate::state::storage::old_entries::Wanted;
 
-/// What part of a segment is written again at most to free it: as much is the log's work increased.
+/// At most a segment divided by this is copied to free it. The log's work grows by the same part.
 const REWRITTEN_PART: u64 = 8;
 
-/// What part of a segment could be written again for what a snapshot costs besides its bytes: files to be made,
-/// named and flushed.
+/// A snapshot's fixed cost, for creating, renaming and flushing files, counts as copying a segment
+/// divided by this.
 const SNAPSHOT_PART: u64 = 64;
 
-/// Goes on with the snapshot in the making. Frees the oldest segment where there are too many.
+/// Goes on with the snapshot being written, begins one that is due, and frees the oldest segment if
+/// there are too many.
 pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     host.core.snapshots.write_due_piece(effects);
     if host.core.snapshots.can_make(now) {
@@ -85,7 +86,7 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     if little && readable && !heaviest.is_some_and(is_better_covered) {
         begin_rewriting(host, segment);
     } else if let Some((_, i)) = heaviest {
-        // If not now, then in the turn in which its call ends.
+        // A suspended replica gets its snapshot in the turn in which its call ends.
         if !host.replicas[i].machine.is_suspended() {
             host.core.make_trim(&mut host.replicas[i], effects);
         }
@@ -102,8 +103,8 @@ fn begin_rewriting(host: &mut Host, segment: SegmentId) {
     go_on_rewriting(host);
 }
 
-/// What a snapshot of a group's replica would free, and where that is, if there is anything to
-/// take a snapshot of.
+/// The bytes of the oldest segment that a snapshot of `holder` would free, and the replica's
+/// position; `None` if it can take no useful snapshot.
 fn weight(host: &Host, holder: &Holder) -> Option<(usize, usize)> {
     let i = host.position(holder.group)?;
     let replica = &host.replicas[i];
@@ -153,8 +154,8 @@ fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
     }
 }
 
-/// A part of the segment was read; nothing of it is needed any more, or it cannot be read: then
-/// snapshots must free it.
+/// Takes the result of reading a part of the segment being freed. `None` means that no more of it
+/// is needed. If it cannot be read, snapshots must free it.
 pub(super) fn rewrite_read(core: &mut Core, read: Option<(&Stretch, Result<Found, LogError>)>) {
     let Some(rewriting) = &mut core.retention.rewriting else { return };
     rewriting.reads = false;
@@ -173,8 +174,8 @@ pub(super) fn rewrite_read(core: &mut Core, read: Option<(&Stretch, Result<Found
     }
 }
 
-/// Begins to write the received state that has waited longest and is still wanted. One that is not must not
-/// be written: its file would take the place of a later one's, from which the log goes on.
+/// Begins to write the received state that has waited longest and is still wanted. An unwanted one
+/// must not be written: its file would replace a later snapshot, from which the log goes on.
 fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
     while let Some((group, meta, install)) = host.core.snapshots.next_install() {
         let Some(i) = host.position(group) else {

@@ -9,7 +9,8 @@ use crate::effects::Effects;
 use crate::host::Host;
 use crate::state::skipping::CommandId;
 
-/// Begins a snapshot of a state that has passed such an entry, and withholds the entry once that is durable.
+/// Begins a snapshot of each state that has passed a skipped command, and withholds the command's
+/// entry once that is durable.
 pub(super) fn cover_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
     if host.core.outbox.answers.skips.uncovered.is_empty() {
         return;
@@ -19,6 +20,7 @@ pub(super) fn cover_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
     host.core.outbox.answers.skips.uncovered = uncovered;
 }
 
+/// Begins a snapshot that covers the skipped command `id`, or withholds its entry if there is one.
 /// Returns whether the entry is withheld.
 fn maybe_cover(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
     let (group, index) = (id.entry.group, id.entry.index);

@@ -1,9 +1,10 @@
 //! The time of day, as a group's log has it.
 //!
-//! What lasts goes by log time, which nobody sets (`log_clock`). A date does not: people mean the time that their
-//! clocks show, and set them when they are wrong. So the log says what is to be added to log time for the time of day
-//! (`Order::SetDate`), whoever leads has it say so, and goes by all members' wall clocks: the middle one counts, so one
-//! that is wrong is outvoted. Where two in the middle disagree, what was said last stays if it lies between them.
+//! Durations go by log time, which is never set (`log_clock`). Dates do not: people mean the time
+//! that their clocks show, and set those when they are wrong. So the log holds the offset from log
+//! time to the time of day (`Order::SetDate`). The leader proposes it from all members' wall
+//! clocks: the median counts, so a wrong clock is outvoted. Where the two middle clocks disagree,
+//! the last offset stays if it lies between them.
 //!
 //! By the rules of the cluster's first version dates are log time.
 
@@ -15,16 +16,17 @@ use super::Alarms;
 use crate::core::Core;
 use crate::host::Host;
 
-/// By so much a date may be off before the log corrects it: clocks that are set by NTP are never apart by as much, and
-/// messages seldom take so long.
+/// How far a date may be off before the log corrects it. Clocks that NTP sets are never this far
+/// apart, and messages seldom take this long.
 const OFF_MAX: Micros = Micros::from_millis(50);
 
-/// When what could not be decided is looked at again.
+/// How soon the dates are checked again after a correction, or while a member's clock is unknown.
 const AGAIN_AFTER: Micros = Micros::from_millis(500);
 
 impl Alarms {
-    /// Whoever begins to lead a group, or to go by rules that know dates, looks at them; and again when the log has set
-    /// the date, since clocks may have changed while that entry was on its way.
+    /// Schedules a check of the dates when a replica begins to lead, or to go by rules that know
+    /// dates. It does so again when the log has set the date, since clocks may have changed while
+    /// that entry was in flight.
     pub(crate) fn note_dates(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if replica.is_leader() && replica.machine.rules().has_dates() {
@@ -62,7 +64,7 @@ impl Alarms {
             };
             if ahead.abs_diff(present) > OFF_MAX.0 {
                 tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
-                // Whether it comes to that is seen when it is looked at again.
+                // The next check shows whether the order was applied.
                 self.dates_at = Some(now + AGAIN_AFTER);
                 let _ = host.propose_order(now, i, &Order::SetDate { ahead });
             }
@@ -70,8 +72,8 @@ impl Alarms {
     }
 }
 
-/// What is to be added to log time for the time of day, `present` being what is; nothing while somebody who is up
-/// has not said what time it is.
+/// The offset from log time to the time of day that the voters' clocks give, kept at `present`
+/// where they allow that. `None` while a voter that is up has not reported its clock.
 fn date_ahead(
     core: &Core,
     members: &Configuration,

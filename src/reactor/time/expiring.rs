@@ -1,15 +1,16 @@
-//! Keys that expire while nobody writes: the log's time stands still then, and somebody has to let it pass.
+//! Keys that expire while no client writes: the log's time stands still then, and the leader has to
+//! let it pass.
 //!
 //! ```text
 //! machine: next expiry ──▶ timer of the leader ──▶ entry without commands ──▶ every replica: the key is gone
 //! ```
 //!
-//! No clock but the log's decides whether a key is there, so that replicas agree; the leader's count of it
-//! (`log_clock`) only decides when to propose an entry, which carries the time like any other. One without commands
-//! is enough. A group in which nothing is due proposes none, and one in which something always is no more than ten a
-//! second: a key may outlive its expiry by so much when nothing else is written. But nobody reads it then: a read
-//! that meets it waits, and the leader lets time pass at once. It does so too while entries have left something that
-//! is due: what nobody can read is not to fill the memory.
+//! Only the log's time decides whether a key exists, so that replicas agree. The leader's count of
+//! it (`log_clock`) only decides when to propose an entry, which may have no commands. A group in
+//! which nothing is due proposes none, and one in which something always is proposes at most ten a
+//! second. So a key may outlive its expiry by a tenth of a second when nothing else is written. But
+//! no read returns it: a read that meets it waits, and the leader lets time pass at once. The
+//! leader also does that while entries have left due keys behind, which must not fill the memory.
 //!
 //! While the node's clients are paused, that entry is an eviction without victims instead. It lets time pass and removes
 //! nothing, so due keys are hidden and no read waits.
@@ -24,10 +25,10 @@ use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
 use crate::state::time::{Expiring, Standstill};
 
-/// Between two entries proposed for keys that nobody asks for, at least.
+/// The shortest pause between two entries that expire keys for which no read waits.
 const PAUSE: Micros = Micros::from_millis(100);
 
-/// When it is tried again, if an entry could not be proposed.
+/// How soon the leader tries again, if it could not propose such an entry.
 const RETRY_AFTER: Micros = Micros::from_millis(20);
 
 /// Has the groups of this core keep their keys until a pause of its clients ends.
@@ -39,7 +40,7 @@ pub(crate) fn keep_data(host: &mut Host, now: Time, until: Time) {
 }
 
 impl Alarms {
-    /// Sees to it that a turn comes when the first key of a replica is due.
+    /// Sets the timer that gives the core a turn when a replica's first key is due.
     pub(crate) fn note_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if makes(Mistake::ExpiresByOwnClock) {
@@ -70,7 +71,8 @@ impl Alarms {
 }
 
 impl Replica {
-    /// When log time reaches the expiry of the first key, or a pause is over.
+    /// When the leader is to propose the next entry for expiry: once the first key is due and the
+    /// pause is over.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
         if !self.governs() || !self.slots.is_born() {
             (self.time.expiring.proposed, self.time.expiring.is_awaited) = (Index::ZERO, false);
@@ -98,7 +100,8 @@ impl Replica {
     /// Proposes an entry without commands.
     fn let_time_pass(&mut self, core: &Core, now: Time, is_paused: bool) {
         self.time.expiring.failed_at = Some(now);
-        // On a full disk it can wait, unless somebody does; what clients wrote is an entry in itself.
+        // On a full disk the entry can wait, unless a read needs it. Queued commands make an entry
+        // anyway.
         let persistence = &core.persistence;
         let has_room = !persistence.is_full()
             || self.time.expiring.is_awaited && !persistence.is_reserve_low();

@@ -16,7 +16,8 @@ use crate::host::timers::Timers;
 pub(crate) struct Alarms {
     /// When each replica's first key is due.
     expiries: Timers,
-    /// When to compare the groups' dates with the members' wall clocks; never while those are as they were.
+    /// When to compare the groups' dates with the members' wall clocks; `None` while no clock has
+    /// changed.
     dates_at: Option<Time>,
 }
 

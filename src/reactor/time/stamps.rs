@@ -10,11 +10,12 @@ use crate::replica::Replica;
 use crate::replica::clock::logged_date_ahead;
 use crate::state::time::log_clock::LogClock;
 
-/// How long a start waits for a wall clock that was set back. One that is further behind is taken to be right.
+/// The longest that a start waits for a wall clock that was set back. A clock that is further
+/// behind is taken to be right.
 const LAG_MAX: Micros = Micros::from_secs(5);
 
 impl Replica {
-    /// Another member says what log time it is.
+    /// Takes the log time that another member reports.
     fn log_time_told(&mut self, now: Time, from: NodeId, time: WallTime) {
         if self.is_leader() {
             if self.time.log_clock.led != self.raft.term() {
@@ -29,7 +30,7 @@ impl Replica {
 }
 
 impl Alarms {
-    /// Another node says what time it is.
+    /// Takes another node's report of its clocks, and of one group's log time.
     pub(crate) fn clock_told(
         &mut self,
         host: &mut Host,
@@ -46,7 +47,8 @@ impl Alarms {
         }
     }
 
-    /// This node's wall clock was set, or has moved away from the monotonic one.
+    /// Takes a new offset of this node's wall clock, which was set or has drifted. Core 0 tells the
+    /// other nodes.
     pub(crate) fn wall_clock_set(&mut self, core: &mut Core, now: Time, offset: u64) {
         core.config.wall_offset = offset;
         self.dates_at = Some(now);
@@ -55,7 +57,7 @@ impl Alarms {
         }
         let wall = core.config.wall(now);
         for node in core.peers.audience() {
-            // Any group of each core: nothing is said of its log time.
+            // The group only selects the receiving core, so no log time goes with it.
             for number in 0..core.peers.smp(node).unwrap_or_default() {
                 let group = GroupId(number.into());
                 let clock = PeerClock { group, log_time: None, wall, clock: now };

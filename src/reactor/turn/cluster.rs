@@ -13,7 +13,8 @@ use crate::members::presence::found_groups;
 use crate::members::whereabouts::{ask_for_groups_born_after, tell_all_whereabouts};
 
 impl Reactor {
-    /// The failure detector has reached a node; `first`: no other incarnation of it was ever known.
+    /// Tells all topics that the failure detector has reached a node. `first`: no earlier
+    /// incarnation of it is known.
     pub(super) fn node_up(
         &mut self,
         now: Time,
@@ -32,7 +33,8 @@ impl Reactor {
             self.users.review_soon();
             self.host.core.broker.node_up(now, node);
         } else if !first {
-            // It had passed for the first, and no replica takes a turn for this news.
+            // This incarnation may have passed for the first, and no replica takes a turn for the
+            // correction.
             self.reviews.look_at_members_at(now);
         }
     }
@@ -45,8 +47,8 @@ impl Reactor {
         self.node_changed(now, node);
     }
 
-    /// A node came up or went down. Every replica hears of it: one in whose group the node is not
-    /// may have it as a member later.
+    /// Tells every replica that a node came up or went down. Even a group without that node may
+    /// have it as a member later.
     fn node_changed(&mut self, now: Time, node: NodeId) {
         if self.host.core.hubs().any(|hub| hub == node) {
             self.host.core.peers.review_strangers_soon();
@@ -64,7 +66,8 @@ impl Reactor {
         }
     }
 
-    /// What was sent to `node` may be lost: replicas that share a group with it send again.
+    /// Has the replicas that share a group with `node` send again, because its link was reset and
+    /// messages may be lost.
     pub(super) fn reset_peer(&mut self, now: Time, node: NodeId) {
         self.host.core.snapshots.link_reset(node);
         self.placement.resume_maps_with(&mut self.host.core, node);
@@ -77,7 +80,7 @@ impl Reactor {
         }
     }
 
-    /// The map that was to be kept is.
+    /// Adopts a map that has become durable, and tells the other cores and nodes.
     pub(super) fn map_written(&mut self, now: Time, epoch: u64) {
         let Some(bytes) = self.placement.map_kept(epoch) else { return };
         pass_map_on(&mut self.host.core, &bytes);
@@ -87,8 +90,8 @@ impl Reactor {
         }
     }
 
-    /// Goes by this map from now on, unless that or a newer one is known: then it is told to have
-    /// group 0's leader know how far the groups are. `bytes`: looked at before.
+    /// Has the core go by this map from now on, unless it is not newer. In both cases the groups
+    /// report their progress again. Core 0 has verified `bytes`.
     pub(super) fn adopt_map(&mut self, now: Time, bytes: &[u8]) {
         let map = decode_map(bytes).expect("core 0 has read it");
         if map.epoch <= self.host.core.map.epoch {

@@ -42,7 +42,7 @@ impl Reactor {
         for message in batch.messages() {
             self.peer_message(now, from, message);
         }
-        // After the messages, which may bring the table.
+        // The version is noted after the messages, which may bring that table.
         self.users.heard_of(&mut self.host.core, from.node, batch.users_version());
         for clock in batch.clocks() {
             self.alarms.clock_told(&mut self.host, now, from.node, clock);
@@ -145,7 +145,7 @@ impl Reactor {
         }
     }
 
-    /// A message from another core of this node.
+    /// Passes a message from another core of this node to its topic.
     pub(super) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } => {
@@ -176,7 +176,7 @@ impl Reactor {
         }
     }
 
-    /// This node's administrator asks.
+    /// Carries out an operation of this node's administrator, or forwards it to the group's leader.
     pub(super) fn administer(
         &mut self,
         now: Time,
@@ -198,7 +198,7 @@ impl Reactor {
         self.administration.answer_group(&mut self.host.core, Asker::Here(ticket), group, answer);
     }
 
-    /// Another node's administrator asks.
+    /// Answers an administrator's request that another node has forwarded.
     pub(super) fn admin_requested(
         &mut self,
         now: Time,
@@ -224,7 +224,8 @@ impl Reactor {
         );
     }
 
-    /// Passes on what the leaders of groups have said to each other, as far as one turn may. Then those here go on.
+    /// Delivers the queued messages between groups' leaders, as many as one turn may. Then the
+    /// leaders here decide about their slots.
     pub(super) fn move_slots(&mut self, now: Time) {
         self.movement.tell_disk_full(&mut self.host, now);
         let mut left = TURN_BYTES;
@@ -239,7 +240,8 @@ impl Reactor {
         self.movement.move_on(&mut self.host, now);
     }
 
-    /// Returns how many bytes came of the message.
+    /// Delivers one message to the leader of `group`. Returns the bytes of the resulting messages
+    /// and orders.
     fn leader_told(
         &mut self,
         now: Time,
@@ -275,7 +277,8 @@ impl Reactor {
     }
 }
 
-/// What a node asks of the shard master, in either form.
+/// Parses a request to the shard master: a bare operation, as sent before cluster version 3, or a
+/// `MasterRequest`.
 fn master_request_of(body: &[u8]) -> Option<MasterRequest> {
     let bare = serde_json::from_slice(body)
         .map(|operation| MasterRequest::Govern { author: None, operation });

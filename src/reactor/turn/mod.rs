@@ -130,7 +130,7 @@ impl Reactor {
             Input::WallClock { offset } => {
                 self.alarms.wall_clock_set(&mut self.host.core, now, offset);
             }
-            // What a closed connection still awaits runs its course: a hang-up undoes no command.
+            // A closed connection's commands run their course: a hang-up undoes none.
             Input::ClientClosed { connection } => suspend_waiters(&mut self.host, now, connection),
             Input::Tick => {}
         }
@@ -166,7 +166,7 @@ impl Reactor {
         self.reviews.retire_departed(&mut self.host, now);
         free_segments(&mut self.host, now, effects);
         self.host.core.persistence.issue(now, effects);
-        // With nothing in flight, what was staged without records waits for nothing.
+        // With no write in flight, actions that were staged without records wait for nothing.
         let ready = self.host.core.persistence.take_ready();
         if !ready.is_empty() {
             release(&mut self.host, now, ready);
@@ -201,7 +201,7 @@ impl Reactor {
         self.changes.take(effects);
     }
 
-    /// When a turn is wanted next even if nothing arrives: at once, while entries wait to be
+    /// When the next turn is needed even if nothing arrives: at once while entries wait to be
     /// applied.
     pub fn deadline(&self) -> Time {
         if !self.host.touched.is_empty() || self.host.merges.is_due() {
@@ -225,7 +225,7 @@ impl Reactor {
         deadlines.into_iter().flatten().fold(self.handovers.deadline(), Time::min)
     }
 
-    /// A core as it was when its process ended.
+    /// Recovers a core as it was when its process ended.
     ///
     /// # Errors
     /// If a snapshot is damaged, or entries are missing between a group's snapshot and its log.
@@ -266,7 +266,7 @@ impl Reactor {
     }
 
     fn tick(&mut self, now: Time) {
-        // These only have the core woken in time: the same deadlines are among the timers.
+        // These timers only wake the core in time: the same deadlines are among `timers`.
         while let Some(i) = self.host.reads_timers.pop_reached(now) {
             self.host.replicas[i].reads_timer = None;
         }
@@ -290,7 +290,7 @@ impl Reactor {
         self.first_start.tell_who_is_awaited(&self.host, now);
     }
 
-    /// Turns what clients asked into entries and read rounds.
+    /// Turns the queued commands and orders into entries, if the log accepts a write.
     fn propose(&mut self, now: Time) {
         if self.backups.is_paused() {
             return;
@@ -311,7 +311,7 @@ impl Reactor {
 
     /// Performs what the replicas on the turn's list ask for.
     fn perform(&mut self, now: Time) {
-        // In the order of touching, which the inputs determine.
+        // Replicas are served in the order of touching, which the inputs determine.
         let mut touched = std::mem::take(&mut self.host.touched);
         let (mut looks, full) = (false, self.host.core.persistence.is_full());
         for &i in &touched {
@@ -338,13 +338,13 @@ impl Reactor {
             replica.touched = replica.has_more_to_apply() || replica.has_more_to_answer();
             replica.touched
         });
-        // What a turn may spend is not always spent by the same.
+        // The order rotates, so that the same replica does not always use up a turn's limits.
         let first = touched.len().min(1);
         touched.rotate_left(first);
         self.host.touched = touched;
     }
 
-    /// Each topic looks at what a replica's turn came to.
+    /// Has each topic act on the results of a replica's turn.
     fn note(&mut self, now: Time, i: usize) {
         let Self { host, movement, reviews, alarms, placement, administration, users, .. } = self;
         host.count(i);

@@ -26,7 +26,7 @@ impl Replica {
         for message in messages.drain(..) {
             self.send(core, now, &message);
         }
-        // Kept for its storage.
+        // The vector is kept for its storage.
         self.output.messages = messages;
         self.begin_slice(core, now);
         if !self.apply_deferred
@@ -77,8 +77,9 @@ impl Replica {
         }
     }
 
-    /// An append also commits the entries before it. A follower applies those in the next turn, while its disk works:
-    /// the leader waits for the write, and nobody for the result.
+    /// Whether a follower defers applying to the next turn. An append also commits the entries
+    /// before it, and those can be applied while the disk works: the leader waits for the write,
+    /// and no client for the result.
     fn writes_before_applying(&self) -> bool {
         let cost = || self.output.committed.iter().map(raft::Entry::cost).sum::<usize>();
         !self.output.entries.is_empty()
@@ -88,5 +89,6 @@ impl Replica {
     }
 }
 
-/// Fewer bytes of entries are applied faster than another turn is taken.
+/// The fewest bytes of entries whose applying is deferred. Less is applied faster than another turn
+/// is taken.
 const DEFERRED_BYTES_MIN: usize = 2 << 10;

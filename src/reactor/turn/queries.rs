@@ -28,8 +28,8 @@ impl Reactor {
         core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
     }
 
-    /// The volume has so many bytes free. While that is ample, the log may grow as large as the core's state before
-    /// snapshots cut it. To be said about once a second, or never.
+    /// Tells the reactor the volume's free bytes. While those are ample, the log may grow as large
+    /// as the core's state before snapshots cut it. To be called about once a second, or never.
     pub fn note_free_space(&mut self, free_bytes: u64) {
         length::note_free_space(&mut self.host, free_bytes);
     }
@@ -49,13 +49,14 @@ impl Reactor {
         totals
     }
 
-    /// The holds and decisions of transactions across groups, each with whether its replica leads.
+    /// The prepared slots and decisions of transactions across groups, each with whether its
+    /// replica leads.
     #[doc(hidden)]
     pub fn unfinished(&self) -> Vec<(Unfinished, bool)> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_here());
         let spare = |mut left: Unfinished| {
-            // To finish it, a gateway would send the step again that ends nodes. With a long lease it is left alone, and
-            // still shows among the held slots.
+            // To finish this transaction, a gateway would resend the step that crashes nodes. With
+            // a long lease it is left alone, and still shows among the prepared slots.
             if self.host.core.outbox.answers.skips.stops(left.transaction.nonce) {
                 left.transaction.lease_ms = u32::MAX;
             }
@@ -118,7 +119,7 @@ impl Reactor {
         self.host.core.peers.said_by(node)
     }
 
-    /// How far it is in applying the entries that it found in its log.
+    /// How far the core is in applying the entries that it found in its log.
     pub fn replay(&self) -> Replay {
         let mut replay = Replay::default();
         for replica in self.host.replicas.iter().filter(|replica| replica.is_here()) {
@@ -127,7 +128,7 @@ impl Reactor {
         replay
     }
 
-    /// What it holds in memory; cheap.
+    /// The bytes that the core holds in memory. Cheap.
     pub fn memory(&self) -> MemoryView {
         let (held, overdrawn_max) = (self.host.core.held, self.host.core.config.overdrawn_max());
         let (state, reserved, received) = (held.state, held.reserved, held.received);
@@ -140,7 +141,7 @@ impl Reactor {
         }
     }
 
-    /// What its replicas that are here look like from outside, in no order that means anything; cheap.
+    /// A view of each replica on this core, in no particular order. Cheap.
     pub fn replicas(&self) -> impl Iterator<Item = ReplicaView> {
         self.host.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
     }
@@ -164,14 +165,14 @@ impl Reactor {
         statuses
     }
 
-    /// Calls have other limits than the standard ones. For tests and simulators, which must give the same ones to every
-    /// reactor of a cluster before its first turn.
+    /// Replaces the standard limits of calls. For tests and simulators, which must give the same
+    /// ones to every reactor of a cluster before its first turn.
     pub const fn set_limits(&mut self, limits: Limits) {
         self.host.core.outbox.answers.limits = limits;
     }
 
-    /// These commands are refused instead of executed. Every reactor of a cluster must be given the same ones before its
-    /// first turn.
+    /// Has these commands refused instead of executed. Every reactor of a cluster must be given the
+    /// same ones before its first turn.
     pub fn skip(&mut self, commands: &[CommandId]) {
         self.host.core.outbox.answers.skips = Skips::new(commands);
     }
@@ -206,13 +207,13 @@ impl Reactor {
         self.host.core.map.epoch
     }
 
-    /// The groups led here, as whoever asks is told.
+    /// The members of each group led here, as an administrator would see them.
     pub fn groups_led(&self) -> impl Iterator<Item = GroupMembers> {
         let led = (0..self.host.replicas.len()).filter(|&i| self.host.replicas[i].is_leader());
         led.map(|i| describe_members(&self.host, i))
     }
 
-    /// The slots that `group` serves, as far as its replica here has come, if there is one.
+    /// The slots that `group` serves by the state of its replica here, if there is one.
     pub fn served_slots(&self, group: GroupId) -> Option<&SlotSet> {
         self.host.position(group).map(|i| self.host.replicas[i].machine.served_slots())
     }
@@ -222,7 +223,8 @@ impl Reactor {
         self.host.core.persistence.is_quiescent() && self.owes_nothing()
     }
 
-    /// Whether no command or read awaits its outcome here. The log may be busy with what others lead.
+    /// Whether no command or read awaits its outcome here. The log may still be writing entries of
+    /// groups led elsewhere.
     pub fn owes_nothing(&self) -> bool {
         self.host.core.outbox.is_empty()
             && self.host.merges.is_quiescent()
@@ -235,18 +237,18 @@ impl Reactor {
         self.host.check_holdings();
     }
 
-    /// Who leads `group`, as far as is known here; nobody while the replica here knows none.
+    /// The leader of `group`, as far as is known here; `None` while the replica here knows none.
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         self.host.leader_of(group)
     }
 
-    /// Whom clients of this node are to turn to for `group`. A node that leads one of its lanes names itself:
-    /// whoever asks it is nearer to it than to others.
+    /// The leader to which this node sends clients of `group`. A node that leads one of the group's
+    /// lanes names itself, since a client that asks it is nearer to it than to others.
     pub fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
         self.host.nearest_leader_of(group)
     }
 
-    /// The version that this core knows to be in force.
+    /// The cluster version that this core knows to be in force.
     pub fn cluster_version(&self) -> ClusterVersion {
         self.host.core.cluster_version()
     }
@@ -259,8 +261,8 @@ impl Reactor {
         (has_holds || self.host.core.peers.trusts_version).then_some(has_holds)
     }
 
-    /// The version that groups take up in a moment if they have not yet. A new cluster begins with the first one, which
-    /// its first clients are not to meet.
+    /// The version that groups go by in a moment, if they do not yet. A new cluster begins with
+    /// version 1, which its first clients are not to meet.
     pub fn version_at_hand(&self, now: Time) -> ClusterVersion {
         version_at_hand(&self.host.core, now)
     }

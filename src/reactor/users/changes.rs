@@ -16,13 +16,15 @@ use crate::planted::{Mistake, makes};
 use crate::state::clients::proposed::Awaited;
 use crate::state::master::Decision;
 
-/// For so long a change waits for every node that is up. After that the majorities suffice.
+/// How long a change of users waits for every node that is up. After that a majority of each group
+/// suffices.
 const ALL_NODES_TIME: Micros = Micros::from_secs(2);
-/// By then whoever asked has given up.
+/// How long a change of users may take to spread. By then its sender has given up, and gets no
+/// answer.
 const ANSWER_TIME: Micros = Micros::from_secs(5);
 
 impl Users {
-    /// On the leader of group 0, which is replica `i`.
+    /// Proposes a new table of users in group 0, whose leader is the replica at `i`.
     pub(crate) fn propose(
         &mut self,
         host: &mut Host,
@@ -51,7 +53,8 @@ impl Users {
         Ok(())
     }
 
-    /// After group 0, which is replica `i`, has applied entries.
+    /// After group 0, the replica at `i`, has applied entries: adopts a new table, and settles the
+    /// proposed changes.
     pub(crate) fn note(
         &mut self,
         host: &mut Host,

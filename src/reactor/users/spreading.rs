@@ -18,13 +18,14 @@ use crate::planted::{Mistake, makes};
 const ASK_EVERY: Micros = Micros::from_millis(200);
 
 impl Users {
-    /// The table that was on the disk at the start.
+    /// Adopts the table of users that was on the disk at the start.
     pub(crate) fn found(&mut self, core: &mut Core, table: &UserTable) {
         (self.stored, self.writing) = (table.version, table.version);
         self.adopt(core, table);
     }
 
-    /// A batch of another node names the version that its sender has.
+    /// Notes the `version` of the table that another node's batch names, and has that table fetched
+    /// if it is newer.
     pub(crate) fn heard_of(&mut self, core: &mut Core, from: NodeId, version: u64) {
         let is_first_core = core.config.core == CoreId(0);
         if is_first_core && self.nodes.get(&from).is_none_or(|node| node.held < version) {
@@ -42,8 +43,8 @@ impl Users {
         }
     }
 
-    /// What a lost node has said may be outdated by the time it is back. Before version 3 there are no changes to
-    /// miss, and an older program would not answer the question.
+    /// Forgets what a lost node has said, which may be outdated by the time it is back. Before
+    /// version 3 there are no changes to miss, and an older program would not answer the question.
     pub(crate) fn contact_lost(&mut self, core: &Core, node: NodeId) {
         if core.cluster_version().rules().has_users() {
             self.nodes.remove(&node);
@@ -93,7 +94,8 @@ impl Users {
         }
     }
 
-    /// At the end of a turn.
+    /// At the end of a turn: stores, announces and asks for tables, and tells the driver of a new
+    /// table or freshness.
     #[inline]
     pub(crate) fn review(
         &mut self,
@@ -133,7 +135,8 @@ impl Users {
         }
     }
 
-    /// A node that alone holds group 0 has only its log to tell a lost file from users that were never changed.
+    /// Whether the table is not known until group 0 has replayed its log. A node that alone holds
+    /// group 0 has only that log to tell a lost file from users that were never changed.
     fn replays_users(&self, host: &Host) -> bool {
         let replica =
             host.position(META).map(|i| &host.replicas[i]).filter(|_| self.table.version == 0);
@@ -143,7 +146,8 @@ impl Users {
         })
     }
 
-    /// The table is enforced before it is stored: a full disk must not keep a revoked password alive.
+    /// Has a new table stored, and announces this node's progress. The table is enforced before it
+    /// is stored: a full disk must not keep a revoked password alive.
     fn store_and_announce(&mut self, core: &mut Core, effects: &mut Effects) {
         let own = self.own(core.config.smp);
         if std::mem::replace(&mut self.writing, own.held) < own.held {
@@ -156,7 +160,7 @@ impl Users {
         }
     }
 
-    /// Messages may be lost, so whoever lacks an answer asks again.
+    /// Asks the nodes whose progress is missing, again and again, since messages may be lost.
     fn ask_nodes(&mut self, core: &mut Core, now: Time, is_due: bool) {
         let awaited = self.spreading.last().map_or(0, |change| change.version);
         let mut nodes = core.peers.audience();
@@ -172,7 +176,7 @@ impl Users {
         }
     }
 
-    /// How far a node is, if it is this one, or up and was heard.
+    /// The progress of `node`, if it is this one, or is up and has reported.
     pub(super) fn progress(&self, core: &Core, node: NodeId) -> Option<Progress> {
         if node == core.config.node {
             return Some(self.own(core.config.smp));
@@ -196,8 +200,9 @@ pub(super) fn configurations(core: &Core) -> impl Iterator<Item = &Configuration
 
 /// The members of those groups whose majority has heard of every answered change.
 ///
-/// Until somebody tells of a group, only its founders are known. They prove nothing if the members have changed since, or
-/// if this node is one of them and has another disk by now: alone, it would take its empty table for the cluster's.
+/// Until a group is announced, only its founders are known. They prove nothing if the members have
+/// changed since, or if this node is one of them and has another disk by now: alone, it would take
+/// its empty table for the cluster's.
 fn witnesses(core: &Core) -> impl Iterator<Item = &Configuration> {
     core.map.all_groups().filter_map(|info| {
         let known = core.directory.find(info.id)?;

@@ -9,16 +9,16 @@ use crate::state::clients::proposed::Proposed;
 #[derive(Default)]
 pub(crate) struct Users {
     pub(super) table: UserTable,
-    /// The highest version that another node has named.
+    /// The highest version of the table that another node has named.
     pub(super) heard: u64,
     /// A majority of some group is in `nodes` and up. Core 0 decides.
     pub(super) has_quorum: bool,
-    /// As last put into `Effects::users`.
+    /// The version and freshness that were last put into `Effects::users`.
     pub(super) published: Option<(u64, Freshness)>,
     /// Something has happened since the last review.
     pub(super) is_stale: bool,
 
-    // The rest is used on core 0 only.
+    // The following fields are used on core 0 only.
     /// The version on the disk; `stored <= writing <= table.version`.
     pub(super) stored: u64,
     pub(super) writing: u64,
@@ -26,24 +26,24 @@ pub(crate) struct Users {
     pub(super) cores: VecMap<CoreId, u64>,
     /// The nodes that were heard since they were last lost.
     pub(super) nodes: VecMap<NodeId, Progress>,
-    /// What other nodes were last told of this one.
+    /// This node's progress, as last announced to the others.
     pub(super) announced: Progress,
     /// The directory's revision at the last review.
     pub(super) revision: u64,
     /// When unanswered questions are repeated.
     pub(super) ask_at: Option<Time>,
-    /// Changes in group 0's log.
+    /// The changes that are in group 0's log and not applied yet.
     pub(super) proposed: Proposed<Asker>,
     /// Changes that were applied, and are answered once they have spread.
     pub(super) spreading: Vec<Spreading>,
 }
 
-/// How far one node is.
+/// The versions of the table of users that one node has, enforces and has stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
-    /// The version that its core 0 has.
+    /// The version that the node's core 0 has.
     pub(super) held: u64,
-    /// The version that all its cores enforce.
+    /// The version that all cores of the node enforce.
     pub(super) applied: u64,
     pub(super) stored: u64,
 }
@@ -59,7 +59,7 @@ impl Users {
         self.ask_at
     }
 
-    /// A node came up.
+    /// Has the users reviewed at the end of the turn.
     pub(crate) const fn review_soon(&mut self) {
         self.is_stale = true;
     }
@@ -76,7 +76,7 @@ impl Users {
         }
     }
 
-    /// How far this node, of `smp` cores, is.
+    /// The progress of this node, which has `smp` cores.
     pub(super) fn own(&self, smp: u16) -> Progress {
         let held = self.table.version;
         let others = (1..smp).map(|core| self.cores.get(&CoreId(core)).copied().unwrap_or(0));
