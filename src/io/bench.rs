@@ -21,11 +21,12 @@ pub struct LogAppender {
     log: Log,
     disk: Disk,
     bell: Arc<Bell>,
-    /// The last entry of every group.
+    /// The index of the last entry, which is the same in every group.
     last: Index,
-    /// Segment files being made. They are waited for, so that none is made while another measures.
+    /// How many segment files are being made. `append` waits for them, so that they do not disturb
+    /// the next measurement.
     preparing: usize,
-    /// Reused: empty between batches.
+    /// Buffers that are reused, and empty between batches.
     writes: Vec<Write>,
     events: Vec<Completion>,
     wanted: Vec<SegmentId>,

@@ -18,14 +18,14 @@ use super::security::Security;
 pub struct NodeConfig {
     /// This node.
     pub node: NodeId,
-    /// The cluster it belongs to; never zero.
+    /// The cluster that the node belongs to; never zero.
     pub cluster: ClusterId,
     /// Set for one of the cluster's first nodes. If its data directory is empty, it finds out `cluster`, `groups` and
     /// `shard_map` as it starts.
     pub founding: Option<Founding>,
     /// With `founding`: the lanes with which its cluster may have begun.
     pub first_lanes: FirstLanes,
-    /// Where everything durable lies; formatted at the first start.
+    /// The directory of all durable data; formatted at the first start.
     pub data_dir: PathBuf,
     /// Where clients connect.
     pub client_addr: SocketAddr,
@@ -43,24 +43,24 @@ pub struct NodeConfig {
     pub overprovisioned: bool,
     /// Bytes of state the node may hold, divided evenly among its cores.
     pub memory: u64,
-    /// Who owns what, and where the other nodes are: at the first start, or when the node joined. A newer
-    /// map in the data directory takes its place.
+    /// The shard map of the first start, or of the time when the node joined. A newer map in the
+    /// data directory takes its place.
     pub shard_map: ShardMap,
     /// Groups of the cluster at its first start; 0 if the node joined later.
     pub groups: u32,
     /// Whether this node lets the cluster gather and spread its slots by itself.
     pub auto_placement: bool,
-    /// Whether a cluster that it founds evens out bytes and load.
+    /// Whether a cluster that this node founds evens out bytes and load.
     pub balances: bool,
-    /// What fails together with it; empty: unknown.
+    /// The node's zone: the nodes that may fail together with it. Empty if unknown.
     pub zone: String,
-    /// Its flags for the cluster's policy.
+    /// The node's flags for the cluster's placement policy.
     pub policy: Choices,
     /// The highest version that the cluster is to go by.
     pub version_max: ClusterVersion,
     /// How long a follower waits for its leader.
     pub election_timeout: Micros,
-    /// How often a leader with something in flight is heard.
+    /// How often a leader with something in flight sends a heartbeat.
     pub heartbeat_interval: Micros,
     /// How far clocks are trusted for reads under leases; 0: no leases.
     pub lease_drift_percent: u64,
@@ -70,19 +70,19 @@ pub struct NodeConfig {
     pub idle_poll_time_us: u64,
     /// How cores use the kernel.
     pub reactor_backend: ReactorBackend,
-    /// Has no effect.
+    /// Has no effect; the setting is still accepted.
     pub task_quota_ms: u64,
-    /// A turn longer than this is logged, ms; 0 never.
+    /// The length in ms above which a turn is logged; 0 for never.
     pub blocked_reactor_notify_ms: u64,
-    /// The door for clients of Redis, if there is one.
+    /// The listeners and settings for Redis clients, if the node serves them.
     pub resp: Option<RespConfig>,
-    /// Who may connect, at the start.
+    /// The passwords and certificates that the node starts with.
     pub security: Security,
-    /// Where later versions of that come from.
+    /// Supplies later versions of `security`.
     pub reloader: Reloader,
-    /// What makes the file for `SYNC`.
+    /// Makes the RDB file for `SYNC`.
     pub exporter: Option<Exporter>,
-    /// What takes scheduled backups.
+    /// Takes scheduled backups.
     pub archiver: Option<Archiver>,
 }
 
@@ -91,18 +91,18 @@ pub struct NodeConfig {
 pub enum ReactorBackend {
     /// One ring per core, with every feature that the kernel offers.
     IoUring,
-    /// The same, with the features of Linux 5.11 only.
+    /// One ring per core, with the features of Linux 5.11 only.
     IoUringBasic,
 }
 
-/// The door for clients of Redis.
+/// A node's listeners and settings for Redis clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RespConfig {
-    /// The listeners that other nodes are told of. This or `plain_doors` has at least one.
+    /// The listeners that other nodes are told of. This or `plain_listeners` has at least one.
     pub doors: Vec<RespDoor>,
-    /// Whether `doors` serve every slot, whoever leads its group.
+    /// Whether `listeners` serve every slot, whichever node leads its group.
     pub forward: bool,
-    /// Further listeners, which always do. Only Sentinel sends clients to them.
+    /// Further listeners, which always serve every slot. Only Sentinel sends clients to them.
     pub plain_doors: Vec<RespDoor>,
     /// What becomes of work on keys of several groups.
     pub cross_group: CrossGroup,
@@ -118,21 +118,22 @@ pub struct RespConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CrossGroup {
-    /// It happens at one moment. Before cluster version 4 it is split.
+    /// The work is atomic. Before cluster version 4 it is split.
     #[default]
     Atomic,
-    /// It is done slot by slot, if that leaves its commands their meaning.
+    /// The work is done slot by slot, if that leaves its commands their meaning.
     Split,
-    /// It is refused.
+    /// The work is refused.
     Refuse,
 }
 
-/// An address for clients of Redis.
+/// An address at which a node listens for Redis clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RespDoor {
     /// Where the node listens.
     pub addr: SocketAddr,
-    /// What others are told of it, `host:port`: those who came by the door of this number elsewhere.
+    /// The `host:port` to which other nodes redirect the clients of their own listener with the
+    /// same position in the list.
     pub advertised: String,
 }
 
@@ -148,12 +149,14 @@ impl RespConfig {
         self.listeners().any(|(_, forwards)| !forwards)
     }
 
-    /// Where other nodes send cluster clients: the address of each door, with commas between.
+    /// The addresses to which other nodes redirect cluster clients, one for each listener,
+    /// separated by commas.
     pub(super) fn advertised(&self) -> Option<String> {
         addresses_of(self.doors.iter())
     }
 
-    /// The same for clients of Sentinel.
+    /// The addresses to which Sentinel sends clients: those of the listeners that forward,
+    /// separated by commas.
     pub(super) fn advertised_plain(&self) -> Option<String> {
         addresses_of(self.listeners().filter(|(_, forwards)| *forwards).map(|(door, _)| door))
     }
@@ -218,15 +221,15 @@ impl NodeConfig {
             && self.resp.as_ref().is_some_and(|resp| resp.listeners().any(|(_, forwards)| forwards))
     }
 
-    /// Cores, as ids count them.
+    /// The number of cores, as the type of a core's ID.
     ///
     /// # Panics
-    /// If there are more than preflight lets pass.
+    /// If there are more cores than preflight lets pass.
     pub(super) fn cores(&self) -> u16 {
         u16::try_from(self.smp).expect("preflight limits the number of cores")
     }
 
-    /// The memory by the number of cores: what bounds each core's buffers.
+    /// The node's memory divided by its cores, which bounds each core's buffers.
     pub(super) fn core_memory(&self) -> u64 {
         self.memory / u64::from(self.cores())
     }

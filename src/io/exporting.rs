@@ -8,23 +8,25 @@ use sunstar_admin::Source;
 
 use crate::system::{allocator, threads};
 
-/// Bytes of a chunk, and chunks that wait for their core. A client that does not read holds them all.
+/// Bytes of a chunk, and the most chunks that wait for their core. A client that does not read
+/// holds them all.
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_MAX: usize = 8;
 
 /// Writes one moment of a cluster to a temporary file, or says why it cannot.
 pub type Exporter = fn(&Source) -> Result<File, String>;
 
-/// One file on its way. Dropping it ends the thread, once the file is made.
+/// One RDB file that a thread makes and sends. Dropping this ends the thread, once the file is
+/// made.
 pub(crate) struct Export {
     chunks: Receiver<Chunk>,
-    /// Its sender is dropped when the file is made, or cannot be.
+    /// Disconnects when the file is made, or has failed.
     making: Receiver<()>,
 }
 
-/// What the client is to get next.
+/// The next part of an export for its client.
 pub(crate) enum Chunk {
-    /// Of the reply: the file's length in RESP, and then its bytes.
+    /// Bytes of the reply: the file's length in RESP, and then its contents.
     Bytes(Vec<u8>),
     End(Result<(), String>),
 }

@@ -12,14 +12,15 @@ use sunstar_placement::REPLICAS;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct FirstLanes {
-    /// The number that the operator has asked for, if any.
+    /// The number of lanes that the operator has asked for, if any.
     pub asked: Option<u16>,
     /// The cluster's founders with one lane, with two, and so on up to the members of a first group.
     founders: Vec<Founders>,
 }
 
 impl FirstLanes {
-    /// For a cluster of this name and these first nodes, as [`Founders::new`] takes them.
+    /// The choices for a cluster of this name and these first nodes, given as [`Founders::new`]
+    /// takes them.
     pub fn new(name: &str, nodes: &[(NodeId, &str)], asked: Option<u16>) -> Self {
         // No node has the ID 0. One lane adds nothing, so that such clusters have the identity of every release.
         let with = |lanes: usize| {
@@ -30,7 +31,8 @@ impl FirstLanes {
         Self { asked, founders: (1..=nodes.len().min(REPLICAS)).map(with).collect() }
     }
 
-    /// The cluster's founders if its groups begin with `lanes` lanes; nothing if they have too few members.
+    /// The cluster's founders if its groups begin with `lanes` lanes; `None` if they have too few
+    /// members.
     pub fn founders(&self, lanes: u16) -> Option<Founders> {
         self.founders.get(usize::from(lanes).checked_sub(1)?).copied()
     }

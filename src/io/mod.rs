@@ -51,7 +51,7 @@ pub use sunstar_peering::{Founders, Founding, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;
 
-// What is said on the administration port.
+// The requests and answers of the administration port.
 pub use sunstar_reactor::{
     EpochView, Forcing, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
     GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView, Survivor,

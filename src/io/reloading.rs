@@ -9,7 +9,7 @@ use sunstar_admin::Unchanged;
 use crate::security::Security;
 use crate::system::threads;
 
-/// Between two looks at the certificates' files.
+/// How often the certificates' files are checked for changes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 type Outcome = Result<Vec<Unchanged>, String>;
@@ -21,32 +21,33 @@ enum Request {
 
 /// Where a node's settings come from.
 pub trait Reload: Send + 'static {
-    /// Reads everything again.
+    /// Reads the settings and certificates again.
     ///
     /// # Errors
-    /// Why nothing has changed.
+    /// The reason why the settings stay as they are.
     fn reload(&mut self) -> Result<(Security, Vec<Unchanged>), String>;
 
     /// Called every few seconds. Returns new settings if the certificates' files have changed and can be used.
     fn renew(&mut self) -> Option<Security>;
 
-    /// A client has chosen what is logged. That holds over the node's settings, also after a reload.
+    /// Applies the log filter that a client has chosen. It overrides the node's settings, also
+    /// after a reload.
     fn set_log_filter(&mut self, _filter: &str) {}
 }
 
-/// A handle of the thread, which ends with the last one.
+/// A handle of the thread that reloads settings. The thread ends with the last handle.
 #[derive(Clone)]
 pub struct Reloader {
     requests: Sender<Request>,
-    /// For core 0.
+    /// The reloaded settings, which core 0 takes.
     results: Receiver<Security>,
 }
 
 impl Reloader {
-    /// Starts the thread.
+    /// Starts the thread that reloads settings from `source`.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the system refuses a thread.
     pub fn spawn(mut source: impl Reload) -> io::Result<Self> {
         let ((requests, inbox), (publish, results)) =
             (flume::unbounded::<Request>(), flume::unbounded());
@@ -74,17 +75,18 @@ impl Reloader {
         Ok(Self { requests, results })
     }
 
-    /// Returns what was not applied. Core 0 takes the rest at its next tick, and before it answers another question.
+    /// Reloads the settings, and returns those that were not applied. Core 0 takes the rest at its
+    /// next tick, and before it answers another question.
     ///
     /// # Errors
-    /// Why the settings stay as they are.
+    /// The reason why the settings stay as they are.
     pub fn reload(&self) -> Outcome {
         let (asker, answer) = flume::bounded(1);
         _ = self.requests.send(Request::Reload(asker));
         answer.recv().unwrap_or_else(|_| Err("this node has no settings to read".to_owned()))
     }
 
-    /// Does not wait: the log's filter is behind a lock.
+    /// Has the thread set the log's filter, without waiting: the filter is behind a lock.
     pub(super) fn set_log_filter(&self, filter: &'static str) {
         _ = self.requests.send(Request::SetLogFilter(filter));
     }
@@ -94,7 +96,7 @@ impl Reloader {
     }
 }
 
-/// Without a thread.
+/// A reloader without a thread, whose reloads fail.
 impl Default for Reloader {
     fn default() -> Self {
         Self { requests: flume::unbounded().0, results: flume::unbounded().1 }

@@ -6,11 +6,11 @@ use sunstar_tls::{ClientTls, NodeTls};
 /// Who may connect, and how.
 #[derive(Clone, Debug)]
 pub struct Security {
-    /// Passwords.
+    /// The rules for passwords and logins.
     pub policy: Policy,
     /// Unfinished handshakes per core, at most.
     pub handshakes_max: usize,
-    /// Without it all connections are plain.
+    /// The node's certificates. Without them all connections are plain.
     pub tls: Option<NodeTls>,
     /// How far TLS is enforced, if there is a certificate.
     pub tls_mode: TlsMode,
@@ -21,24 +21,24 @@ pub struct Security {
 /// The steps from plain connections to TLS. Nodes that are one step apart work together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
-    /// Accepts both, and connects without TLS.
+    /// Accepts plain and TLS connections, and connects without TLS.
     Allow,
-    /// Accepts both, and connects with TLS.
+    /// Accepts plain and TLS connections, and connects with TLS.
     Prefer,
-    /// TLS only.
+    /// Accepts and makes TLS connections only.
     Require,
 }
 
 /// A node's kinds of port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// For native clients.
+    /// The port for native clients.
     Client,
-    /// For Redis clients.
+    /// The ports for Redis clients.
     Resp,
-    /// For other nodes.
+    /// The port for other nodes.
     Peer,
-    /// For administration.
+    /// The administration port.
     Admin,
 }
 
@@ -57,7 +57,7 @@ impl Default for Security {
 }
 
 impl Security {
-    /// The TLS for connections to other nodes, if they have any.
+    /// The TLS settings for connections to other nodes; `None` if those are plain.
     pub fn outgoing(&self) -> Option<&ClientTls> {
         self.tls.as_ref().filter(|_| self.tls_mode != TlsMode::Allow).map(|tls| &tls.outgoing)
     }

@@ -24,7 +24,7 @@ pub struct FloorRing {
     pool: Vec<Page>,
     /// Buffers provided so far, wrapping.
     pool_tail: u16,
-    /// The file and its length.
+    /// The log's file and its length.
     log: Option<(File, u64)>,
     log_offset: u64,
     /// Write `n` uses slot `n % WRITES_MAX`.
@@ -37,9 +37,9 @@ pub struct FloorRing {
 /// The bytes of one connection between two turns.
 #[derive(Clone, Debug, Default)]
 pub struct Mailbox {
-    /// Received; the ring appends, the caller removes.
+    /// Received bytes; the ring appends, the caller removes.
     pub inbox: Vec<u8>,
-    /// To be sent; the caller appends, the ring removes.
+    /// Bytes to be sent; the caller appends, the ring removes.
     pub outbox: Vec<u8>,
 }
 
@@ -73,11 +73,11 @@ struct Connection {
 #[derive(Default)]
 struct WriteSlot {
     pages: Vec<Page>,
-    /// Completed, but not yet counted as durable.
+    /// The write has completed, but is not yet counted as durable.
     completed: bool,
 }
 
-/// Aligned as `O_DIRECT` and the ring of provided buffers require.
+/// A page, aligned as `O_DIRECT` and the ring of provided buffers require.
 #[derive(Clone)]
 #[repr(C, align(4096))]
 struct Page([u8; PAGE]);
@@ -231,7 +231,7 @@ impl FloorRing {
         Some(completion)
     }
 
-    /// Returns whether the connection is open.
+    /// Appends the bytes of a completed receive to `inbox`. Returns whether the connection is open.
     #[expect(unsafe_code, reason = "reads what the kernel has put into a provided buffer")]
     fn received(&mut self, number: usize, completion: &cqueue::Entry, inbox: &mut Vec<u8>) -> bool {
         self.connections[number].receiving = cqueue::more(completion.flags());
@@ -248,7 +248,8 @@ impl FloorRing {
         length > 0 || completion.result() == -libc::ENOBUFS
     }
 
-    /// Returns whether the connection is open: `MSG_WAITALL` sends less only if it is not.
+    /// Finishes a send. Returns whether the connection is open: `MSG_WAITALL` sends less only if it
+    /// is not.
     fn sent(&mut self, number: usize, result: i32) -> bool {
         let sending = &mut self.connections[number].sending;
         let whole = usize::try_from(result) == Ok(sending.len());
@@ -294,7 +295,8 @@ impl FloorRing {
 impl Drop for FloorRing {
     fn drop(&mut self) {
         for connection in &self.connections {
-            // Ends its receive and its send. Fails only if the peer has ended them already.
+            // This ends the connection's receive and send. It fails only if the peer has ended them
+            // already.
             _ = connection.socket.shutdown(Shutdown::Both);
         }
         while self.pending > 0 {
@@ -310,7 +312,7 @@ impl Drop for FloorRing {
 }
 
 const PAGE: usize = 4096;
-/// Of the submission queue.
+/// The size of the submission queue.
 const ENTRIES: u32 = 256;
 const BUFFERS: u16 = 64;
 const BUFFER_PAGES: usize = 4;

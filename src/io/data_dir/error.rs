@@ -11,17 +11,17 @@ use sunstar_wal::{LogError, MapFileError, SuperblockError};
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// The file system said no.
+    /// An operation of the file system has failed.
     #[error("cannot {action} `{}`: {source}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation that was attempted.
         action: &'static str,
-        /// On what.
+        /// The file or directory of the operation.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// Another process works in it.
+    /// Another process has locked the directory.
     #[error(
         "the data directory `{}` is in use by another process: stop that one, or give this node a \
          directory of its own with --data-dir", path.display()
@@ -30,7 +30,7 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// There is nothing in it.
+    /// The directory holds no node's data.
     #[error("`{}` holds no node's data: check --data-dir", path.display())]
     Blank {
         /// The directory.
@@ -57,10 +57,10 @@ pub enum DataDirError {
     Superblock {
         /// The directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the superblock.
         source: SuperblockError,
     },
-    /// Lanes whose logs are where they were kept before.
+    /// The directory keeps all lanes of a group on one core, as an earlier release did.
     #[error(
         "the data directory `{}` was written when all lanes of a group were kept on one core, and has some of \
          {group}: start the version that wrote it, have {group} give its slots away (`sunstar ctl leave {group} \
@@ -72,7 +72,7 @@ pub enum DataDirError {
         /// The group with several lanes.
         group: GroupId,
     },
-    /// Data of another cluster.
+    /// The directory holds another cluster's data.
     #[error(
         "the data directory `{}` belongs to cluster {found:016x}, not to {expected:016x}: check \
          --data-dir, --cluster-name, --groups and --initial-nodes (they name the cluster and must \
@@ -82,12 +82,12 @@ pub enum DataDirError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// Whose data it is.
+        /// The cluster that the data belongs to.
         found: u64,
-        /// Who we are.
+        /// The cluster of this node.
         expected: u64,
     },
-    /// Data of another node.
+    /// The directory holds another node's data.
     #[error(
         "the data directory `{}` belongs to node {found}, not to {expected}: check --data-dir and \
          --node-id", path.display()
@@ -95,12 +95,13 @@ pub enum DataDirError {
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// Whose data it is.
+        /// The node that the data belongs to.
         found: NodeId,
-        /// Who we are.
+        /// This node.
         expected: NodeId,
     },
-    /// Data of a node that joined a cluster, which is now to be one of its first.
+    /// The directory belongs to a node that joined its cluster, but the node is started as one of
+    /// the first.
     #[error(
         "the data directory `{}` belongs to a node that joined its cluster: start it with --join \
          HOST:PORT, the administration address of any other node, and without --initial-nodes and \
@@ -110,7 +111,7 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// Data of one of a cluster's first nodes, which is now to join.
+    /// The directory belongs to one of a cluster's first nodes, but the node is started to join.
     #[error(
         "the data directory `{}` belongs to one of its cluster's first nodes: start it as at its first \
          start, with the same --initial-nodes and without --join; or check --data-dir", path.display()
@@ -127,12 +128,12 @@ pub enum DataDirError {
          of the other and delete `{}`", path.display()
     )]
     Rival {
-        /// The file that says so.
+        /// The file that records the other cluster.
         path: PathBuf,
         /// The other cluster, and its node that has called.
         rival: String,
     },
-    /// The cluster has taken the node out.
+    /// The node was removed from the cluster.
     #[error(
         "{node} was removed from the cluster, says the shard map of epoch {epoch} in `{}`. To add it \
          again keep the directory aside, start it without and with --join HOST:PORT, the administration \
@@ -143,7 +144,7 @@ pub enum DataDirError {
         path: PathBuf,
         /// This node.
         node: NodeId,
-        /// Since this epoch at least.
+        /// The epoch of the map that no longer lists the node.
         epoch: u64,
     },
     /// The shard map cannot be used.
@@ -154,7 +155,7 @@ pub enum DataDirError {
     Map {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the map.
         source: KeptMapError,
     },
     /// The table of users cannot be used.
@@ -165,7 +166,7 @@ pub enum DataDirError {
     Users {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the table.
         cause: String,
     },
     /// The directory of a core is not there.
@@ -191,9 +192,9 @@ pub enum DataDirError {
         needed: u64,
         /// Bytes that are free.
         available: u64,
-        /// Cores that there are logs of.
+        /// The number of cores that the present logs are for.
         smp: u16,
-        /// Bytes of their segments.
+        /// Bytes of a segment of the present logs.
         segment_bytes: u64,
     },
     /// A setting that is fixed at the first start has changed.
@@ -207,36 +208,36 @@ pub enum DataDirError {
         path: PathBuf,
         /// The flag.
         setting: &'static str,
-        /// What it was.
+        /// The setting's value at the first start.
         found: u64,
-        /// What it is.
+        /// The setting's value now.
         expected: u64,
     },
 }
 
-/// Why bytes are no shard map that is kept.
+/// Why the stored shard map cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeptMapError {
     /// The file is not whole.
     #[error(transparent)]
     File(#[from] MapFileError),
-    /// What is in it is no map.
+    /// The file's contents are no shard map.
     #[error(transparent)]
     Map(#[from] MapBytesError),
-    /// It is another cluster's.
+    /// The map belongs to another cluster.
     #[error("it belongs to cluster {:016x}, not to {:016x}", found.0, expected.0)]
     Cluster {
-        /// Whose it is.
+        /// The cluster that the map belongs to.
         found: ClusterId,
-        /// Who we are.
+        /// The cluster of this node.
         expected: ClusterId,
     },
-    /// It says to be of another epoch than the map in it is.
+    /// The file's header names another epoch than the map in it has.
     #[error("it is of epoch {said}, and the map in it of {found}")]
     Epoch {
-        /// What the file says.
+        /// The epoch in the file's header.
         said: u64,
-        /// What the map says.
+        /// The epoch of the map.
         found: u64,
     },
 }
@@ -244,15 +245,15 @@ pub enum KeptMapError {
 /// Why a core cannot read its own data.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverFilesError {
-    /// The file system said no.
+    /// An operation of the file system has failed.
     #[error("cannot read `{}`: {source}", path.display())]
     Io {
-        /// What was read.
+        /// The file or directory that was read.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// The log is damaged or another's.
+    /// The log is damaged, or belongs to another core or node.
     #[error(
         "the log in `{}` cannot be used: {source}. The other replicas have this data; keep the \
          directory aside and the node stopped: from a damaged log it could forget its votes",
@@ -261,7 +262,7 @@ pub enum RecoverFilesError {
     Log {
         /// The core's directory.
         directory: PathBuf,
-        /// What is wrong.
+        /// What is wrong with the log.
         source: LogError,
     },
 }
@@ -277,7 +278,7 @@ pub(crate) enum LoadError {
     Recover { core: CoreId, directory: PathBuf, source: RecoverError },
 }
 
-/// Names what was attempted when the system says no.
+/// Wraps an I/O error with the `action` and `path` that were attempted.
 pub(super) fn at(action: &'static str, path: &Path) -> impl Fn(io::Error) -> DataDirError {
     let path = path.to_path_buf();
     move |source| DataDirError::Io { action, path: path.clone(), source }

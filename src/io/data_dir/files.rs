@@ -8,7 +8,7 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
 use super::error::{DataDirError, at};
 
-/// Creates `path` and what leads to it, each entry durable.
+/// Creates the directory `path` and its missing parents, each durably.
 pub(crate) fn create_directory(path: &Path) -> Result<(), DataDirError> {
     if path.is_dir() {
         return Ok(());
@@ -33,9 +33,9 @@ pub(crate) fn create_directory(path: &Path) -> Result<(), DataDirError> {
     sync_directory(parent)
 }
 
-/// Has a file system that writes elsewhere what is overwritten (btrfs) do so in place, for an empty file or for all
-/// that a directory will hold: a log that has its blocks must never lack room for them. It also ends checksums there;
-/// all that a node keeps has its own. Other file systems know nothing of it.
+/// Turns off copy-on-write (btrfs) for an empty file, or for all that a directory will hold: a log
+/// that has its blocks must never lack room to overwrite them. That also ends the file system's
+/// checksums, but all that a node keeps has its own. Other file systems ignore the request.
 pub(crate) fn overwrite_in_place(file: &File) {
     if let Ok(flags) = ioctl_getflags(file) {
         let _ = ioctl_setflags(file, flags | IFlags::NOCOW);
@@ -53,8 +53,8 @@ pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> Result
     sync_directory(directory)
 }
 
-/// The same, until the directory is synced only as far as this process sees. On error the old file is
-/// in its place, and what was begun of the new one takes no room.
+/// Replaces the file `name` whole, but does not sync the directory, so a crash may bring the old
+/// one back. On error the old file is in its place, and the unfinished new one takes no room.
 pub(crate) fn put_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
     let temporary = directory.join(format!("{name}.tmp"));
     let write = || -> io::Result<()> {
@@ -67,7 +67,7 @@ pub(crate) fn put_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(),
         .map_err(at("write", &temporary))
         .and_then(|()| fs::rename(&temporary, &path).map_err(at("rename to", &path)));
     if put.is_err() {
-        // It is written over the next time if it cannot be removed.
+        // A temporary file that cannot be removed is overwritten the next time.
         let _ = fs::remove_file(&temporary);
     }
     put

@@ -20,12 +20,12 @@ use crate::config::NodeConfig;
 /// An open, locked, formatted data directory.
 #[derive(Debug)]
 pub(crate) struct DataDir {
-    /// Dropping it unlocks.
+    /// The lock file. Dropping it unlocks the directory.
     _lock: File,
     path: PathBuf,
-    /// As it is on the disk; changed by `move_to` alone.
+    /// The superblock as it is on the disk; changed by `move_to` alone.
     superblock: Superblock,
-    /// Whether this start formatted it.
+    /// Whether this start formatted the directory.
     pub(crate) formatted: bool,
 }
 
@@ -43,7 +43,7 @@ impl LockedDir {
     /// Locks the directory and reads its superblock.
     ///
     /// # Errors
-    /// If the directory is another's, in use, damaged, or the file system fails.
+    /// If the directory belongs to another node, is in use or damaged, or the file system fails.
     pub(crate) fn new(config: &NodeConfig) -> Result<Self, DataDirError> {
         create_directory(&config.data_dir)?;
         let lock = lock(&config.data_dir)?;
@@ -57,14 +57,15 @@ impl LockedDir {
     /// Formats the directory if it is empty. Removes what an interrupted change of layout left behind.
     ///
     /// # Errors
-    /// If it belongs to another cluster than `config` has by now, or the file system fails.
+    /// If the directory belongs to another cluster than `config` has by now, or the file system
+    /// fails.
     pub(crate) fn open(self, config: &NodeConfig) -> Result<DataDir, DataDirError> {
         let formatted = self.found.is_none();
         let superblock = self.found.map_or_else(|| format(config), Ok)?;
         verify(config, &superblock)?;
         let path = config.data_dir.clone();
-        // A process that died may have left names that only the cache knows: the superblock's, that of
-        // what is known of other nodes. They count from now on, so they must stay.
+        // A process that died may have left file names that only the cache knows: `superblock` and
+        // `peers`. They count from now on, so they must be durable.
         sync_directory(&path)?;
         let data_dir = DataDir { _lock: self.lock, path, superblock, formatted };
         data_dir.discard_other_layouts()?;
@@ -99,7 +100,7 @@ impl DataDir {
     /// Locks a directory that was formatted before, and reads its superblock.
     ///
     /// # Errors
-    /// As `LockedDir::new`; and if it is blank.
+    /// As for `LockedDir::new`, and if the directory is blank.
     pub(crate) fn open_formatted(config: &NodeConfig) -> Result<Self, DataDirError> {
         let path = config.data_dir.clone();
         let blank = || DataDirError::Blank { path: path.clone() };
@@ -111,10 +112,10 @@ impl DataDir {
         Ok(Self { _lock: lock, path, superblock, formatted: false })
     }
 
-    /// Whether a node could start on what is there now; changes nothing.
+    /// Checks that a node could start on the directory as it is now. Changes nothing.
     ///
     /// # Errors
-    /// As `LockedDir::new`; and if another cluster has claimed the node.
+    /// As for `LockedDir::new`, and if another cluster has called the node as its member.
     pub(crate) fn check(config: &NodeConfig) -> Result<(), DataDirError> {
         if !config.data_dir.exists() {
             return Ok(());
@@ -130,28 +131,29 @@ impl DataDir {
         &self.path
     }
 
-    /// Whose it is, and what is in it.
+    /// The superblock, which says whose data the directory holds and how it is laid out.
     pub(crate) fn superblock(&self) -> Superblock {
         self.superblock
     }
 
-    /// Cores that it holds logs of.
+    /// The number of cores that the directory holds logs of.
     pub(crate) fn cores(&self) -> u16 {
         self.superblock.smp
     }
 
-    /// Bytes of their segments.
+    /// Bytes of a segment of the directory's logs.
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.superblock.segment_bytes
     }
 
-    /// Where their directories are.
+    /// The layout that holds the cores' directories.
     pub(crate) fn layout(&self) -> Layout {
         Layout::new(&self.path, self.superblock.layout)
     }
 
-    /// From now on `superblock` counts, but for its sequence, and the layout it names, which is there and
-    /// durable. Both slots say so, lest damage to one bring back a layout that is no more.
+    /// Stores `superblock` with the next sequence number, which switches to the layout that it
+    /// names. That layout must be durable. Both slots are written, so that damage to one cannot
+    /// bring back a removed layout.
     ///
     /// # Errors
     /// If the file system fails; either layout may count then, at the next start.
@@ -161,10 +163,10 @@ impl DataDir {
         Ok(())
     }
 
-    /// Removes the layouts that do not count.
+    /// Removes all layouts but the one that the superblock names.
     ///
     /// # Errors
-    /// If the one that counts is not whole, or the file system fails.
+    /// If the superblock's layout is not whole, or the file system fails.
     pub(crate) fn discard_other_layouts(&self) -> Result<(), DataDirError> {
         let layout = self.layout();
         layout.check(self.cores())?;
@@ -187,7 +189,7 @@ fn lock(data_dir: &Path) -> Result<File, DataDirError> {
     }
 }
 
-/// The superblock, verified to be this node's; nothing if the directory is blank.
+/// The superblock, verified to be this node's; `None` if the directory is blank.
 fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirError> {
     let path = config.data_dir.join(SUPERBLOCK);
     let mut bytes = Vec::new();
@@ -209,7 +211,7 @@ fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirErr
     Ok(Some(superblock))
 }
 
-/// Whose data `data_dir` holds; nothing if it has none that can be read.
+/// The superblock that says whose data `data_dir` holds; `None` if none can be read.
 pub fn identity_of(data_dir: &Path) -> Option<Superblock> {
     let mut bytes = fs::read(data_dir.join(SUPERBLOCK)).ok()?;
     bytes.resize(2 * BLOCK, 0);
@@ -260,7 +262,7 @@ fn format(config: &NodeConfig) -> Result<Superblock, DataDirError> {
     write_superblock(&config.data_dir, superblock)
 }
 
-/// Replaces both slots, the second being the newer one. Returns that.
+/// Replaces both slots of the superblock, and returns the second, which is the newer one.
 fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, DataDirError> {
     let first = Superblock { sequence: before.sequence + 1, ..before };
     let second = Superblock { sequence: before.sequence + 2, ..before };
@@ -270,7 +272,7 @@ fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, D
     Ok(second)
 }
 
-/// A number that no other formatting has, not zero.
+/// A random number that is not zero.
 pub(crate) fn random() -> Result<u64, DataDirError> {
     let path = Path::new("/dev/urandom");
     let mut bytes = [0; 8];

@@ -16,7 +16,7 @@ use super::files::replace_file;
 
 const FILE: &str = "map";
 
-/// A shard map and the cluster whose it is.
+/// A shard map and the cluster that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptMap {
     /// The cluster.
@@ -26,7 +26,7 @@ pub struct KeptMap {
 }
 
 impl KeptMap {
-    /// As it is kept, and told to nodes that join.
+    /// Encodes the map as it is stored, and as it is sent to nodes that join.
     pub fn encode(&self) -> Vec<u8> {
         let bytes = encode_map(&self.map);
         MapFile { cluster: self.cluster, epoch: self.map.epoch, map: bytes }.encode()
@@ -35,7 +35,7 @@ impl KeptMap {
     /// Reads what `encode` wrote.
     ///
     /// # Errors
-    /// If it is anything else.
+    /// If the bytes are no whole map file.
     pub fn decode(bytes: &[u8]) -> Result<Self, KeptMapError> {
         let MapFile { cluster, epoch, map } = MapFile::decode(bytes)?;
         let map = decode_map(&map)?;
@@ -45,7 +45,7 @@ impl KeptMap {
         Ok(Self { cluster, map })
     }
 
-    /// The same, for people and for programs that are no nodes.
+    /// The map as JSON, for people and for programs that are no nodes.
     pub fn to_json(&self) -> Value {
         let ShardMap { epoch, nodes, meta, groups, draining, leaving, .. } = &self.map;
         let run = |(first, last, group): (u16, u16, GroupId)| json!([first, last, group]);
@@ -57,7 +57,7 @@ impl KeptMap {
         })
     }
 
-    /// What is kept in `data_dir`, if anything is.
+    /// Reads the map that is stored in `data_dir`, if there is one.
     ///
     /// # Errors
     /// If the file cannot be read or is not whole.
@@ -70,7 +70,7 @@ impl KeptMap {
         Self::decode(&bytes).map(Some).map_err(|source| DataDirError::Map { path, source })
     }
 
-    /// Keeps it in `data_dir`, durably.
+    /// Stores the map in `data_dir`, durably.
     ///
     /// # Errors
     /// If the file system fails.
@@ -78,10 +78,10 @@ impl KeptMap {
         replace_file(data_dir, FILE, &self.encode())
     }
 
-    /// Demands that it belongs to `cluster`, whose data is in `data_dir`.
+    /// Returns the map after checking that it belongs to `cluster`, whose data is in `data_dir`.
     ///
     /// # Errors
-    /// If it does not.
+    /// If the map belongs to another cluster.
     fn of(self, cluster: ClusterId, data_dir: &Path) -> Result<ShardMap, DataDirError> {
         if self.cluster == cluster {
             return Ok(self.map);
@@ -91,10 +91,10 @@ impl KeptMap {
     }
 }
 
-/// The map that is kept in `data_dir`, if one is.
+/// The map that is stored in `data_dir`, if there is one.
 ///
 /// # Errors
-/// If it cannot be read, or is not that of `cluster`, whose data the directory holds.
+/// If the map cannot be read, or does not belong to `cluster`, whose data the directory holds.
 pub(crate) fn kept_map(
     data_dir: &Path,
     cluster: ClusterId,
@@ -102,12 +102,12 @@ pub(crate) fn kept_map(
     KeptMap::read(data_dir)?.map(|kept| kept.of(cluster, data_dir)).transpose()
 }
 
-/// The map to start with: the one that is kept, unless `given` is newer.
+/// The map to start with: the stored one, unless `given` is newer.
 pub(crate) fn newer(kept: Option<ShardMap>, given: &ShardMap) -> ShardMap {
     kept.filter(|kept| kept.epoch >= given.epoch).unwrap_or_else(|| given.clone())
 }
 
-/// Keeps an encoded map, durably.
+/// Stores an encoded map, durably.
 pub(crate) fn write_map(
     data_dir: &Path,
     cluster: ClusterId,

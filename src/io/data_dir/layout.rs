@@ -34,12 +34,12 @@ impl Layout {
         self.number
     }
 
-    /// The one that a change of this one leads to.
+    /// The layout that replaces this one at the next change.
     pub(crate) fn next(&self) -> Self {
         Self { data_dir: self.data_dir.clone(), number: self.number + 1 }
     }
 
-    /// What holds the cores' directories.
+    /// The directory that holds the cores' directories.
     pub(crate) fn root(&self) -> PathBuf {
         match self.number {
             0 => self.data_dir.clone(),
@@ -52,10 +52,10 @@ impl Layout {
         self.root().join(format!("{CORE}{core}"))
     }
 
-    /// Whether the directories of `cores` cores are there.
+    /// Checks that the directories of `cores` cores exist.
     ///
     /// # Errors
-    /// If one is not: then nothing here may be taken for left over.
+    /// If one is missing. No other layout may then be taken for a left-over.
     pub(crate) fn check(&self, cores: u16) -> Result<(), DataDirError> {
         match (0..cores).map(|core| self.core_dir(core)).find(|path| !path.is_dir()) {
             Some(path) => Err(DataDirError::CoreMissing { path }),
@@ -105,7 +105,7 @@ impl Layout {
     }
 }
 
-/// What holds the cores' directories in the layout of this number.
+/// The directory that holds the cores' directories in the layout of this number.
 pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
     Layout::new(data_dir, layout).root()
 }

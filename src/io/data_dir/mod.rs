@@ -8,7 +8,7 @@
 //! <data>/disk.json     optional: the speed of the disk, from `sunstar check --save`
 //! <data>/users         the newest table of users (`kept_users`)
 //! <data>/skipped       optional: commands that are not executed (`kept_skips`)
-//! <data>/rival         optional: another cluster has claimed this node, which must not serve (`rival`)
+//! <data>/rival         optional: another cluster has called this node, which must not serve (`rival`)
 //! <data>/core-<c>/     one core's segments and snapshots (or elsewhere: `layout`)
 //! ```
 

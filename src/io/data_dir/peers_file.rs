@@ -12,7 +12,7 @@ use crate::system::{die, is_disk_full};
 
 const FILE: &str = "peers";
 
-/// The file in this data directory.
+/// The file `peers` in a data directory.
 pub(crate) struct PeersFile<'a>(pub(crate) &'a Path);
 
 impl PeersFile<'_> {

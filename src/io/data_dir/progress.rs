@@ -1,5 +1,5 @@
-//! How far a node's recovery is: counted by its cores (and before them by a change of layout), read by
-//! whoever wants to know.
+//! How far a node's recovery is. Its cores count it, and before them a change of layout; any thread
+//! may read it.
 //!
 //! A core is *loaded* when it has read its snapshots and its log and runs its loop. It has *recovered* when it has also
 //! applied that log, which takes longer and needs each group's leader.
@@ -15,16 +15,16 @@ use sunstar_reactor::Replay;
 pub(crate) struct Progress {
     /// Cores of the node.
     cores: usize,
-    /// Of them those that are loaded, and those that have recovered.
+    /// How many cores are loaded, and how many have recovered.
     loaded: AtomicUsize,
     recovered: AtomicUsize,
-    /// Each core's replay, as it said last.
+    /// Each core's replay, as the core last reported it.
     replays: Vec<CoreReplay>,
-    /// Those that make the first segment of their log: nothing was to be recovered.
+    /// How many cores are making the first segment of their log, having nothing to recover.
     beginning: AtomicUsize,
     /// Bytes that there are to read (or to write, when logs are written anew), as far as is known.
     expected: AtomicU64,
-    /// Of them those that were.
+    /// The part of `expected` that is read or written.
     done: AtomicU64,
 }
 
@@ -35,7 +35,7 @@ struct CoreReplay {
     holds_commands: AtomicBool,
 }
 
-/// Reading counts for so many percent of a recovery, and applying for the rest.
+/// The percentage of a recovery that reading counts for. Applying counts for the rest.
 const READING_PERCENT: u64 = 20;
 
 impl Progress {
@@ -44,32 +44,32 @@ impl Progress {
         Self { cores, replays, ..Self::default() }
     }
 
-    /// There are so many bytes more.
+    /// Adds `bytes` to those that are to be read or written.
     pub(crate) fn expect(&self, bytes: u64) {
         self.expected.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// So many of them were read, or written.
+    /// Counts `bytes` as read or written.
     pub(crate) fn advance(&self, bytes: u64) {
         self.done.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A core begins to make its log's first segment.
+    /// Notes that a core begins to make its log's first segment.
     pub(crate) fn log_begins(&self) {
         self.beginning.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// It is made.
+    /// Notes that a core has made its log's first segment.
     pub(crate) fn log_begun(&self) {
         self.beginning.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// A core has read its disk, and has said what it has to apply.
+    /// Notes that a core has read its disk, and has reported what it has to apply.
     pub(crate) fn core_loaded(&self) {
         self.loaded.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// How far a core is in applying its log.
+    /// Records how far a core is in applying its log.
     pub(crate) fn replayed(&self, core: CoreId, replay: Replay) {
         let known = &self.replays[usize::from(core.0)];
         known.entries.store(replay.entries, Ordering::SeqCst);
@@ -86,7 +86,7 @@ impl Progress {
         self.replays.iter().map(|core| core.entries.load(Ordering::SeqCst)).sum()
     }
 
-    /// Whether some of those are of a group that this node leads.
+    /// Whether a group that this node leads has entries left to apply, so that its commands wait.
     pub(crate) fn holds_commands(&self) -> bool {
         self.replays.iter().any(|core| core.holds_commands.load(Ordering::SeqCst))
     }
@@ -96,7 +96,7 @@ impl Progress {
         self.beginning.load(Ordering::Relaxed) > 0
     }
 
-    /// A rough figure for Redis clients.
+    /// The recovery's progress in percent, roughly, for Redis clients.
     pub(crate) fn percent(&self) -> u8 {
         let share = |percent: u64, done: u64, all: u64| percent * done.min(all) / all.max(1);
         let percent = if self.is_loaded() {
@@ -109,7 +109,7 @@ impl Progress {
         u8::try_from(percent).expect("at most 100")
     }
 
-    /// A core has recovered; true for the last one.
+    /// Notes that a core has recovered. Returns whether it was the last one.
     pub(crate) fn core_recovered(&self) -> bool {
         self.recovered.fetch_add(1, Ordering::SeqCst) + 1 == self.cores
     }
@@ -124,12 +124,12 @@ impl Progress {
         self.loaded.load(Ordering::SeqCst) == self.cores
     }
 
-    /// Whether no core has got as far as to serve.
+    /// Whether no core is loaded yet, so that none serves.
     pub(crate) fn nobody_serves(&self) -> bool {
         self.loaded.load(Ordering::SeqCst) == 0
     }
 
-    /// How far it is, `since` it began.
+    /// The recovery's standing now, at a time `since` after it began.
     pub(crate) fn at(&self, since: Micros) -> Standing {
         Standing {
             cores: self.cores,
@@ -158,12 +158,12 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    /// Megabytes (10⁶) per second.
+    /// The rate of reading, in megabytes (10⁶) per second.
     pub(crate) fn rate(&self) -> u64 {
         self.done / self.since.0.max(1)
     }
 
-    /// Seconds left at this rate, at least; nothing while there is no telling.
+    /// The seconds left at the present rate, at least; `None` before anything was read.
     fn left_seconds(&self) -> Option<u64> {
         let left = self.expected.saturating_sub(self.done);
         let micros = u128::from(left) * u128::from(self.since.0) / u128::from(self.done.max(1));
@@ -175,7 +175,8 @@ impl Standing {
     }
 }
 
-/// `recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left`, then `recovering: applied 10 of 80 log entries`.
+/// Formats as `recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left`, and later as
+/// `recovering: applied 10 of 80 log entries`.
 impl fmt::Display for Standing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("recovering: ")?;

@@ -1,4 +1,4 @@
-//! Files, read ahead of whoever works on them.
+//! Reads files ahead of the thread that works on them.
 //!
 //! A thread of its own reads, past the page cache, into two buffers that go round: while one piece
 //! is worked on, the next is read. Recovery is then as slow as the slower of disk and core, not as
@@ -16,14 +16,14 @@ use sunstar_wal::BLOCK;
 
 use crate::system::{BlockMemory, Clock, threads};
 
-/// Pieces read and not yet asked for, at most, beside the one being read: with none, two buffers go
+/// The most pieces that wait for the consumer, beside the one being read. With none, two buffers go
 /// round.
 const AHEAD_MAX: usize = 0;
 
 /// Bytes asked of the disk at a time.
 const READ_BYTES: usize = 4 << 20;
 
-/// Files on their way, piece by piece.
+/// Files that a thread is reading ahead, to be taken piece by piece.
 pub(super) struct ReadAhead {
     contents: Receiver<io::Result<Content>>,
     /// How long the disk was waited for.
@@ -35,20 +35,21 @@ pub(super) struct ReadAhead {
 pub(super) struct Content {
     memory: BlockMemory,
     length: usize,
-    /// Whether the file ends with it.
+    /// Whether this is the file's last piece.
     pub(super) last: bool,
     used: Sender<BlockMemory>,
 }
 
 impl ReadAhead {
-    /// Begins to read `files`, in this order, each in pieces of `piece_bytes`, but for the last; one of
-    /// no bytes in one. `durably`: what is handed out is on the disk, not only in its cache.
+    /// Begins to read `files` in this order, each in pieces of `piece_bytes` and a shorter last
+    /// one. An empty file is one piece. `durably`: each file is flushed first, so that what is
+    /// handed out is on the disk.
     ///
     /// # Errors
     /// If the system refuses a thread.
     ///
     /// # Panics
-    /// If a piece has no bytes, or parts of a block.
+    /// If `piece_bytes` is zero or no multiple of a block.
     pub(super) fn begin(
         files: Vec<PathBuf>,
         piece_bytes: usize,
@@ -61,7 +62,7 @@ impl ReadAhead {
             let pieces = Pieces { bytes_max: piece_bytes, filled, free, used };
             let read = files.iter().try_for_each(|path| pieces.read(path, durably));
             if let Err(Stop::Failed(error)) = read {
-                // Nobody waits any more if recovery was given up.
+                // The receiver is gone if recovery was given up.
                 let _ = pieces.filled.send(Err(error));
             }
         })?;
@@ -71,10 +72,10 @@ impl ReadAhead {
     /// The next piece.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the piece cannot be read.
     ///
     /// # Panics
-    /// If all were handed out, or one could not be read before.
+    /// If all pieces were handed out, or one could not be read before.
     pub(super) fn next(&mut self) -> io::Result<Content> {
         let began = self.clock.now();
         let content = self.contents.recv().expect("only as many are asked for as were named");
@@ -103,19 +104,19 @@ impl Drop for Content {
     }
 }
 
-/// The reading side.
+/// The reading thread's end of a `ReadAhead`.
 struct Pieces {
-    /// Of each piece, at most; whole blocks.
+    /// The most bytes of a piece; whole blocks.
     bytes_max: usize,
     filled: SyncSender<io::Result<Content>>,
     free: Receiver<BlockMemory>,
     used: Sender<BlockMemory>,
 }
 
-/// Why no more is read.
+/// Why the reading thread stops early.
 enum Stop {
     Failed(io::Error),
-    /// Nobody asks any more.
+    /// The consumer has gone.
     Unwanted,
 }
 
@@ -131,7 +132,7 @@ impl Pieces {
         let opened = rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?;
         let mut file = File::from(opened);
         if durably {
-            // Whoever wrote it is gone: what is there now is what will be read.
+            // The process that wrote the file is gone, so nothing changes it after this flush.
             file.sync_data()?;
         }
         let mut left = usize::try_from(file.metadata()?.len()).expect("a file that fits memory");

@@ -18,32 +18,32 @@ use super::read_ahead::ReadAhead;
 use crate::disk::{segment_name, segment_of, snapshot_name, snapshot_of};
 use crate::system::{Clock, is_disk_full};
 
-/// What was found, and what is needed to go on writing.
+/// What recovery found in a core's directory, and what is needed to go on writing.
 pub(crate) struct Found {
     directory: PathBuf,
-    /// What the log holds; empty once taken by `restore`.
+    /// The contents of the log; empty once taken by `restore`.
     log: wal::Recovered,
     /// All segment files, used or blank.
     pub(crate) segments: Vec<SegmentId>,
     /// The newest snapshot of each group.
     pub(crate) snapshots: Vec<(GroupId, Index, PathBuf)>,
-    /// What reading took so far.
+    /// The bytes and time that reading has taken so far.
     pub(crate) spent: Spent,
 }
 
-/// Of a snapshot so much is read at a time.
+/// The bytes of a snapshot that are read at a time.
 const SNAPSHOT_PIECE_BYTES: usize = 8 << 20;
 
-/// What reading took.
+/// The bytes and time that reading a core's directory took.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Spent {
     /// Bytes read.
     pub(crate) bytes: u64,
-    /// Waiting for the disk.
+    /// Time spent waiting for the disk.
     pub(crate) waited: Micros,
-    /// Verifying the log and taking it in.
+    /// Time spent verifying and loading the log.
     pub(crate) log: Micros,
-    /// Verifying the snapshots and restoring what is in them.
+    /// Time spent verifying and restoring the snapshots.
     pub(crate) snapshots: Micros,
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn recover(
 }
 
 impl Found {
-    /// The log had no segment, and has this one now.
+    /// Adds the first segment to a log that had none.
     pub(crate) fn begin_with(&mut self, segment: SegmentId) {
         self.log.state.begin_with(segment);
         self.segments.push(segment);
@@ -81,7 +81,7 @@ impl Found {
     /// Reads the snapshots, restores the state in each that is whole, and adds the log.
     ///
     /// # Errors
-    /// If one cannot be read, or is not what this version writes.
+    /// If a snapshot cannot be read, or this program does not understand it.
     pub(crate) fn restore(
         &mut self,
         core: CoreId,
@@ -124,8 +124,8 @@ impl Found {
     }
 }
 
-/// Keeps a damaged snapshot for who wants to look at it, if there is room; the group gets another from its
-/// leader.
+/// Copies a damaged snapshot aside for inspection, if there is room. The group gets another from
+/// its leader.
 ///
 /// The file keeps its name: until the log says that the group begins with nothing, the next start
 /// must find that something is lost.
@@ -133,7 +133,7 @@ fn set_aside(path: &Path, error: &SnapshotError) -> Result<(), RecoverFilesError
     let aside = path.with_extension("snap.damaged");
     let kept = match fs::copy(path, &aside) {
         Err(full) if is_disk_full(&full) => {
-            // What there is of the copy is of no use, and the new snapshot wants the room.
+            // A partial copy is of no use, and the new snapshot needs the room.
             let _ = fs::remove_file(&aside);
             "no copy: the disk is full".to_owned()
         }
@@ -170,7 +170,7 @@ pub(crate) fn read_log(
     Ok((log, spent))
 }
 
-/// Gives a recovery all it asks for.
+/// Reads the segments in the log's order, and feeds them to `recovery`.
 fn feed(
     directory: &Path,
     segments: &[SegmentId],
@@ -207,12 +207,12 @@ fn feed(
     Ok(())
 }
 
-/// What is in a core's directory.
+/// The segments and snapshots in a core's directory.
 #[derive(Default)]
 pub(crate) struct Listed {
-    /// Ascending.
+    /// The segments, ascending.
     pub(crate) segments: Vec<SegmentId>,
-    /// The newest of each group.
+    /// The index of each group's newest snapshot.
     pub(crate) snapshots: VecMap<GroupId, Index>,
 }
 

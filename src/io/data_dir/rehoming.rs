@@ -13,8 +13,8 @@
 //!   are the same files under a second name, since nothing in them depends on the core.
 //! - A crash before the switch leaves the old layout and a piece of the new one, which the next start
 //!   removes; a crash after it leaves the new layout and a piece of the old one, likewise.
-//! - Every checksum is verified on the way. What a log has lost is in doubt in the new one too, of groups
-//!   as well of which it says nothing any more.
+//! - Every checksum is verified on the way. What a log has lost is in doubt in the new one too,
+//!   also for groups that it no longer mentions.
 //! - One core after the other, on one thread: it is done once in a while, and mostly waits for the disk.
 //!
 //! Other nodes learn of it with the next handshake: each tells how many cores it runs.
@@ -38,10 +38,10 @@ use super::recover::{list, read_log};
 use crate::config::NodeConfig;
 use crate::disk::snapshot_name;
 
-/// Sees to it that the data directory is laid out as `config` wants it.
+/// Lays the data directory out for the cores and segments of `config`, unless it is so already.
 ///
 /// # Errors
-/// If its logs cannot be read, there is no room, or the file system fails; nothing is lost then.
+/// If the logs cannot be read, there is no room, or the file system fails. Nothing is lost then.
 pub(crate) fn rehome(
     config: &NodeConfig,
     mut data_dir: DataDir,
@@ -68,7 +68,7 @@ pub(crate) fn rehome(
     let rehoming = Rehoming::plan(config, &data_dir, progress)?;
     progress.expect(rehoming.check_room(&data_dir)?);
     if let Err(error) = rehoming.write(progress) {
-        // The room is wanted back; what stays is removed at the next start.
+        // This frees the room. Whatever stays is removed at the next start.
         let _ = data_dir.discard_other_layouts();
         return Err(error);
     }
@@ -83,31 +83,31 @@ fn is_at_home(config: &NodeConfig, data_dir: &DataDir) -> bool {
     data_dir.cores() == config.cores() && data_dir.segment_bytes() == config.segment_bytes
 }
 
-/// A change of layout that is under way.
+/// A change of layout in progress.
 struct Rehoming {
-    /// The superblock to be, but for its sequence.
+    /// The new superblock, but for its sequence number.
     superblock: Superblock,
-    /// The layout that it names.
+    /// The layout that the new superblock names.
     layout: Layout,
-    /// All cores, ascending.
+    /// The contents of each core's new directory, by core.
     homes: Vec<Home>,
 }
 
-/// What a core is to have.
+/// The contents of one core's new directory.
 struct Home {
     directory: PathBuf,
     log: LogConfig,
     groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// Where they are, and their names.
+    /// The path and the file name of each snapshot.
     snapshots: Vec<(PathBuf, String)>,
 }
 
 /// What a core's directory holds.
 struct Found {
     groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// The newest of each group: where it is, and its name.
+    /// The newest snapshot of each group: its path and its file name.
     snapshots: Vec<(GroupId, PathBuf, String)>,
-    /// Whether groups of which the log says nothing may have lost something, too.
+    /// Whether groups that the log does not mention may have lost something, too.
     lost_any: bool,
 }
 
@@ -180,7 +180,7 @@ impl Rehoming {
         Ok(sync_directory(&root)?)
     }
 
-    /// From now on the new layout counts.
+    /// Switches the superblock to the new layout.
     fn switch(&self, data_dir: &mut DataDir) -> Result<(), LoadError> {
         Ok(data_dir.move_to(self.superblock)?)
     }
@@ -197,7 +197,7 @@ impl Home {
         Transcript::new(self.log, groups)
     }
 
-    /// How many segments its log will have.
+    /// How many segments the core's new log will have.
     fn segments(&self) -> u64 {
         self.transcript().filter(|step| matches!(step, TranscriptStep::Create(_))).count() as u64
     }
@@ -227,7 +227,7 @@ fn read(data_dir: &DataDir, core: CoreId, progress: &Progress) -> Result<Found, 
     let listed = list(&directory)?;
     let log = data_dir.superblock().log_config(core);
     let (log, _) = read_log(&directory, &listed.segments, log, progress)?;
-    // Of a group that is at home elsewhere, nothing here ever counted.
+    // Records of a group whose home is another core never counted here.
     let is_ours = |group: GroupId| is_home(group, data_dir, core);
     let (mut groups, lost_any) = (log.groups, log.lost_any);
     groups.retain(|&group, _| is_ours(group));
@@ -245,9 +245,9 @@ fn is_home(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
 }
 
 impl Found {
-    /// Adds all groups of the kept map at home here that the log has lost what it said of, if it said
-    /// anything. What the node founded it has until a log says that it left, whoever is to hold it by now:
-    /// the map runs ahead of the groups. That is how cores judge that start from such a log as it is.
+    /// Adds the groups of this core that a damaged log may have lost all records of. A node has the
+    /// groups that it founded until a log says that they left, whatever the map says by now, since
+    /// the map runs ahead of the groups. A core that starts from such a log judges the same way.
     fn add_unrecorded(&mut self, config: &NodeConfig, is_ours: impl Fn(GroupId) -> bool) {
         for info in config.shard_map.all_groups().filter(|info| is_ours(info.id)) {
             let has_snapshot = self.snapshots.iter().any(|snapshot| snapshot.0 == info.id);

@@ -26,7 +26,7 @@ pub(crate) fn note_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) ->
 /// Checks that no rival is noted.
 ///
 /// # Errors
-/// If one is, or the file cannot be read.
+/// If a rival is noted, or the file cannot be read.
 pub(crate) fn check_no_rival(data_dir: &Path) -> Result<(), DataDirError> {
     let path = data_dir.join(FILE);
     match fs::read_to_string(&path) {

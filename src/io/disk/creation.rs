@@ -13,8 +13,9 @@
 //! When the log stands still for want of the file, it is taken into use at once, with blocks that are allocated and
 //! not written: slower writes are better than none.
 //!
-//! Before a core's first segment is there nobody is served, and there is no log to hold up: its zeros do not rest, and
-//! after [`FIRST_TIME_MAX`] it is taken into use as it is ([`create_first_segment`]).
+//! Before a core's first segment exists no client is served, and there is no log to hold up. So its
+//! zeros are written without rests, and after [`FIRST_TIME_MAX`] it is taken into use as it is
+//! ([`create_first_segment`]).
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -34,10 +35,10 @@ use crate::system::{Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, is_dis
 /// Bytes zeroed at a time: a log write that comes meanwhile waits for them.
 pub(super) const ZEROES: usize = 64 << 10;
 
-/// A rest is so many times as long as the write before it took.
+/// The rest after each write of zeros, as a multiple of the time that the write took.
 const RESTS: u64 = 16;
 
-/// But no longer than this: after a slow write the log may be faster again.
+/// The longest rest between two writes of zeros: after a slow write the log may be faster again.
 const REST_MAX: Micros = Micros::from_millis(50);
 
 /// Bytes zeroed at a time while there is no log yet: as fast as the disk goes.
@@ -54,7 +55,7 @@ pub(super) struct Creator {
     /// The unfinished segments, each with the flag that ends its zeroing.
     ordered: VecDeque<(SegmentId, Flag)>,
     worker: Worker<(SegmentId, Pace)>,
-    /// No file if the disk is full.
+    /// The finished segments' files; `None` for one that found the disk full.
     done: Receiver<Option<File>>,
 }
 
@@ -83,7 +84,8 @@ impl Creator {
                 Ok(file) => mailbox.post(Some(file)),
                 Err(_) if stop.is_raised() => {}
                 Err(error) if is_disk_full(&error) => {
-                    // It is tried every second, and the status reports it.
+                    // The segment is tried again every second, and the status reports the full
+                    // disk.
                     tracing::debug!(%segment, %error, "no room for a log segment");
                     mailbox.post(None);
                 }
@@ -104,7 +106,7 @@ impl Creator {
         self.worker.give((segment, Pace { written, written_before, hurry }));
     }
 
-    /// Ends the zeroing of `segment`, and of those that it waits behind.
+    /// Ends the zeroing of `segment`, and of the segments queued before it.
     pub(super) fn hurry(&self, segment: SegmentId) {
         let ahead = self.ordered.iter().rev().skip_while(|(other, _)| *other != segment);
         ahead.for_each(|(_, hurry)| hurry.raise());
@@ -118,7 +120,9 @@ impl Creator {
 }
 
 impl Pace {
-    /// A file is asked for when the log has room for one and a half others, so at the log's own pace it is there in time.
+    /// The rest after a write of zeros: none while the log has written more than is zeroed. A file
+    /// is asked for when the log has room for one and a half others, so at the log's own pace it is
+    /// ready in time.
     fn rest_after(&self, zeroed: u64, took: Micros) -> Micros {
         let is_behind = zeroed < self.written.load(Ordering::Relaxed) - self.written_before;
         if is_behind { Micros(0) } else { Micros(took.0 * RESTS).min(REST_MAX) }
@@ -148,7 +152,7 @@ fn create_segment(
     let path = directory.join(segment_name(segment));
     let temporary = path.with_extension("log.tmp");
     if let Err(error) = write_zeroes(&temporary, sizes, go_on) {
-        // The room is wanted back; that the file may stay does no harm.
+        // This frees the room. A file that stays does no harm.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }

@@ -8,9 +8,9 @@ use std::path::Path;
 use sunstar_base::{GroupId, Index};
 use sunstar_wal::SegmentId;
 
-/// How log writes become durable: each is when it completes. Into blocks written before, one operation
-/// is cheaper than a write and a flush. Not `O_SYNC`, which `rustix` calls by this name: it would have
-/// ext4 commit its journal for the time stamp of every write.
+/// The flag that makes each log write durable when it completes. Into blocks written before, one
+/// operation is cheaper than a write and a flush. Not `O_SYNC`, which `rustix` calls by this name:
+/// it would have ext4 commit its journal for the timestamp of every write.
 const SYNCING: i32 = libc::O_DSYNC;
 
 /// The name of a segment's file.
@@ -18,7 +18,7 @@ pub(crate) fn segment_name(segment: SegmentId) -> String {
     format!("segment-{}.log", segment.0)
 }
 
-/// The segment whose file is so named.
+/// The segment that a file of this `name` holds.
 pub fn segment_of(name: &str) -> Option<SegmentId> {
     let number = name.strip_prefix("segment-")?.strip_suffix(".log")?;
     Some(SegmentId(number.parse().ok()?))
@@ -29,7 +29,7 @@ pub(crate) fn snapshot_name(group: GroupId, index: Index) -> String {
     format!("{}-{}.snap", group.0, index.0)
 }
 
-/// The group and index of the snapshot whose file is so named.
+/// The group and index of the snapshot that a file of this `name` holds.
 pub fn snapshot_of(name: &str) -> Option<(GroupId, Index)> {
     let (group, index) = name.strip_suffix(".snap")?.split_once('-')?;
     Some((GroupId(group.parse().ok()?), Index(index.parse().ok()?)))
@@ -40,12 +40,12 @@ pub(super) fn open_segment(directory: &Path, segment: SegmentId) -> io::Result<F
     File::options().read(true).write(true).custom_flags(libc::O_DIRECT | SYNCING).open(path)
 }
 
-/// An empty file for direct writes.
+/// Creates an empty file for direct writes.
 pub(super) fn create_direct(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
-/// Writes aligned blocks. A file takes only some of them when there is no room for the rest.
+/// Writes aligned blocks. A short write means that the disk is full.
 pub(super) fn write_blocks(file: &File, blocks: &[u8], offset: u64) -> io::Result<()> {
     if file.write_at(blocks, offset)? == blocks.len() {
         Ok(())

@@ -1,7 +1,7 @@
 //! A running core's files. Log writes and reads go through the core's ring. Segments are created and removed, and
 //! snapshots written, by three threads that mostly sleep, so that none of these waits for another.
 //!
-//! After a failed write or flush nothing about the file is known, and the next flush may claim
+//! After a failed write or flush nothing about the file is known, and the next flush may report
 //! success: the process dies at once and recovers from what is on disk.
 
 mod creation;
@@ -34,11 +34,12 @@ use self::snapshots::{SnapshotFiles, Task};
 use self::timing::WriteTimer;
 use super::system::{Bell, BlockMemory, Mailbox, Ring, Transfer, Worker, die};
 
-/// Buffers of finished transfers that are kept for the next ones, and the size of each, at most.
+/// The most buffers of finished transfers that are kept for the next ones, and the largest size of
+/// one.
 const SPARES_MAX: usize = 16;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
-/// The free space of the volume is measured so often.
+/// How often the free space of the volume is measured.
 const SPACE_PERIOD: Micros = Micros::from_secs(1);
 
 /// One core's files.
@@ -46,7 +47,7 @@ pub(super) struct Disk {
     segment_bytes: u64,
     /// Segments ready to be written.
     files: VecMap<SegmentId, Rc<File>>,
-    /// What the next `submit` gives the ring.
+    /// The reads and writes that the next `submit` gives the ring.
     queued: Vec<Transfer>,
     spares: Vec<BlockMemory>,
     creator: Creator,
@@ -135,7 +136,8 @@ impl Disk {
             }
             (true, Err(error)) => die("writing the log", &error),
             (false, Ok(count)) => Input::LogReadDone { read: tag, bytes: &memory[..count] },
-            // That says nothing about what was written, and other replicas have the entries.
+            // A failed read says nothing about what was written, and other replicas have the
+            // entries.
             (false, Err(error)) => {
                 tracing::warn!(offset, %error, "reading the log back failed");
                 Input::LogReadDone { read: tag, bytes: &[] }
@@ -163,12 +165,12 @@ impl Disk {
         self.creator.order(segment);
     }
 
-    /// The log waits for a segment that is being created.
+    /// Hurries the creation of a segment that the log waits for.
     pub(super) fn hurry(&self, segment: SegmentId) {
         self.creator.hurry(segment);
     }
 
-    /// Begins to remove a segment that nobody uses. If that fails, the next start finds it as a spare.
+    /// Begins to remove an unused segment. If that fails, the next start finds it as a spare.
     pub(super) fn remove_segment(&mut self, segment: SegmentId) {
         self.files.remove(&segment).expect("only segments that are ready are removed");
         self.remover.give(segment);

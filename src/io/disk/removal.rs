@@ -1,4 +1,4 @@
-//! How a file gives its room back: a little at a time.
+//! Removes a file a little at a time.
 //!
 //! A disk that is told which blocks are free (`discard`, mount(8)) may serve nobody meanwhile. For a whole log
 //! segment that can be tens of milliseconds in which nothing becomes durable; for one MiB it is hardly felt.
@@ -12,18 +12,18 @@ use sunstar_base::Micros;
 use super::files::sync_directory;
 use crate::system::{Clock, Flag};
 
-/// Bytes given back at a time.
+/// Bytes that one step cuts off a file.
 pub(super) const STEP: u64 = 1 << 20;
 
-/// A rest is so many times as long as the step before it took.
+/// The rest after each step, as a multiple of the time that the step took.
 const RESTS: u64 = 4;
 
-/// Removes a file that nobody writes or reads. What a crash leaves of it, the next start removes.
+/// Removes a file that is not in use. The next start removes what a crash leaves of it.
 ///
 /// # Errors
 /// If the file system fails; then the file may be there under another name until the next start.
 pub(super) fn remove_gently(directory: &Path, name: &str, stop: &Flag) -> io::Result<()> {
-    // Under its own name it must not be found without its end.
+    // A shortened file must never be found under its own name.
     let (path, leaving) = (directory.join(name), directory.join(format!("{name}.gone.tmp")));
     if fs::rename(&path, &leaving).is_err() {
         // A full disk may have no room for a longer name.
@@ -36,7 +36,7 @@ pub(super) fn remove_gently(directory: &Path, name: &str, stop: &Flag) -> io::Re
     fs::remove_file(&leaving)
 }
 
-/// Leaves one step of the file at most.
+/// Shortens a file step by step, until at most one step is left.
 fn shrink(path: &Path, stop: &Flag) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let mut length = file.metadata()?.len();

@@ -25,25 +25,25 @@ use super::files::{create_direct, snapshot_name, snapshot_of, sync_directory, wr
 use super::removal::remove_gently;
 use crate::system::{BlockMemory, Clock, Flag, die, is_disk_full};
 
-/// What there is to do for the writing thread.
+/// A job for the thread that writes snapshots.
 pub(super) enum Task {
     /// Write a piece.
     Write(SnapshotWrite),
-    /// Remove what there is of a group.
+    /// Remove all snapshot files of a group.
     Remove(GroupId),
 }
 
-/// The disk is left to others after a piece, at most.
+/// The longest rest after a piece, in which the disk is left to others.
 const REST_MAX: Micros = Micros::from_millis(50);
 
 /// A file being written.
 struct Unfinished {
     file: File,
-    /// Reused for each write.
+    /// The aligned buffer, reused for each write.
     memory: BlockMemory,
     /// Bytes written: whole blocks.
     written: u64,
-    /// The bytes after them, less than a block between pieces.
+    /// The bytes after `written`; less than a block between pieces.
     rest: Vec<u8>,
 }
 
@@ -113,7 +113,7 @@ impl SnapshotFiles {
         self.remove(|its_group, its| its_group == group && its != index, stop)
     }
 
-    /// Removes the snapshots whose group and index are so.
+    /// Removes the snapshots whose group and index `wanted` selects.
     fn remove(&self, wanted: impl Fn(GroupId, Index) -> bool, stop: &Flag) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let name = entry?.file_name();
@@ -156,7 +156,7 @@ impl Unfinished {
         Ok(())
     }
 
-    /// Writes what is left, and makes all of it durable.
+    /// Writes the last bytes, and makes the whole file durable.
     fn finish(&mut self) -> io::Result<()> {
         let length = self.written + self.rest.len() as u64;
         self.rest.resize(self.rest.len().next_multiple_of(BLOCK), 0);

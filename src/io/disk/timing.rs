@@ -10,7 +10,7 @@ use crate::system::Clock;
 
 pub(crate) struct WriteTimer {
     clock: Clock,
-    /// Oldest first. The log keeps only a few writes in flight.
+    /// The writes in flight and when each began, oldest first. The log keeps only a few.
     in_flight: VecDeque<(WriteId, Time)>,
     pub(crate) durations: Histogram,
 }

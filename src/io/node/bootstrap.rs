@@ -26,7 +26,7 @@ use crate::security::{Port, Security};
 use crate::starting::Starting;
 use crate::system::{Clock, threads};
 
-/// How often the peer port is looked at.
+/// How often the peer port is polled.
 const TICK: Duration = Duration::from_millis(10);
 /// How long another node may take to accept a connection, or to send the next bytes.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
@@ -51,7 +51,8 @@ impl Event {
     }
 }
 
-/// How the node is to find its cluster, unless its data directory says all that it needs.
+/// The settings with which the node is to find its cluster; `None` if its data directory says all
+/// that it needs.
 ///
 /// # Errors
 /// If the kept map cannot be read.
@@ -83,7 +84,7 @@ pub(super) fn run(
         Bootstrap::new(clock.now(), config.node, listed, founding, config.election_timeout)
     };
     let mut bootstrap = begin(&config, founding);
-    // Known once a node of the cluster was heard.
+    // The number of lanes is known once a node of the cluster was heard.
     let mut lanes = None;
     let ((report, events), mut calls) = (channel(), Vec::new());
     tracing::info!(node = %config.node, "the data directory names no cluster: looking for one");
@@ -127,7 +128,7 @@ pub(super) fn run(
 /// The lanes of this node's cluster, if `event` comes from one of its nodes.
 ///
 /// # Errors
-/// If this node is to have another number.
+/// If this node was given another number of lanes.
 fn lanes_heard(config: &NodeConfig, event: &Event) -> Result<Option<u16>, RunError> {
     let Some((node, cluster)) = event.speaker() else { return Ok(None) };
     match (config.first_lanes.of(cluster), config.first_lanes.asked) {
@@ -138,7 +139,8 @@ fn lanes_heard(config: &NodeConfig, event: &Event) -> Result<Option<u16>, RunErr
     }
 }
 
-/// `lanes`: those that a node of the cluster has told of.
+/// Completes `config` for the cluster that was found or founded. `lanes`: the number that a node of
+/// the cluster has reported.
 fn with_origin(
     config: NodeConfig,
     (founding, lanes): (Founding, Option<u16>),
@@ -163,7 +165,7 @@ fn with_origin(
             (founding.founders.derived(config.groups), config.groups, first_map(config.groups)?)
         }
         Origin::FirstStart(cluster, groups) => {
-            // A directory that is marked as a later one stays so.
+            // A directory that is marked as having joined later stays so.
             (cluster, if config.groups == 0 { 0 } else { groups }, first_map(groups)?)
         }
         Origin::Member(cluster, map) => {

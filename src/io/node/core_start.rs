@@ -26,11 +26,12 @@ use crate::system::{Clock, Features, Ring, is_disk_full};
 pub(super) const LIVE_SEGMENTS_MAX: usize = 4;
 /// Bytes of applied entries that a core keeps in memory for followers a little behind.
 const ENTRIES_MEMORY_MAX: u64 = 32 << 20;
-/// See `ReactorConfig::piece_bytes`. All that comes behind a piece waits for it, on three cores and their disks: with
-/// four times as much, clients of other slots waited up to twice as long.
+/// Bytes of a piece of a moving slot (`ReactorConfig::piece_bytes`). All that follows a piece waits
+/// for it, on three cores and their disks: with four times as much, clients of other slots waited
+/// up to twice as long.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// What a core starts from, on its way to its thread.
+/// Everything that a core's thread starts from.
 pub(super) struct Start {
     pub(super) id: CoreId,
     pub(super) node: Arc<Node>,
@@ -97,8 +98,8 @@ impl Start {
             .map_err(|source| RunError::RecoverFiles { core, source })
     }
 
-    /// Makes the first segment of a log that has none. Nothing could be served without; until it is there the
-    /// node says so, and clients wait.
+    /// Makes the first segment of a log that has none. Nothing can be served without it, so clients
+    /// wait meanwhile and the node reports why.
     fn begin_log(&self, found: &mut Found) -> io::Result<()> {
         let node = &self.node;
         let progress = &node.starting.progress;
@@ -107,13 +108,14 @@ impl Start {
         let made = create_first_segment(&self.directory, segment, node.config.segment_bytes);
         progress.log_begun();
         match made {
-            // The reactor asks for one until there is room, and says so meanwhile.
+            // The reactor asks for a segment until there is room, and reports the full disk
+            // meanwhile.
             Err(error) if is_disk_full(&error) => Ok(()),
             made => made.map(|()| found.begin_with(segment)),
         }
     }
 
-    /// What the core goes on from.
+    /// Restores the core's snapshots, and builds its reactor from them and the log.
     fn recover(&self, found: &mut Found, began: Time) -> Result<Reactor, RunError> {
         let (node, core) = (&self.node, self.id);
         let progress = &node.starting.progress;
@@ -193,7 +195,7 @@ pub(super) fn reactor_config(
         core,
         smp: config.cores(),
         shard_map: config.shard_map.clone(),
-        // Another in every run, so that nodes do not go on colliding.
+        // The seed differs in every run, so that nodes do not go on colliding in elections.
         seed: clock.wall_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
         wall_offset: clock.wall_offset(),
         election_timeout: config.election_timeout,

@@ -7,7 +7,7 @@ use sunstar_reactor::CurrentEntry;
 
 use crate::system::fatal_signals::on_fatal_signal;
 
-/// A panic anywhere is logged and ends the process: a dead core would leave its groups in doubt.
+/// Has a panic anywhere logged and end the process: a dead core would leave its groups in doubt.
 pub(super) fn report_crashes() {
     on_fatal_signal(report_entry);
     let before = panic::take_hook();
@@ -18,11 +18,12 @@ pub(super) fn report_crashes() {
     }));
 }
 
-/// Runs in a signal handler. The log needs the heap, which may be exhausted or damaged, so a plain line with all that
-/// recovery needs goes first. The process ends anyway, so nothing is lost by trying the log after that.
+/// Reports the entry that the crashing thread was applying. Runs in a signal handler. The log needs
+/// the heap, which may be exhausted or damaged, so a plain line with all that recovery needs goes
+/// first. The process ends anyway, so nothing is lost by trying the log after that.
 fn report_entry(signal: i32) {
     let Some(entry) = CurrentEntry::take() else { return };
-    // There is nobody left to tell of a failure.
+    // A failure to write could not be reported either.
     _ = write_plainly(&entry);
     tracing::error!(
         group = %entry.group(),

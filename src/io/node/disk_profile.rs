@@ -1,7 +1,7 @@
 //! The measured speed of a node's disk, which `sunstar check --save` keeps in the data directory.
 //!
-//! A disk that serves durable writes one at a time, or only so many a second, gains nothing from several in flight:
-//! each waits behind the others. On such a disk a core issues fewer and larger writes.
+//! A disk that serves durable writes one at a time, or at a fixed rate, gains nothing from several
+//! in flight: each waits behind the others. On such a disk a core issues fewer and larger writes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -32,7 +32,7 @@ const FAST_PER_SECOND: u64 = 4_000;
 /// How fast a disk makes single blocks durable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DiskProfile {
-    /// In ascending order of `in_flight`, from 1.
+    /// The measurements, in ascending order of `in_flight`, from 1.
     pub(super) durable_writes: [Sample; 3],
 }
 

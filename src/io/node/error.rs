@@ -13,7 +13,7 @@ use crate::data_dir::{DataDirError, LoadError, RecoverFilesError};
 /// Why a node did not start, or did not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// It cannot start here.
+    /// The machine, the settings or the data directory are unfit.
     #[error(transparent)]
     Preflight(#[from] PreflightError),
     /// A core cannot read its data.
@@ -21,7 +21,7 @@ pub enum RunError {
     RecoverFiles {
         /// The core.
         core: CoreId,
-        /// Why.
+        /// Why the data cannot be read.
         source: RecoverFilesError,
     },
     /// A core's reactor cannot start from its data.
@@ -29,9 +29,9 @@ pub enum RunError {
     Recover {
         /// The core.
         core: CoreId,
-        /// Its directory.
+        /// The core's directory.
         directory: PathBuf,
-        /// Why.
+        /// Why the reactor cannot start.
         source: RecoverError,
     },
     /// The system refused something a core needs.
@@ -39,23 +39,23 @@ pub enum RunError {
     Core {
         /// The core.
         core: CoreId,
-        /// What it said.
+        /// The system's error.
         source: io::Error,
     },
-    /// The cluster that runs has another number of groups.
+    /// The running cluster has another number of groups.
     #[error(transparent)]
     OtherGroups(#[from] OtherGroups),
-    /// The cluster that runs began with another number of lanes.
+    /// The running cluster began with another number of lanes.
     #[error(
         "{node} runs with --lanes {theirs}, which is fixed at a cluster's first start, and this node is to have \
          {ours}: leave --lanes out, or set it to {theirs}"
     )]
     OtherLanes {
-        /// A node of that cluster.
+        /// A node of the running cluster.
         node: NodeId,
-        /// Its lanes.
+        /// The running cluster's number of lanes.
         theirs: u16,
-        /// Those that this node was given.
+        /// The number of lanes that this node was given.
         ours: u16,
     },
     /// The node had begun to found a cluster that exists already. Its data directory is empty again.

@@ -1,7 +1,8 @@
 //! Ends the process when a node that was told to stop by a signal does not.
 //!
-//! Cores stop by themselves, in order and within a few seconds. One that still recovers, or hangs, hears nothing:
-//! whoever sent SIGTERM must not wait for it for ever. What was acknowledged is durable, so it may end at any time.
+//! Cores stop by themselves, in order and within a few seconds. One that still recovers, or hangs,
+//! does not notice the signal, and the sender of SIGTERM must not wait for it for ever. What was
+//! acknowledged is durable, so the process may end at any time.
 
 use std::io;
 use std::process;
@@ -14,16 +15,16 @@ use sunstar_base::{Micros, Time};
 use crate::ring::{Node, STOP_TIME};
 use crate::system::threads;
 
-/// How often it is looked whether cores serve.
+/// How often the thread checks whether the process is overdue.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// What cores may take beyond the times that they give themselves.
+/// The time that cores may take to stop beyond their own timeouts.
 const GRACE: Micros = Micros::from_secs(3);
 
-/// What a process exits with whose cores did not stop.
+/// The exit code of a process whose cores did not stop.
 const EXIT_STUCK: i32 = 1;
 
-/// From now on the process ends in bounded time: by itself, or here.
+/// Starts a thread that ends the process if it has not stopped by itself in time.
 ///
 /// # Errors
 /// If the system refuses a thread.

@@ -7,7 +7,7 @@ use sunstar_resp::catalogue;
 use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, read_users, write_users};
 
-/// Puts the table ahead of any changes that the node has missed.
+/// Added to the table's version, to put it ahead of any changes that the node has missed.
 const VERSION_LEAP: u64 = 1 << 32;
 
 /// Resets the default user in the node's stored table.

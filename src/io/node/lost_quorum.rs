@@ -23,12 +23,12 @@ pub enum RecoverQuorumError {
     /// The directory cannot be used, or its data not be read.
     #[error(transparent)]
     Data(#[from] RunError),
-    /// The members asked for are none that this replica could lead.
+    /// The replica cannot be given the requested voters.
     #[error("group {group}: {source}")]
     Force {
         /// The group.
         group: GroupId,
-        /// Why.
+        /// Why the voters cannot be forced.
         source: ForceError,
     },
 }
@@ -39,9 +39,10 @@ impl From<DataDirError> for RecoverQuorumError {
     }
 }
 
-/// The data directory of a node that does not run, held so that it cannot be started meanwhile.
+/// The data directory of a node that does not run, locked so that the node cannot be started
+/// meanwhile.
 pub struct OfflineNode {
-    /// With as many cores as the directory has logs of, whatever it was started with.
+    /// The node's settings, with as many cores as the directory has logs of, whatever was given.
     config: NodeConfig,
     data_dir: DataDir,
     clock: Clock,
@@ -51,7 +52,7 @@ impl OfflineNode {
     /// Locks the directory; changes nothing in it.
     ///
     /// # Errors
-    /// If a node runs on it, if it is another's, or blank.
+    /// If a node runs on the directory, or it is another node's or blank.
     pub fn open(mut config: NodeConfig) -> Result<Self, RecoverQuorumError> {
         let data_dir = DataDir::open_formatted(&config)?;
         config.shard_map = newer(kept_map(&config.data_dir, config.cluster)?, &config.shard_map);
@@ -65,10 +66,10 @@ impl OfflineNode {
         &self.config.shard_map
     }
 
-    /// What the node's replicas have, by group.
+    /// What each replica of the node has, by group.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If a core's data cannot be read.
     pub fn survivors(&self) -> Result<Vec<Survivor>, RecoverQuorumError> {
         let mut survivors = Vec::new();
         for core in (0..self.config.cores()).map(CoreId) {
@@ -78,13 +79,14 @@ impl OfflineNode {
         Ok(survivors)
     }
 
-    /// Makes the voters the whole of `group`, durably. Returns what the replica has then.
+    /// Makes the voters of `forcing` the whole of `group`, durably. Returns what the replica has
+    /// then.
     ///
     /// # Errors
-    /// If it cannot be done. Unless writing failed, nothing has changed.
+    /// If the voters cannot be forced. Unless writing failed, nothing has changed.
     ///
     /// # Panics
-    /// If it is not the group of one of the survivors.
+    /// If `group` is not among the survivors.
     pub fn force(&self, group: GroupId, forcing: &Forcing) -> Result<Survivor, RecoverQuorumError> {
         let core = ShardMap::home_core(group, self.config.cores());
         let mut offline = self.recover(core)?;

@@ -48,17 +48,18 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
     run_skipping(config, &[])
 }
 
-/// The same, but the node refuses these commands of its logs instead of executing them (`docs/recovery.md`).
+/// Runs a node like [`run`], but has it refuse the `skipped` commands of its logs instead of
+/// executing them (`docs/recovery.md`).
 ///
 /// # Errors
-/// As [`run`].
+/// As for [`run`].
 pub fn run_skipping(config: NodeConfig, skipped: &[CommandId]) -> Result<(), RunError> {
     crash::report_crashes();
     serve(config, skipped, |node| signals::watch(node).map(|handle| move || handle.close()))
 }
 
-/// Runs a node until it is told to stop. `started` is given the means to, and returns what is to be
-/// called at the end.
+/// Runs a node until it is told to stop. `started` gets the node, by which it can be stopped, and
+/// returns a function to call at the end.
 fn serve<F: FnOnce()>(
     mut config: NodeConfig,
     skipped: &[CommandId],
@@ -130,8 +131,8 @@ fn serve<F: FnOnce()>(
     result
 }
 
-/// Goes by the map that is in force. The one that a node was told when it joined is kept from then on:
-/// nothing else leads it back to its cluster.
+/// Returns `config` with the newer of its map and the stored one. The map that a node was given
+/// when it joined is stored here: nothing else leads it back to its cluster.
 fn with_kept_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     let directory = &config.data_dir;
     let kept = kept_map(directory, config.cluster)?;
@@ -140,7 +141,8 @@ fn with_kept_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     if config.groups == 0 && !is_kept {
         let written = KeptMap { cluster: config.cluster, map: shard_map.clone() }.write(directory);
         match (written, kept) {
-            // Nobody goes by a map that is not kept. Others tell it again, until there is room.
+            // No core may go by a map that is not stored. Other nodes resend it until there is
+            // room.
             (Err(DataDirError::Io { source, .. }), Some(kept)) if is_disk_full(&source) => {
                 shard_map = kept;
             }

@@ -47,7 +47,7 @@ pub enum PreflightError {
          for a container"
     )]
     Memlock {
-        /// The limit.
+        /// The bytes that may be locked.
         limit: u64,
     },
     /// Something forbids another system call that a node cannot do without.
@@ -56,11 +56,11 @@ pub enum PreflightError {
          run with `--security-opt seccomp=unconfined`{instead}"
     )]
     CallForbidden {
-        /// Its name.
+        /// The system call's name.
         call: &'static str,
-        /// What else would do.
+        /// Another remedy, if there is one.
         instead: &'static str,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// Too few files and sockets may be open at once.
@@ -71,9 +71,9 @@ pub enum PreflightError {
     Descriptors {
         /// Cores of the node.
         cores: usize,
-        /// What it takes to serve at all.
+        /// The descriptors that the node needs to serve at all.
         needed: u64,
-        /// The limit.
+        /// The descriptors that the node may open.
         limit: u64,
     },
     /// `io_uring` fails for another reason.
@@ -98,7 +98,7 @@ pub enum PreflightError {
     NoDirectIo {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// Blocks cannot be allocated ahead.
@@ -109,7 +109,7 @@ pub enum PreflightError {
     NoAllocation {
         /// The directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
     /// Direct I/O is accepted but not performed.
@@ -121,13 +121,13 @@ pub enum PreflightError {
         /// The directory.
         path: PathBuf,
     },
-    /// Somebody listens there.
+    /// Another process listens on the address.
     #[error(
         "{flag} {address} is in use by another process (another sunstar?): stop it, or choose \
          another port with {flag}"
     )]
     AddressInUse {
-        /// The flag that sets it.
+        /// The flag that sets the address.
         flag: &'static str,
         /// The address.
         address: SocketAddr,
@@ -135,14 +135,14 @@ pub enum PreflightError {
     /// The address cannot be listened on.
     #[error("cannot listen on {flag} {address}: {source}")]
     Address {
-        /// The flag that sets it.
+        /// The flag that sets the address.
         flag: &'static str,
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The system's error.
         source: io::Error,
     },
-    /// A setting that cannot be.
+    /// A setting is invalid.
     #[error("{0}")]
     Setting(String),
     /// The data directory cannot be used.
@@ -154,7 +154,7 @@ pub enum PreflightError {
 /// directory.
 ///
 /// # Errors
-/// If it could not.
+/// If the node could not start.
 pub fn preflight(config: &NodeConfig) -> Result<(), PreflightError> {
     check_settings(config)?;
     check_system(config)?;
@@ -167,7 +167,7 @@ pub fn preflight(config: &NodeConfig) -> Result<(), PreflightError> {
 /// Checks that the system gives what the cores need, raising limits as far as that is allowed.
 ///
 /// # Errors
-/// Names what it refuses. None of it passes by being tried again.
+/// Names what the system refuses. Trying again would not help.
 pub(super) fn check_system(config: &NodeConfig) -> Result<(), PreflightError> {
     raise_descriptor_limit(config.smp)?;
     raise_memlock();
@@ -175,7 +175,7 @@ pub(super) fn check_system(config: &NodeConfig) -> Result<(), PreflightError> {
     check_calls(config.overprovisioned)
 }
 
-/// The listening sockets of a node. Bound without `SO_REUSEPORT`, so that a second server fails.
+/// Binds the listening sockets of a node, without `SO_REUSEPORT`, so that a second server fails.
 pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     let doors = config.resp.iter().flat_map(|resp| {
         let plain = resp.plain_doors.iter().map(|door| ("--resp-plain-addr", door));
@@ -189,7 +189,8 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     })
 }
 
-/// Attempts to get what is in use, and the pause between them: for three seconds.
+/// How often a busy port or locked memory is tried, and the pause between attempts: three seconds
+/// in all.
 const ATTEMPTS: u32 = 150;
 const PAUSE: Duration = Duration::from_millis(20);
 /// Connections that may wait to be accepted; the system may allow fewer (`net.core.somaxconn`).
@@ -199,7 +200,8 @@ fn listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, Prefli
     patiently(|| listen_now(flag, address))
 }
 
-/// Waits for what the kernel gives back only a while after a process has ended: a killed node may be restarted at once.
+/// Retries `attempt` while a port or locked memory is busy. The kernel frees those only a while
+/// after a process has ended, and a killed node may be restarted at once.
 fn patiently<T>(attempt: impl Fn() -> Result<T, PreflightError>) -> Result<T, PreflightError> {
     for _ in 1..ATTEMPTS {
         match attempt() {
@@ -218,7 +220,8 @@ fn pause() {
 fn listen_now(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
     let listener = TcpListener::bind(address).and_then(|listener| {
         listener.set_nonblocking(true)?;
-        // The library has 128 connections wait, and the system lets the rest try again a second later.
+        // The standard library's backlog is 128, and further clients would retry only a second
+        // later.
         rustix::net::listen(&listener, BACKLOG)?;
         Ok(listener)
     });
@@ -228,7 +231,7 @@ fn listen_now(flag: &'static str, address: SocketAddr) -> Result<TcpListener, Pr
     })
 }
 
-/// Settings that make no sense together.
+/// Checks that the settings make sense together.
 pub(super) fn check_settings(config: &NodeConfig) -> Result<(), PreflightError> {
     let wrong = |text: String| Err(PreflightError::Setting(text));
     if config.smp == 0 || config.smp > CORES_MAX {
@@ -264,23 +267,24 @@ pub(super) fn ring_entries(cores: usize) -> u32 {
     if memlock() / cores as u64 >= 128 << 10 { 256 } else { 32 }
 }
 
-/// A core's ring. The locked memory of an earlier ring, such as the last run's, comes back with some delay.
+/// Opens a core's ring. It retries, because the locked memory of the last run's ring comes back
+/// with some delay.
 pub(super) fn open_ring(entries: u32, wanted: Features) -> Result<Ring, PreflightError> {
     patiently(|| Ring::new(entries, wanted).map_err(why_no_ring))
 }
 
-/// Whether rings can be made, asked what they can do, and entered.
+/// Checks that a ring can be made, probed and entered.
 pub(super) fn check_io_uring() -> Result<(), PreflightError> {
     let ring = patiently(|| IoUring::new(1).map_err(why_no_ring))?;
     let used = ring.submitter().register_probe(&mut Probe::new()).and_then(|()| ring.submit());
     used.map(drop).map_err(|error| match why_no_ring(error) {
-        // The kernel has it, or there were no ring.
+        // The kernel has `io_uring`, since the ring was made.
         PreflightError::IoUringMissing => PreflightError::IoUringForbidden,
         why => why,
     })
 }
 
-/// Why a ring is refused.
+/// Converts the error of making a ring to its cause and remedy.
 fn why_no_ring(error: io::Error) -> PreflightError {
     match Errno::from_io_error(&error) {
         Some(Errno::NOSYS) => PreflightError::IoUringMissing,
@@ -314,8 +318,8 @@ pub(super) fn memlock() -> u64 {
     getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX)
 }
 
-/// Raises a low limit of locked memory as far as is allowed: anybody may go up to the hard limit, and who is
-/// privileged beyond it. A node can do with less.
+/// Raises a low limit of locked memory as far as is allowed: to the hard limit, and beyond it for a
+/// privileged process. A node can do with less.
 pub(super) fn raise_memlock() {
     if memlock() < EXECUTOR_MEMLOCK {
         let hard = getrlimit(Resource::Memlock).maximum;
@@ -324,12 +328,15 @@ pub(super) fn raise_memlock() {
     }
 }
 
-/// Descriptors that a node takes beside those of its cores: files, listeners, and some for others to connect.
+/// Descriptors that a node takes beside those of its cores: files, listeners, and a few
+/// connections.
 const DESCRIPTORS: u64 = 64;
-/// Descriptors that a core takes before anybody connects: its rings, its log, its share of the listeners.
+/// Descriptors that a core takes before any client connects: its rings, its log, its share of the
+/// listeners.
 const DESCRIPTORS_OF_CORE: u64 = 32;
 
-/// Raises the number of descriptors to what is allowed, which must be enough to serve somebody, and returns it.
+/// Raises the limit of descriptors as far as is allowed, and returns it. Fails if that is too few
+/// to serve clients.
 pub(super) fn raise_descriptor_limit(cores: usize) -> Result<u64, PreflightError> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -344,12 +351,12 @@ pub(super) fn raise_descriptor_limit(cores: usize) -> Result<u64, PreflightError
     Ok(limit)
 }
 
-/// Whether `directory` lies on a disk that does what it is told.
+/// Checks that `directory` lies on a disk with direct I/O and `fallocate`.
 pub(super) fn check_disk(directory: &Path) -> Result<(), PreflightError> {
     refuse_memory(directory)?;
     let path = directory.join("direct-io-check.tmp");
     let checked = try_disk(&path);
-    // Left behind, it would only be replaced by the next check.
+    // A file that is left behind is replaced by the next check.
     let _ = std::fs::remove_file(&path);
     let path = directory.to_path_buf();
     match checked {
@@ -369,7 +376,7 @@ pub(super) fn check_disk(directory: &Path) -> Result<(), PreflightError> {
 /// What a file system cannot do that a log needs.
 enum Refused {
     DirectIo(io::Error),
-    /// It takes direct writes and has them go through the page cache.
+    /// The file system accepts direct writes, but passes them through the page cache.
     Ignored,
     /// Blocks are not allocated ahead.
     Room(io::Error),
@@ -391,7 +398,7 @@ fn refuse_memory(directory: &Path) -> Result<(), PreflightError> {
     }
 }
 
-/// An empty file whose writes are direct and durable, like those to a log segment.
+/// Creates an empty file whose writes are direct and durable, like those to a log segment.
 pub(super) fn create_durable(path: &Path) -> io::Result<File> {
     let flags = libc::O_DIRECT | libc::O_DSYNC;
     let file = OpenOptions::new().create_new(true).write(true).custom_flags(flags).open(path)?;
@@ -412,13 +419,13 @@ fn try_disk(path: &Path) -> Result<(), Refused> {
     if is_cached(path) == Some(false) {
         return Ok(());
     }
-    // Where there is no telling, a write that no disk can take does: btrfs takes it too, but is one of those that
-    // tell.
+    // Where the cache cannot be asked, an unaligned write tells: no disk takes one. Btrfs does, but
+    // it has answered above.
     if file.write(&aligned[..1]).is_ok() { Err(Refused::Ignored) } else { Ok(()) }
 }
 
-/// Whether the beginning of a file is in the page cache, where nothing is that was only written directly; nothing if
-/// the file system does not say.
+/// Whether the beginning of a file is in the page cache, which direct writes bypass; `None` if the
+/// file system does not say.
 fn is_cached(path: &Path) -> Option<bool> {
     let file = File::open(path).ok()?;
     let mut byte = [0];

@@ -11,7 +11,7 @@ use super::last_resort;
 use crate::ring::Node;
 use crate::system::{service_manager, threads};
 
-/// What a process that was interrupted twice exits with.
+/// The exit code of a process that was interrupted twice.
 const EXIT_INTERRUPTED: i32 = 130;
 
 /// Watches for signals until closed.
@@ -53,8 +53,8 @@ pub(super) fn exit_at_once() -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Has `read_anew` called at every SIGHUP from now on. Without this it would end the process, and with it
-/// the answers of all who wait for one.
+/// Has `read_anew` called at every SIGHUP from now on. Otherwise that signal would end the process,
+/// and waiting clients would lose their answers.
 ///
 /// # Errors
 /// If the system refuses a thread or a handler.

@@ -101,7 +101,7 @@ impl Core {
         }
     }
 
-    /// Passes a reactor's answer on to whoever asked.
+    /// Passes a reactor's answer on to the administrator or the editor of users, through core 0.
     pub(super) fn answer_administrator(&mut self, answer: AdminAnswer) {
         if self.id != CoreId(0) {
             return self.mesh.send(CoreId(0), Letter::AdminAnswer(Box::new(answer)));
@@ -137,7 +137,7 @@ impl Core {
         }
     }
 
-    /// How this core is.
+    /// This core's report for the status and the metrics.
     pub(super) fn report(&mut self, detail: Detail) -> CoreReport {
         let usage =
             if detail == Detail::Usage { self.reactor.take_usage() } else { CoreUsage::default() };
@@ -224,7 +224,7 @@ impl Core {
         self.questions().share(&map)
     }
 
-    /// Says who a node is, after accepting another incarnation of it if that is asked.
+    /// Returns a node's identity, after accepting the incarnation `accept` of it if one is given.
     fn identify(&mut self, node: NodeId, accept: Option<Incarnation>) -> Identified {
         if let Some(incarnation) = accept {
             let time = (self.now, self.node.clock.wall(self.now));

@@ -17,19 +17,19 @@ use crate::system::process::fill_unguessable;
 
 pub(super) struct Authentication {
     pub(super) security: Arc<Security>,
-    /// The gateway uses it too.
+    /// The users and the log of refusals, shared with the gateway.
     pub(super) guard: Rc<RefCell<Guard>>,
-    /// One for each socket of `Role::Client`.
+    /// The login of each socket of `Role::Client`.
     pub(super) clients: Map<Token, NativeClient>,
     pub(super) handshakes: Handshakes,
 
-    // Used on core 0.
+    // The following fields are used on core 0 only.
     pub(super) editor: Editor<EditAsker>,
-    /// Administrators who wait until the users are no longer outdated.
+    /// Administrators' requests that wait until the users are no longer outdated.
     pub(super) parked: Vec<Query>,
     /// Who has asked for each unanswered change of a group, by ticket.
     pub(super) authors: VecMap<u64, (GroupId, String)>,
-    /// The log has said that anybody can connect.
+    /// The node has logged the warning that it has no password.
     pub(super) has_warned: bool,
     /// The version of the table whose unusable settings the log has named.
     pub(super) reviewed_version: u64,
@@ -45,7 +45,7 @@ pub(super) enum EditAsker {
 /// Accepted connections that have not finished TLS and their greeting.
 #[derive(Default)]
 pub(super) struct Handshakes {
-    /// By order of arrival.
+    /// The sockets in their handshake, by order of arrival.
     sockets: BTreeMap<u64, Token>,
     numbers: BTreeMap<Token, u64>,
     /// TLS handshakes that have read in this turn.
@@ -60,7 +60,7 @@ impl Authentication {
         fill_unguessable(&mut random);
         Self {
             security: Arc::new(security.clone()),
-            // Until the reactor's first turn tells what was stored.
+            // The users count as outdated until the reactor's first turn tells what was stored.
             guard: Rc::new(Guard::new(security.policy, Freshness::Outdated).into()),
             clients: Map::default(),
             handshakes: Handshakes::default(),
@@ -74,7 +74,8 @@ impl Authentication {
 }
 
 impl Handshakes {
-    /// Returns the oldest if there are more than `max` now. Refusing the newest would let idle sockets lock everybody out.
+    /// Adds a handshake. Returns the oldest one, to be ended, if there are now more than `max`:
+    /// refusing the newest would let idle sockets lock all clients out.
     pub(super) fn begin(&mut self, token: Token, max: usize) -> Option<Token> {
         let number = self.sockets.last_key_value().map_or(0, |(last, _)| last + 1);
         self.sockets.insert(number, token);

@@ -4,16 +4,16 @@
 //! |---|---|---|---|
 //! | clients: beginnings of frames | 4 MiB | a quarter of `--memory` by the number of cores, but 32 MiB at least | the client that holds most is closed |
 //! | clients: replies not taken | 16 MiB; not read past 1 MiB | the same, together | the same |
-//! | clients of Redis: commands under way or not carried out, replies not taken | a burst each; nothing more is carried out past 1 MiB | the same, together | the same |
+//! | clients of Redis: commands in flight or not carried out, replies not taken | a burst each; nothing more is carried out past 1 MiB | the same, together | the same |
 //! | clients of Redis: long commands and replies, pipelines that are read ahead | `client-query-buffer-limit` | counted by the gateway: half of `--memory` for all cores | the command is refused, or the pipeline's client is closed |
 //! | links to other nodes' cores: not taken | 64 MiB | 256 MiB | what is over a link's share is dropped: Raft sends it again |
 //! | links being made | 1 MiB, or one frame | | dropped |
 //! | links from other nodes' cores: beginnings of frames | 16 MiB | | |
 //! | frames for another core of this node | 64 MiB by the number of cores, 4 MiB at least | | `Overloaded` |
 //!
-//! A connection that is closed costs its client time and nothing else: it connects again, and its
-//! sessions tell what was done. The one that holds most is chosen, so that many that hold little are
-//! not in the way of each other, and one that takes nothing is not in the way of others.
+//! Closing a connection costs its client time and nothing else: it connects again, and its sessions
+//! tell what was done. The connection that holds most is chosen, so that many small ones do not
+//! displace each other, and a client that reads nothing does not block others.
 //!
 //! The reactor's own bounds are at the top of `reactor/host/holdings.rs`.
 
@@ -22,20 +22,21 @@ use std::rc::Rc;
 
 use super::role::Role;
 
-/// Bytes that clients' connections of a core may hold, at least.
+/// The lowest limit on the bytes that a core's client connections may hold.
 const CLIENTS_MIN: u64 = 32 << 20;
 
-/// Bytes that wait for links to other nodes' cores, at most, unless each has its share only.
+/// The bytes that may wait for all links to other nodes' cores. Past it, each link is held to its
+/// equal share.
 const LINKS_MAX: usize = 256 << 20;
 
-/// What all connections of a core hold.
+/// The bytes that all connections of a core hold.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Buffers {
     clients: Rc<Cell<usize>>,
     peers: Rc<Cell<usize>>,
 }
 
-/// What one connection holds: part of the sum until it is dropped.
+/// The bytes that one connection holds. They count in the core's sum until this is dropped.
 #[derive(Debug)]
 pub(super) struct Held {
     total: Rc<Cell<usize>>,
@@ -43,8 +44,8 @@ pub(super) struct Held {
 }
 
 impl Buffers {
-    /// A connection that begins with such a role, and holds nothing yet. Roles change, but a client
-    /// never becomes a node.
+    /// The account for a new connection with `role`. Roles change, but a client never becomes a
+    /// node.
     pub(super) fn begin(&self, role: Role) -> Held {
         let total = if role.is_client() { &self.clients } else { &self.peers };
         Held { total: total.clone(), bytes: 0 }
@@ -60,7 +61,8 @@ impl Buffers {
         self.peers.get()
     }
 
-    /// Whether a link, one of `links`, for which `waiting` bytes wait, may be given no more.
+    /// Whether a link for which `waiting` bytes wait may be given no more. `links`: how many links
+    /// the core has.
     pub(super) fn is_link_full(&self, waiting: usize, links: usize) -> bool {
         self.peers() > LINKS_MAX && waiting > LINKS_MAX / links.max(1)
     }
@@ -83,7 +85,7 @@ impl Drop for Held {
     }
 }
 
-/// Bytes that clients' connections of a core may hold, whose share of `--memory` is `memory`.
+/// The most bytes that a core's client connections may hold, given its share of `--memory`.
 pub(super) fn clients_max(memory: u64) -> usize {
     usize::try_from((memory / 4).max(CLIENTS_MIN)).unwrap_or(usize::MAX)
 }

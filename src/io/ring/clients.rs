@@ -24,7 +24,7 @@ const DESCRIPTORS_KEPT_MAX: u64 = 128;
 const TOO_MANY: &str = "max number of clients reached";
 
 impl Core {
-    /// Accepts whoever waits at any port.
+    /// Accepts the connections that wait at any port.
     pub(super) fn accept(&mut self) {
         // Until every core can be asked, `Starting` answers there.
         let not_yet = (!self.node.starting.progress.is_loaded()).then_some(Port::Admin);
@@ -38,7 +38,7 @@ impl Core {
                 }
                 _ => return true,
             };
-            // A new socket takes it at once, unless its client has left.
+            // A new socket takes the refusal at once, unless its client has left.
             let _ = stream.set_nonblocking(true).and_then(|()| stream.write_all(&refusal));
             let _ = stream.shutdown(Shutdown::Write);
             false
@@ -50,7 +50,7 @@ impl Core {
                     self.admit_administrator(stream);
                     continue;
                 }
-                // A core that is still loading would leave it unanswered.
+                // A core that is still loading would leave the connection unanswered.
                 Port::Resp if not_yet.is_none() => {
                     self.dealer.deal(self.peering.map(), config.node, config.cores())
                 }
@@ -90,7 +90,7 @@ impl Core {
         }
     }
 
-    /// From now on the connection speaks its port's protocol.
+    /// Has a connection speak its port's protocol from now on.
     pub(super) fn enter(&mut self, token: Token, port: Port) {
         match port {
             Port::Client => self.sockets.set_role(token, Role::ClientGreeting),
@@ -116,7 +116,8 @@ impl Core {
         self.sockets.hand_over(token, rest)
     }
 
-    /// A client's first frame. `rest` is what was read behind it.
+    /// Handles a native client's first frame, and moves its socket to the core that it names.
+    /// `rest` is what was read after the frame.
     pub(super) fn greet_client(
         &mut self,
         token: Token,
@@ -171,10 +172,10 @@ impl Core {
     }
 }
 
-/// Whether so many descriptors are in use that the rest is for the node itself.
+/// Whether `stream` took one of the last descriptors, which are kept for the node itself.
 fn is_one_too_many(stream: &TcpStream) -> bool {
     let Some(max) = getrlimit(Resource::Nofile).current else { return false };
-    // The system gives out the lowest that is free.
+    // The system gives out the lowest free descriptor, so its number tells how many are in use.
     let number = u64::try_from(stream.as_raw_fd()).expect("descriptors count from 0");
     number >= max - (max / 8).min(DESCRIPTORS_KEPT_MAX)
 }

@@ -40,24 +40,25 @@ const READ_BYTES: usize = 1 << 20;
 pub(crate) struct Core {
     pub(super) id: CoreId,
     pub(super) node: Arc<Node>,
-    /// No earlier than the arrival of anything that was taken in.
+    /// The core's present time: no earlier than the arrival of any input taken in.
     pub(super) now: Time,
-    /// What is to be added to that for the wall clock, as this core knows it.
+    /// What to add to `now` to get the wall clock, as this core knows it.
     pub(super) wall_offset: u64,
     pub(super) ticks: Ticks,
     pub(super) meters: Meters,
 
     pub(super) reactor: Reactor,
-    /// The reactor was given something since its last turn ended.
+    /// The reactor was given an input since its last turn ended.
     pub(super) stepped: bool,
     pub(super) peering: Peering<Token>,
-    /// For Redis clients, if the node serves them. Otherwise from when `lookout` asks for it.
+    /// The gateway for Redis clients. On a node that serves none it is absent until `lookout` asks
+    /// for it.
     pub(super) resp: Option<Box<RespListener>>,
     pub(super) lookout: Lookout,
     pub(super) downloads: Vec<Download>,
     pub(super) purging: Purging,
     pub(super) gather: Gather<(Token, Role)>,
-    /// Until all cores have applied their logs.
+    /// Set until all cores have applied their logs.
     pub(super) replaying: Option<Replaying>,
     pub(super) parting: Parting,
     pub(super) auth: Authentication,
@@ -71,12 +72,12 @@ pub(crate) struct Core {
     pub(super) sockets: Sockets,
     /// Bytes that clients' sockets may hold.
     pub(super) buffers_max: usize,
-    /// Clients that have to greet, or to leave.
+    /// The deadlines of clients that have to greet, or to leave.
     pub(super) deadlines: Deadlines<Token>,
-    /// On core 0.
+    /// Writes the shard map. On core 0 only, like `users_keeper`.
     pub(super) map_keeper: Option<Keeper<MapWrite>>,
     pub(super) users_keeper: Option<Keeper<UserTable>>,
-    /// On core 0, if the node has an administration port.
+    /// Administrators' open questions; on core 0, if the node has an administration port.
     pub(super) questions: Option<Questions>,
 
     // Storage that is reused from turn to turn.
@@ -176,7 +177,7 @@ impl Core {
         }
     }
 
-    /// Gives the reactor something.
+    /// Passes an input to the reactor.
     pub(super) fn step(&mut self, input: Input<'_>) {
         self.stepped = true;
         self.reactor.step(self.now, input);

@@ -1,23 +1,26 @@
-//! Deals new Redis connections to the cores in turn. The core that wakes first would otherwise get all of a burst.
+//! Deals new Redis connections to the cores in turn. The core that wakes first would otherwise get
+//! all that arrive together.
 //!
-//! Only one core can execute a group's commands, but any can serve a connection. So where few cores execute, they get none.
+//! Only one core can execute a group's commands, but any can serve a connection. So where few cores
+//! execute, those get no connections.
 
 use sunstar_base::{CoreId, NodeId};
 use sunstar_placement::ShardMap;
 
-/// Cores that execute are spared if they are one of so many, or fewer. With less, the others would be full first.
+/// Cores that execute get no connections if they are at most one in `SPARED_PART`. If they were
+/// more, the other cores would be full first.
 const SPARED_PART: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Dealer {
-    /// Those that get connections by the map of this epoch.
+    /// The cores that get connections by the map of `epoch`.
     cores: Vec<CoreId>,
     epoch: Option<u64>,
     dealt: usize,
 }
 
 impl Dealer {
-    /// The cores deal independently, so each begins elsewhere.
+    /// The dealer of `core`. The cores deal independently, so each begins at another core.
     pub(super) fn new(core: CoreId) -> Self {
         Self { dealt: core.0.into(), ..Self::default() }
     }

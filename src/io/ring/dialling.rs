@@ -9,7 +9,7 @@ use sunstar_peering::Dial;
 
 use crate::system::{Bell, Mailbox, threads};
 
-/// Who wants a connection.
+/// The part of a core that wants a connection to another node.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Caller {
     Peering(Dial),
@@ -17,7 +17,8 @@ pub(super) enum Caller {
 }
 
 pub(super) struct Dialler {
-    /// A name with several addresses is called at the next one after a failure.
+    /// The addresses that have failed. A name with several is called at the next one after a
+    /// failure.
     unreachable: Unreachable<SocketAddr>,
     mailbox: Mailbox<(Caller, String, Vec<SocketAddr>)>,
     resolved: Receiver<(Caller, String, Vec<SocketAddr>)>,

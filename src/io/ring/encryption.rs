@@ -25,7 +25,8 @@ use crate::security::{Port, Security, TLS_REQUIRED};
 pub(super) const HANDSHAKES_PER_TURN: usize = 8;
 
 impl Core {
-    /// The first bytes of a connection at a node that has a certificate.
+    /// Decides from its first bytes whether a connection is TLS or plain, on a node that has a
+    /// certificate.
     pub(super) fn arrived(&mut self, token: Token, port: Port, bytes: &[u8]) {
         let security = &self.auth.security;
         match (&security.tls, self.sockets.get_mut(token)) {
@@ -69,7 +70,7 @@ impl Core {
         let Some(tunnel) = self.sockets.get(token).and_then(|socket| socket.tunnel.as_ref()) else {
             return Ok(());
         };
-        // The peering refuses what is no greeting of a known node.
+        // The peering itself refuses a frame that is no greeting of a known node.
         let claimed =
             PeerHello::parse(frame).ok().and_then(|hello| self.peering.map().node(hello.node));
         let checked = claimed.map_or(Ok(()), |node| tunnel.check_name(&node.peer_address));
@@ -92,7 +93,8 @@ impl Core {
     /// Takes settings that were read again. Connections stay, unless they are plain and no longer may be.
     pub(super) fn adopt_security(&mut self, security: Arc<Security>) {
         if security.outgoing().is_some() {
-            // Now, while the other nodes still accept both: they would take a connection that they close for a failure.
+            // Links move to TLS now, while the other nodes still accept both: a node that had to
+            // close a plain link would take that for a failure.
             for token in self.sockets.select(|socket| socket.tunnel.is_none()) {
                 self.peering.redial(self.now, token);
             }
@@ -113,7 +115,8 @@ impl Core {
     }
 }
 
-/// Says in the port's protocol that it needs TLS, and nothing about the cluster.
+/// The refusal of a plain connection in its port's protocol. It says that TLS is needed, and
+/// nothing about the cluster.
 fn plain_refusal(port: Port) -> Vec<u8> {
     let (protocol, refusal, mut bytes) =
         (PROTOCOL_VERSION, Some(TLS_REQUIRED.to_owned()), Vec::new());

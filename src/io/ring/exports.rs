@@ -15,24 +15,26 @@ use crate::exporting::{Chunk, Export};
 /// Bytes that may wait in the client's socket.
 const BACKLOG_MAX: usize = 1 << 20;
 
-/// While the file is made, the client gets an empty line so often, as from Redis: proxies close silent connections.
+/// How often the client gets an empty line while its file is made, as from Redis: proxies close
+/// silent connections.
 const SIGN_OF_LIFE: Micros = Micros::from_secs(1);
 
-/// A core's clients that wait for a file or get one, at most. Each of the latter holds a thread, a file and some chunks.
+/// The most clients of a core that wait for a file or get one. Each that gets one holds a thread, a
+/// file and some chunks.
 const DOWNLOADS_MAX: usize = 8;
 
-/// A client that takes nothing for this long is closed, as by Redis' `repl-timeout`. A newcomer that finds no place
-/// displaces one after the shorter time.
+/// How long a client may read nothing before it is closed, as by Redis' `repl-timeout`. A newcomer
+/// that finds no place displaces one after the shorter time.
 const STALL_MAX: Micros = Micros::from_secs(60);
 const CROWDED_STALL_MAX: Micros = Micros::from_secs(2);
 
 /// One client's `SYNC`. It lasts while its file is being made, also if the client has left.
 pub(super) struct Download {
-    /// `None` while it waits for its turn.
+    /// The file being made or sent; `None` while the client waits for its turn.
     export: Option<Export>,
     ticket: u64,
     connection: ConnectionId,
-    /// When the last sign of life was sent; `None` once the file has begun.
+    /// When the last empty line was sent; `None` once the file has begun.
     signed_at: Option<Time>,
     stall: Stall,
 }
@@ -44,7 +46,8 @@ struct Stall {
 }
 
 impl Stall {
-    /// The socket holds `backlog` bytes. Nothing is added to a full one, so there any change means that the client reads.
+    /// Notes that the socket holds `backlog` bytes. Nothing is added to a full one, so there any
+    /// change means that the client reads.
     fn observe(&mut self, backlog: usize, now: Time) {
         if std::mem::replace(&mut self.backlog, backlog) != backlog || backlog < BACKLOG_MAX {
             self.since = now;
@@ -93,7 +96,7 @@ impl Core {
         Export::start(move || exporter(&source)).map_err(|error| error.to_string())
     }
 
-    /// How a thread of this node reads the cluster.
+    /// The addresses and credentials with which a thread of this node reads the cluster.
     pub(super) fn source(&self) -> Source {
         let nodes =
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
@@ -105,7 +108,7 @@ impl Core {
         Source { nodes, credentials: Credentials::new(name, key), tls, roster }
     }
 
-    /// At each tick.
+    /// At each tick: goes on with every download, and reports those that have ended.
     pub(super) fn pump_exports(&mut self) {
         let mut is_making = self.downloads.iter().any(Download::is_making);
         for mut download in std::mem::take(&mut self.downloads) {
@@ -126,7 +129,8 @@ impl Core {
         }
     }
 
-    /// Returns how the download has ended, if it has. `must_wait`: some file is being made.
+    /// Sends a download's next chunks. Returns how it has ended, if it has. `must_wait`: another
+    /// file is being made.
     fn pump_export(
         &mut self,
         download: &mut Download,

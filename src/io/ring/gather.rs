@@ -4,12 +4,13 @@
 //! are answered, drift apart until each has a round of its own. Two waits bring them together again:
 //!
 //! ```text
-//!  round under way ──answers──▶ its clients are away ──all are back, or late──▶ next round
+//!  round in flight ──answers──▶ its clients are away ──all are back, or late──▶ next round
 //!  └─ other clients' requests are held ────────────────────────────────────────┘
 //! ```
 //!
-//! The first alone would leave two halves that take turns. Clients that pause are never waited for, and their requests
-//! are held only under a load that would have several rounds compete for the disk.
+//! The first wait alone would leave two halves that take turns. Clients that pause are never waited
+//! for, and their requests are held only under a load that would have several rounds compete for
+//! the disk.
 //!
 //! Only timing depends on this: to the reactor, a held request is one that the network delayed.
 
@@ -19,9 +20,10 @@ use crate::system::Wait;
 
 /// How long a request is held, at most.
 const HOLD_MAX: Micros = Micros::from_millis(1);
-/// Slower rounds are bound by the network or the disk, so it is better to overlap them.
+/// The longest round for which gathering pays. Slower rounds are bound by the network or the disk,
+/// so it is better to overlap them.
 const ROUND_TIME_MAX: Micros = Micros::from_millis(2);
-/// So many bytes are worth a round of their own.
+/// The most bytes of requests that are held. More are worth a round of their own.
 const BYTES_MAX: usize = 64 << 10;
 /// The score from which a client counts as closed-loop. It goes up to twice that.
 const CLOSED_LOOP: u8 = 8;
@@ -29,24 +31,25 @@ const CLOSED_LOOP: u8 = 8;
 /// How one connection has behaved.
 #[derive(Debug, Default)]
 pub(super) struct Habit {
-    /// Rises when it comes back sooner than it was served. Falls when it pauses, or asks without an answer.
+    /// How surely the client is closed-loop. It rises when the client comes back sooner than it was
+    /// served, and falls when it pauses or asks without an answer.
     score: u8,
     asked: Time,
-    /// When it was answered and in which wave, until it asks again.
+    /// When the client was answered and in which wave, until it asks again.
     answered: Option<(Time, u64)>,
-    /// The last two rounds that it took part in, newest first.
+    /// The last two rounds that the client took part in, newest first.
     rounds: [Option<u64>; 2],
 }
 
-/// `C` names a connection.
+/// Gathers one core's requests into rounds. `C` names a connection.
 #[derive(Debug)]
 pub(super) struct Gather<C> {
     held: Requests<C>,
     /// The round being gathered, since its first request.
     next: Round,
-    /// One of its requests is not to wait.
+    /// Some request of the next round is not to wait.
     is_urgent: bool,
-    /// The round before, since it began, with the clients that have no answer yet.
+    /// The previous round, timed from its beginning, with the clients that have no answer yet.
     under_way: Round,
     wave: Wave,
     round_time: Average,
@@ -58,7 +61,7 @@ pub(super) struct Gather<C> {
 /// Requests in the order they came.
 #[derive(Debug)]
 pub(super) struct Requests<C> {
-    /// Each request begins at a word, as frames must.
+    /// The requests' bytes. Each request begins at a word, as frames must.
     bytes: AlignedBuf,
     lengths: Vec<(C, usize)>,
 }
@@ -90,7 +93,7 @@ impl<C: Copy> Gather<C> {
         Self { held, next, is_urgent: false, under_way, wave, round_time, interval, last_request }
     }
 
-    /// A client is sent answers.
+    /// Notes that a client is sent answers.
     pub(super) fn answered(&mut self, now: Time, habit: &mut Habit) {
         let round = &mut self.under_way;
         if habit.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
@@ -109,14 +112,15 @@ impl<C: Copy> Gather<C> {
         }
     }
 
-    /// A client has sent `request`. Returns whether it is held; if not, the caller serves it after those that are.
+    /// Holds a client's `request` if that pays, and returns whether it did. If not, the caller
+    /// serves it after the held ones.
     pub(super) fn hold(
         &mut self,
         now: Time,
         (client, habit): (C, &mut Habit),
         request: &[u8],
     ) -> bool {
-        // One that asks without an answer has a request waiting anyway.
+        // A client that asks without an answer has a request waiting anyway.
         let per_round = if habit.answered.is_none() { 1 } else { 2 };
         self.observe(now, habit);
         let is_crowded = self.interval.get().0 * per_round < self.round_time.get().0;
@@ -128,7 +132,8 @@ impl<C: Copy> Gather<C> {
         !self.is_urgent
     }
 
-    /// After a turn's input. Returns whether a round begins, for which the caller serves what is held.
+    /// After a turn's input: returns whether a round begins, for which the caller serves the held
+    /// requests.
     pub(super) fn begins_round(&mut self, now: Time) -> bool {
         let begins = self.next.clients > 0 && self.due() <= now;
         if begins {
@@ -143,10 +148,10 @@ impl<C: Copy> Gather<C> {
         &mut self.held
     }
 
-    /// How to wait while clients are expected or held.
+    /// How the core is to wait while clients are expected back or requests are held.
     pub(super) fn wait(&self, now: Time) -> Option<Wait> {
         let Wave { away, until, .. } = self.wave;
-        // Waking for each of them would be in vain.
+        // Waking for each returning client would be in vain.
         let expects_many = away > 1 && until > now && self.under_way.clients == 0 && self.pays();
         let events = if expects_many { away } else { 1 };
         let due = (self.next.clients > 0).then(|| self.due()).or(expects_many.then_some(until))?;

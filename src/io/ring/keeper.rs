@@ -13,19 +13,19 @@ use crate::config::NodeConfig;
 use crate::data_dir::DataDirError;
 use crate::system::{Bell, Mailbox, Worker, die, is_disk_full};
 
-/// A full disk is tried again after so long.
+/// How soon a write that found the disk full is tried again.
 const RETRY_AFTER: Micros = Micros::from_secs(1);
 
 pub(super) struct Keeper<W> {
     what: &'static str,
     worker: Worker<W>,
-    /// What is durable, or has found no room.
+    /// The results of writes: `Ok` if durable, `Err` if the disk was full.
     done: Receiver<Result<W, W>>,
-    /// One is being written.
+    /// A write is in flight.
     is_busy: bool,
-    /// What is to be written next. A newer one takes its place.
+    /// The version to write next. A newer one takes its place.
     next: Option<W>,
-    /// Not before; the disk was full.
+    /// The earliest time of the next write, after the disk was full.
     not_before: Time,
 }
 
@@ -53,7 +53,7 @@ impl<W: Clone + Send + 'static> Keeper<W> {
         self.go_on(now);
     }
 
-    /// What has become durable, if anything.
+    /// Returns the version that has become durable, if any, and begins the next write.
     pub(super) fn poll(&mut self, now: Time) -> Option<W> {
         let done = self.done.try_recv().ok();
         self.is_busy &= done.is_none();

@@ -21,7 +21,7 @@ const LISTENER: u64 = 1;
 
 /// Connections accepted from one listener in a row, at most.
 const ACCEPTS_MAX: usize = 256;
-/// Between two log lines about connections that are not accepted.
+/// The shortest time between two log lines about connections that are not accepted.
 const COMPLAINT_INTERVAL: Micros = Micros::from_secs(10);
 
 /// Listening sockets, all non-blocking.

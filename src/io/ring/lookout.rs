@@ -1,7 +1,8 @@
 //! Gives a core without a Redis port a gateway once a transaction across groups seems abandoned there.
 //!
-//! Native clients lead such transactions too, and only a gateway finishes one whose leader is gone. It is not there from the
-//! start, because it costs time in every turn.
+//! Native clients coordinate such transactions too, and only a gateway finishes one whose
+//! coordinator is gone. The gateway is not there from the start, because it costs time in every
+//! turn.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +13,12 @@ use crate::config::{CrossGroup, RespConfig};
 
 const INTERVAL: Micros = Micros::from_millis(500);
 
-/// Of commands, which such a gateway never gets.
+/// The size limit of a command; unused, because such a gateway has no clients.
 const LIMIT: u64 = 512 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Lookout {
-    /// When it last looked, and the nonces of the transactions that were unfinished then.
+    /// When the core last checked, and the nonces of the transactions that were unfinished then.
     looked_at: Time,
     seen: BTreeSet<u64>,
 }

@@ -1,8 +1,8 @@
 //! How the cores of one node talk: a ring for each ordered pair, and a bell for each core.
 //!
-//! Messages are pushed during a turn and the receivers woken once, at its end. A core that is awake
+//! Letters are pushed during a turn and the receivers woken once, at its end. A core that is awake
 //! is not rung: it looks at its rings before it sleeps. A full ring queues at the sender and never
-//! makes it wait. What may be refused, is, when the bytes under way are too many.
+//! makes it wait. Clients' requests are refused when too many bytes are in flight.
 //!
 //! The bell's protocol is Dekker's: the sleeper announces itself, then looks at the rings; the sender
 //! pushes, then looks for the announcement. With a full fence on both sides at least one of them sees
@@ -24,7 +24,8 @@ use crate::system::{Bell, Ring};
 /// How one core is woken; shared by all.
 pub(crate) struct Sleeper {
     pub(super) bell: Arc<Bell>,
-    /// Its `io_uring`, if that takes messages: they cost no system call. Set before the core first sleeps.
+    /// The core's `io_uring`, if that takes messages: they cost no system call. Set before the core
+    /// first sleeps.
     address: OnceLock<OwnedFd>,
     /// The core sleeps or is about to; whoever resets this must wake it.
     asleep: AtomicBool,
@@ -35,7 +36,7 @@ impl Sleeper {
         Ok(Self { bell: Bell::new()?, address: OnceLock::new(), asleep: AtomicBool::new(false) })
     }
 
-    /// Wakes core number `core` if it sleeps. What it is to find must have been published before.
+    /// Wakes core number `core` if it sleeps. The letters for it must have been pushed before.
     fn wake(&self, core: u64, ring: &mut Ring) {
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::SeqCst) {
@@ -51,41 +52,41 @@ impl Sleeper {
 pub(crate) struct Mesh {
     me: CoreId,
     sleepers: Arc<[Sleeper]>,
-    /// By sender; nothing from ourselves.
+    /// The rings from other cores, by sender; `None` for this core.
     incoming: Vec<Option<Inlet>>,
-    /// By receiver; nothing to ourselves.
+    /// The rings to other cores, by receiver; `None` for this core.
     outgoing: Vec<Option<Outlet>>,
-    /// Outlets with letters pushed or waiting since the last `publish`.
+    /// Whether some outlet has letters pushed or waiting since the last `publish`.
     any_sent: bool,
     /// Letters sent so far.
     pub(super) sent: u64,
 }
 
-/// The way to one other core.
+/// The sending end of the ring to one other core.
 struct Outlet {
     ring: Producer<Letter>,
-    /// What the ring had no room for, oldest first; nothing overtakes it.
+    /// The letters that the ring had no room for, oldest first; none overtakes them.
     waiting: VecDeque<Letter>,
-    /// Something was pushed since the last `publish`.
+    /// A letter was pushed since the last `publish`.
     pushed: bool,
-    /// Bytes in both.
+    /// Clients' bytes in `ring` and `waiting` together.
     load: Arc<AtomicUsize>,
 }
 
-/// The way from one other core.
+/// The receiving end of the ring from one other core.
 struct Inlet {
     ring: Consumer<Letter>,
-    /// As the sender has it.
+    /// The sender's `Outlet::load`, which receiving lowers.
     load: Arc<AtomicUsize>,
 }
 
-/// Letters under way between two cores, at most; what exceeds it waits at the sender. All rings of a
+/// The most letters in the ring between two cores; further ones wait at the sender. All rings of a
 /// node together hold a bounded number.
 fn ring_capacity(cores: usize) -> usize {
     (16_384 / cores).clamp(64, 1_024)
 }
 
-/// Bytes of clients' frames under way between two cores, at most, unless it is one frame.
+/// The most bytes of clients' frames in flight between two cores. A single frame may exceed it.
 fn load_max(cores: usize) -> usize {
     ((64 << 20) / cores).max(CLIENT_FRAME_BODY_MAX)
 }
@@ -133,7 +134,8 @@ impl Mesh {
         outlet.send(letter);
     }
 
-    /// Whether `bytes` more for `to` would be too much. What is not refused then waits.
+    /// Whether `bytes` more for core `to` would exceed the limit. Letters that cannot be refused
+    /// are still queued.
     pub(super) fn is_full(&self, to: CoreId, bytes: usize) -> bool {
         let outlet = self.outgoing[usize::from(to.0)].as_ref();
         let load = outlet.map_or(0, |outlet| outlet.load.load(Ordering::Relaxed));
@@ -189,7 +191,7 @@ impl Mesh {
         self.incoming.iter().flatten().any(|inlet| !inlet.ring.is_empty())
     }
 
-    /// Has this core woken through `ring`, if the kernel can do that.
+    /// Has other cores wake this one through `ring`, if the kernel can do that.
     pub(super) fn listen_on(&self, ring: &Ring) -> io::Result<()> {
         if ring.features().messages {
             self.sleepers[usize::from(self.me.0)]
@@ -200,14 +202,15 @@ impl Mesh {
         Ok(())
     }
 
-    /// From here on this core is woken when it is sent something. Returns `false` if something came before.
+    /// Announces that this core sleeps, so that senders wake it from now on. Returns `false` if a
+    /// letter came before.
     pub(super) fn fall_asleep(&self) -> bool {
         self.sleepers[usize::from(self.me.0)].asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         !self.has_letters()
     }
 
-    /// This core is awake: it need not be rung.
+    /// Announces that this core is awake, so that senders need not wake it.
     pub(super) fn wake_up(&self) {
         self.sleepers[usize::from(self.me.0)].asleep.store(false, Ordering::Relaxed);
     }

@@ -21,7 +21,8 @@ pub(super) struct Meters {
     pub(super) polled: Micros,
     /// The busy time reported last. It is the difference of two clocks, and a counter must not fall.
     busy: Cell<Micros>,
-    /// The time without a CPU that was read last. Reading fails while descriptors are short.
+    /// The last reading of the thread's time without a CPU. Reading fails while descriptors are
+    /// short.
     queued: Cell<Micros>,
     dropped_clients: u64,
     protocol_errors: u64,
@@ -43,7 +44,8 @@ impl Meters {
         }
     }
 
-    /// The kernel keeps the thread's CPU time anyway, so no turn reads a clock for this.
+    /// The thread's CPU time without polling. The kernel keeps that time anyway, so no turn reads a
+    /// clock for it.
     pub(super) fn busy(&self) -> Micros {
         let cpu = clock_gettime(ClockId::ThreadCPUTime);
         let cpu = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1_000).cast_unsigned();

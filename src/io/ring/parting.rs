@@ -7,25 +7,25 @@ use super::role::Role;
 /// How far a core is with stopping.
 #[derive(Debug, Default)]
 pub(super) struct Parting {
-    /// When a client was last heard or answered, or could last not be heard.
+    /// When a client was last heard or answered, or the core last could not have heard one.
     pub(super) heard: Time,
     /// When the last turn began.
     pub(super) turned: Time,
-    /// What is led here is handed over. Since when.
+    /// When the core began to hand over the groups that it leads.
     pub(super) hands_over: Option<Time>,
-    /// Nobody new is accepted. Since when.
+    /// When the core stopped accepting connections.
     pub(super) takes_leave: Option<Time>,
-    /// Clients are not heard any more. Since when.
+    /// When the core stopped reading clients' requests.
     pub(super) answers: Option<Time>,
-    /// This core has said that it owes nothing.
+    /// This core counts itself in `Node::quiescent_cores`, because it owes no answer.
     pub(super) gave_word: bool,
-    /// No core owes anything.
+    /// No core of the node owes an answer.
     pub(super) is_over: bool,
 }
 
 impl Parting {
-    /// Whether what comes from such a socket is read. At the end not even other nodes are heard: what they
-    /// have written here would have to be waited for.
+    /// Whether the input of a socket with `role` is still consumed. At the end not even other nodes
+    /// are heard: the core would have to wait for their entries to be written.
     pub(super) const fn hears(&self, role: Role) -> bool {
         match role {
             Role::Client | Role::Resp => self.answers.is_none(),
@@ -34,7 +34,7 @@ impl Parting {
         }
     }
 
-    /// Something came from such a socket, or was sent to it.
+    /// Notes that a socket with `role` has sent something, or was sent a reply.
     pub(super) const fn heard(&mut self, role: Role, now: Time) {
         if matches!(role, Role::Client | Role::Resp) {
             self.heard = now;

@@ -54,7 +54,8 @@ impl Core {
         std::process::exit(1);
     }
 
-    /// Sends to another node's core: now, once its link is up, or never.
+    /// Sends bytes to another node's core, at once or when its link is up. They are dropped if too
+    /// much waits.
     pub(super) fn send_to_peer(&mut self, PeerSend { to, bytes }: PeerSend) {
         let Some((token, bytes)) = self.peering.route(self.now, to, bytes) else {
             return self.pump_peering();
@@ -66,7 +67,8 @@ impl Core {
         }
     }
 
-    /// A greeting, its answer, a ping or a pong. `rest` is what was read behind it.
+    /// Passes a greeting, its answer, a ping or a pong to the peering. `rest` is what was read
+    /// after the frame.
     pub(super) fn take_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
         self.auth.handshakes.end(token);
         let time = (self.now, self.node.clock.wall(self.now));
@@ -94,7 +96,7 @@ impl Core {
         }
     }
 
-    /// Begins to connect, if an address was found.
+    /// Begins to connect to another node, if an address was found for its `name`.
     pub(super) fn call(&mut self, caller: Caller, name: &str, address: Option<SocketAddr>) {
         let mut connect = |role| {
             let address = address?;

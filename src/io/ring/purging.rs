@@ -2,13 +2,14 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The length of a period.
+/// The period over which a core's work is measured.
 const PERIOD: Micros = Micros::from_secs(2);
 
-/// A period is quiet if the core has worked for less than this part of it.
+/// A period is quiet if the core has worked for less than its length divided by this.
 const QUIET_PART: u64 = 20;
 
-/// So much less than at its peak a core must hold, or so long it must have worked, for a purge to be worth its walk.
+/// A purge walks all pages, so it needs a cause: the core holds `FREED_MIN` less than at its peak,
+/// or has worked for `WORK_MIN`.
 const FREED_MIN: u64 = 4 << 20;
 const WORK_MIN: Micros = Micros::from_millis(100);
 

@@ -21,9 +21,9 @@ const PENDING_MAX: usize = 256;
 pub(super) struct Questions {
     pub(super) server: Server,
     queries: Receiver<Query>,
-    /// Put to groups and the shard master.
+    /// The questions that were put to groups and to the shard master.
     pub(super) operations: Tickets<Asker<AdminOutcome>>,
-    /// Put to all cores, with the answers so far.
+    /// The questions that were put to all cores, with the answers so far.
     pub(super) reports: Tickets<(Asker<NodeReport>, Vec<CoreReport>)>,
     /// The sampler's latest result.
     pub(super) observation: Arc<Observation>,

@@ -14,7 +14,7 @@ use super::socket::Socket;
 use super::sockets::Token;
 
 impl Core {
-    /// The ring has left the reading of a socket to us.
+    /// Reads a socket that the ring has reported as readable.
     pub(super) fn read(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
@@ -30,12 +30,14 @@ impl Core {
         if !bytes.is_empty() {
             self.received(token, bytes, false);
         }
-        // Now, or many sockets could hold a whole read each, and a client that has left could still be served.
+        // The input is consumed now, or many sockets could hold a whole read each, and a client
+        // that has left could still be served.
         self.take_input(token);
         self.read_buffer = buffer;
     }
 
-    /// `continues`: more probably follows in this turn. A pipeline of commands is cheaper when it is seen whole.
+    /// Takes bytes that a socket has received. `continues`: more probably follows in this turn, and
+    /// a pipeline of commands is cheaper when it is seen whole.
     pub(super) fn received(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
         match socket.role {
@@ -69,7 +71,8 @@ impl Core {
         }
     }
 
-    /// Nothing more arrives. A client may have closed only its sending half, so it is closed when it has its answers.
+    /// Handles the end of a socket's input. A client may have closed only its sending half, so it
+    /// is closed when it has its answers.
     fn end_input(&mut self, token: Token, reason: CloseReason) {
         self.serve_held();
         let Some(socket) = self.sockets.get_mut(token) else { return };
@@ -85,7 +88,7 @@ impl Core {
                 socket.exhausted = Some(reason);
                 // Some requests are never answered, such as those that a deposed leader has logged.
                 self.deadlines.begin(self.now, token);
-                // Nothing is to be popped for it from now on.
+                // No element is to be popped for the client's blocked commands from now on.
                 self.step(Input::ClientClosed { connection });
             }
             _ => self.close(token, &reason),
@@ -183,7 +186,7 @@ impl Core {
         Ok(())
     }
 
-    /// A native client's frame, or any bytes of a Redis client.
+    /// Serves or holds a native client's frame, or any bytes of a Redis client.
     fn take_request(&mut self, token: Token, request: &[u8]) {
         let socket = self.sockets.get_mut(token).expect("it was just read");
         let client = (token, socket.role);

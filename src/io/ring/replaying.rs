@@ -6,13 +6,14 @@ use sunstar_resp::Loading;
 
 use super::core::Core;
 
-/// A replay that stands still for so long waits for a majority or for memory. Clients are then told that instead.
+/// How long a replay may stand still while clients are told that the node is loading. After that it
+/// waits for a majority or for memory, and they are told that instead.
 const STILL_MAX: Micros = Micros::from_secs(3);
 
 /// What a core remembers until all cores have recovered.
 #[derive(Debug)]
 pub(super) struct Replaying {
-    /// The node's entries that were left when that number last changed, and when this was.
+    /// The entries that the node has left to apply, and when that number last changed.
     left: u64,
     moved_at: Time,
     /// The gateway was told that the node loads.
@@ -29,7 +30,8 @@ impl Replaying {
 }
 
 impl Core {
-    /// At the beginning of a turn, so that the gateway never lags behind what `/readyz` has said.
+    /// Reports the replay's progress to the node and the gateway. Runs at the beginning of a turn,
+    /// so that the gateway never lags behind what `/readyz` has said.
     pub(super) fn follow_replay(&mut self, is_tick: bool) {
         let Some(state) = self.replaying.as_mut().filter(|it| it.is_loading || is_tick) else {
             return;

@@ -21,7 +21,7 @@ use crate::system::process;
 /// for a reply.
 const PATIENCE: Micros = Micros::from_secs(4);
 
-/// After how many seconds of silence it is asked whether a client is still there: what Redis does.
+/// The seconds of silence after which TCP probes whether a client is still there, as in Redis.
 const KEEPALIVE_SECONDS: u32 = 300;
 
 /// How often the figures of `INFO` are taken, and abandoned transactions are looked for.
@@ -34,10 +34,11 @@ pub(super) struct RespListener {
     wants_atomic: bool,
     /// When the node's figures were last added up.
     figures_at: Time,
-    /// The reactor has worked since the view, or this core's figures, were made. Both take time for every group.
+    /// The reactor has worked since the gateway's view, or this core's figures, were made. Making
+    /// either takes time for every group.
     is_view_stale: bool,
     are_figures_stale: bool,
-    /// On core 0: what the node's log was last given for `loglevel`.
+    /// On core 0: the filter that the node's log was last given for `loglevel`.
     log_filter: Option<&'static str>,
 }
 
@@ -126,8 +127,9 @@ impl RespListener {
             gateway.see(View { figures: node_figures(node), ..gateway.view().clone() });
         }
         let version = reactor.cluster_version();
-        // A new cluster begins with the first version, which its clients are not to meet. One that has holds refuses
-        // them nothing, so its gateways go by the version in force.
+        // A new cluster begins with version 1, which its clients are not to meet. A version with
+        // transactions across groups refuses them nothing, so from then on gateways go by the
+        // version in force.
         let version = if version.rules().has_holds() {
             version
         } else {
@@ -217,7 +219,7 @@ fn tell_figures(own: &CoreFigures, figures: &NodeFigures) {
     }
 }
 
-/// What all cores told, and what the process takes.
+/// The sum of all cores' figures, with the process's CPU time and memory.
 fn node_figures(node: &Node) -> NodeFigures {
     let sum = |figure: fn(&CoreFigures) -> &AtomicU64| {
         node.figures.iter().map(|core| figure(core).load(Ordering::Relaxed)).sum()
@@ -237,12 +239,13 @@ fn node_figures(node: &Node) -> NodeFigures {
     }
 }
 
-/// What a core holds now.
+/// A core's figures for `INFO`, with the sizes of the databases.
 pub(super) fn figures_of(reactor: &Reactor) -> NodeFigures {
     NodeFigures { databases: reactor.database_sizes(), ..totals_of(reactor) }
 }
 
-/// The same without the sizes of databases, which take too long to be gathered regularly.
+/// A core's figures for `INFO` without the sizes of the databases, which take too long to be
+/// gathered regularly.
 fn totals_of(reactor: &Reactor) -> NodeFigures {
     let status = reactor.status(false);
     let led = || status.groups.iter().filter(|group| group.role == "leader");

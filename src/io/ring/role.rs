@@ -12,19 +12,21 @@ use crate::security::Port;
 /// What a socket is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Just accepted: it has sent nothing yet, or is in its TLS handshake.
+    /// A connection that was just accepted: it has sent nothing yet, or is in its TLS handshake.
     Arriving(Port),
-    /// Accepted from a client, which has not introduced itself.
+    /// The connection of a native client that has not sent its greeting yet.
     ClientGreeting,
-    /// A client's.
+    /// A native client's connection.
     Client,
-    /// A client's that speaks as Redis does.
+    /// A Redis client's connection.
     Resp,
-    /// Was one of these: it was answered and told that nothing follows. What it still sends is passed over.
+    /// A Redis client's connection that has had its last reply and is half closed. Further input is
+    /// discarded.
     Parted,
-    /// Carries commands of such clients to another node: a connection of the gateway's client core.
+    /// A connection of the gateway's client core, which carries Redis clients' commands to another
+    /// node.
     Forward(ConnectionId),
-    /// Carries batches from another node's core to this one.
+    /// A link that carries batches from another node's core to this one.
     LinkIn(PeerCore),
     /// A call to another node that is not answered yet.
     Calling,
@@ -44,7 +46,7 @@ impl Role {
         )
     }
 
-    /// Whether this core connects, and the other side may be down.
+    /// Whether this core has opened the connection, so that the other side may be down.
     pub(super) const fn is_call(self) -> bool {
         matches!(self, Self::Calling | Self::Forward(_))
     }
@@ -115,7 +117,7 @@ impl CloseReason {
         }
     }
 
-    /// The same, seen after the first `kept` bytes of a frame.
+    /// Turns `Ended` into `Truncated` if the input ended after the first `kept` bytes of a frame.
     pub(super) fn after(self, kept: usize) -> Self {
         match self {
             Self::Ended if kept > 0 => Self::Truncated(kept),
@@ -123,8 +125,8 @@ impl CloseReason {
         }
     }
 
-    /// Whether this happens in normal operation to a socket with such a role: connections end, and
-    /// nodes that are down do not answer calls.
+    /// Whether this reason is part of normal operation for a socket with `role`: connections end,
+    /// and nodes that are down do not answer calls.
     pub(super) fn is_ordinary(&self, role: Role) -> bool {
         match self {
             _ if role == Role::Parted => true,
@@ -134,7 +136,7 @@ impl CloseReason {
             | Self::Protocol(
                 Ending::Answered | Ending::Idle | Ending::Removed | Ending::Superseded,
             ) => true,
-            // Clients of Redis say that they leave, and are answered first.
+            // A Redis client asks to be closed, as by `QUIT`, and is answered first.
             Self::Reactor(_) => role == Role::Resp,
             Self::Io(error) if role.is_client() && is_hang_up(error) => true,
             Self::Io(_) | Self::Protocol(Ending::Silent | Ending::Lost) => role.is_call(),

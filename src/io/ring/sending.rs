@@ -11,7 +11,7 @@ use super::role::{CloseReason, Role, is_hang_up};
 use super::socket::Socket;
 use super::sockets::Token;
 
-/// A native client that has not taken so many bytes of replies is closed.
+/// The most bytes of unread replies before a native client is closed.
 const UNSENT_MAX: usize = 16 << 20;
 
 impl Core {
@@ -44,7 +44,7 @@ impl Core {
         self.relieve_buffers();
     }
 
-    /// The ring has sent some or all of `bytes`.
+    /// Handles a completed send, in which the ring has sent some or all of `bytes`.
     pub(super) fn sent(&mut self, token: Token, bytes: Vec<u8>, result: io::Result<usize>) {
         let mut spare = None;
         self.write(token, |socket| {
@@ -118,8 +118,9 @@ impl Core {
         });
     }
 
-    /// Ends a connection that has all its answers. A client of Redis may go on sending: were it closed with that
-    /// unread, the system would reset it, and the last answer, which says why, might not be seen.
+    /// Ends a connection that has all its answers. A Redis client may go on sending, so it is only
+    /// half closed. Closed with unread input, it would be reset, and might not see the last answer,
+    /// which says why.
     fn take_leave_of(&mut self, token: Token, reason: String) {
         match self.sockets.get_mut(token) {
             Some(socket) if socket.role == Role::Resp && socket.exhausted.is_some() => {
@@ -137,7 +138,7 @@ impl Core {
         }
     }
 
-    /// Closes a socket and tells whom it concerns.
+    /// Closes a socket, and tells the reactor, the gateway or the peering.
     pub(super) fn close(&mut self, token: Token, reason: &CloseReason) {
         let Some(socket) = self.sockets.remove(token) else { return };
         let (core, address, role) = (self.id, socket.address, socket.role);

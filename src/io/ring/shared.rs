@@ -15,18 +15,18 @@ use crate::system::{Bell, Clock};
 
 pub(crate) struct Node {
     pub(crate) config: NodeConfig,
-    /// Whose data it has.
+    /// The superblock of the node's data directory.
     pub(crate) superblock: Superblock,
     /// This process has formatted the data directory.
     pub(crate) is_first_start: bool,
     pub(crate) clock: Clock,
-    /// How far the start is.
+    /// The progress of the node's start.
     pub(crate) starting: Starting,
     sleepers: Arc<[Sleeper]>,
     stopping: AtomicBool,
     /// The node stops because it belongs to another cluster than the one that it has begun to found.
     starts_over: AtomicBool,
-    /// Cores that have nothing in flight any more.
+    /// How many cores owe no answer any more, while the node stops.
     pub(super) quiescent_cores: AtomicUsize,
     pub(super) figures: Vec<CoreFigures>,
 }
@@ -34,11 +34,11 @@ pub(crate) struct Node {
 /// What one core holds, for the others to add up.
 #[derive(Debug, Default)]
 pub(super) struct CoreFigures {
-    /// Clients of Redis.
+    /// How many Redis clients the core has.
     pub(super) clients: AtomicUsize,
-    /// Bytes of their long commands and replies.
+    /// Bytes of the long commands and replies of the core's Redis clients.
     pub(super) long_bytes: AtomicUsize,
-    /// It has lately lacked room for more.
+    /// The core has lately lacked room for long commands or replies.
     pub(super) lacks_room: AtomicBool,
     /// Keys in the groups led here, and those of them that have an expiry.
     pub(super) keys: AtomicU64,
@@ -96,7 +96,7 @@ impl Node {
         self.starts_over.load(Ordering::SeqCst)
     }
 
-    /// A core could not start: the others stop without waiting for it.
+    /// Stops the node because a core could not start. The others do not wait for that core.
     pub(crate) fn core_failed(&self) {
         self.quiescent_cores.fetch_add(1, Ordering::SeqCst);
         self.stop();

@@ -1,7 +1,8 @@
 //! One connection: the bytes that wait in either direction, and what the ring is doing for it.
 //!
-//! Small output waits for the end of the turn and is submitted with everything else. Large output is written at once,
-//! since one more system call hardly adds to its cost, and whoever produces it has to know how much the socket took.
+//! Small output waits for the end of the turn and is submitted with everything else. Large output
+//! is written at once, since one more system call hardly adds to its cost, and its producer has to
+//! know how much the socket took.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
@@ -20,9 +21,11 @@ use crate::system::{Interest, Ring, calls};
 const SMALL_BYTES: usize = 32 << 10;
 /// A socket with more unsent bytes than this is not read until it has less.
 pub(super) const PAUSE_BYTES: usize = 1 << 20;
-/// A Redis client that has brought so many bytes at once *floods*: the ring would give it all receive buffers in every turn.
+/// The bytes at once from which a Redis client *floods*: the ring would give it all receive buffers
+/// in every turn.
 pub(super) const FLOOD_BYTES: usize = 1 << 20;
-/// What a turn reads of such a client, until it has had less to give so many times in a row.
+/// The bytes that a turn reads of a flooding client, until `FLOOD_READS` reads in a row have found
+/// less.
 pub(super) const FLOOD_READ_BYTES: usize = 256 << 10;
 const FLOOD_READS: u8 = 8;
 /// Unanswered probes after which a silent connection is given up.
@@ -36,7 +39,7 @@ const SLICES_MAX: usize = 16;
 pub(super) struct Handed {
     pub(super) stream: TcpStream,
     pub(super) address: SocketAddr,
-    /// What was read behind its greeting.
+    /// The bytes that were read after the connection's greeting.
     pub(super) rest: AlignedBuf,
     pub(super) tunnel: Option<Box<Tunnel>>,
 }
@@ -50,45 +53,49 @@ impl Handed {
 
 pub(super) struct Socket {
     stream: TcpStream,
-    /// The other end.
+    /// The address of the other end.
     pub(super) address: SocketAddr,
     pub(super) role: Role,
     pub(super) habit: Habit,
-    /// With it, `input` is decrypted already and `output` encrypted.
+    /// The TLS session, if any. With it, `input` is decrypted already and `output` encrypted.
     pub(super) tunnel: Option<Box<Tunnel>>,
 
-    /// Received and not consumed. It grows as bytes arrive, never by the length that a header claims.
+    /// Bytes received and not consumed. The buffer grows as bytes arrive, never by the length that
+    /// a header announces.
     input: AlignedBuf,
     /// Bytes that `input` needs before it is worth looking at.
     needed: usize,
     /// Why nothing follows `input`.
     ended: Option<CloseReason>,
-    /// The same, once the consumer was told and goes on answering. The socket is not read any more.
+    /// Why the input has ended, once the consumer was told and goes on answering. The socket is not
+    /// read any more.
     pub(super) exhausted: Option<CloseReason>,
     /// Frames of a native client that have no reply yet.
     pub(super) unanswered: usize,
     reading: Reading,
-    /// It floods until so many reads in a row have found less.
+    /// How many short reads in a row are still needed before the client no longer counts as
+    /// flooding.
     floods: u8,
-    /// Its consumer takes no input for now.
+    /// The socket's consumer takes no input for now.
     pub(super) is_paused: bool,
 
-    /// Oldest first.
+    /// The buffers that wait to be sent, oldest first.
     output: VecDeque<Vec<u8>>,
     /// Bytes of the first of `output` already sent.
     sent: usize,
     /// Bytes in `output` or in the ring.
     unsent: usize,
     writing: Writing,
-    /// Bytes that the system has taken, and the counts at which somebody is to hear of it, ascending.
+    /// Bytes that the system has taken so far, and the values of that count at which a receipt is
+    /// due, ascending.
     taken: u64,
     receipts: VecDeque<u64>,
     /// The other side takes no more, and output is discarded. What it has sent is still read.
     is_deaf: bool,
-    /// To be closed once all is sent, and why.
+    /// The reason for closing the socket, if it is to be closed once all is sent.
     pub(super) closing: Option<String>,
 
-    /// Bytes that are held for it elsewhere.
+    /// Bytes that the gateway holds for this connection.
     aside: usize,
     held: Held,
 }
@@ -108,7 +115,7 @@ enum Writing {
     InRing,
     /// The socket is full, or not connected yet.
     Blocked,
-    /// The same, and the ring will tell when that changes.
+    /// The socket is full or not connected yet, and the ring will tell when that changes.
     Watched,
 }
 
@@ -148,7 +155,7 @@ impl Socket {
         })
     }
 
-    /// Gives the ring what this socket needs of it now.
+    /// Queues in the ring the sends and watches that this socket needs now.
     pub(super) fn submit(&mut self, tag: u64, ring: &mut Ring) {
         match self.writing {
             Writing::Open if let Some(bytes) = self.output.pop_front() => {
@@ -179,7 +186,8 @@ impl Socket {
         }
     }
 
-    /// Closes it, after sending what it takes at once. Returns its last [receipts](Self::take_receipts).
+    /// Closes the socket, after sending what it takes at once. Returns its last
+    /// [receipts](Self::take_receipts).
     pub(super) fn close(mut self, tag: u64, ring: &mut Ring) -> usize {
         if self.writing == Writing::Watched {
             ring.cancel(tag, Interest::Writable);
@@ -189,7 +197,7 @@ impl Socket {
         }
         self.send_last_bytes();
         if self.writing == Writing::InRing {
-            // Nobody will learn what became of it, so it may have been taken.
+            // The result of the send in the ring will never be seen, so its bytes count as taken.
             self.taken += (self.unsent - self.output.iter().map(Vec::len).sum::<usize>()) as u64;
         }
         let receipts = self.take_receipts();
@@ -197,7 +205,8 @@ impl Socket {
         receipts
     }
 
-    /// Whether the ring has nothing to do with its output. Only a TLS handshake can have left some before the greeting.
+    /// Whether the ring has no send or watch for the socket's output. Only a TLS handshake can have
+    /// left some before the greeting.
     pub(super) fn is_drained(&self) -> bool {
         self.writing == Writing::Open
     }
@@ -276,7 +285,7 @@ impl Socket {
         if self.unsent > before { self.flush() } else { Ok(()) }
     }
 
-    /// The watch for input is over, and nothing more will arrive.
+    /// Notes that the watch for input is over, and that nothing more will arrive.
     pub(super) fn end(&mut self, reason: CloseReason) {
         (self.reading, self.ended) =
             (Reading::Unwatched, self.exhausted.is_none().then_some(reason));
@@ -300,7 +309,8 @@ impl Socket {
         self.append_input(rest);
     }
 
-    /// What [`is_unread`](Self::is_unread) announces. The end comes after the last whole frame.
+    /// Takes the input or the end that [`is_unread`](Self::is_unread) announces. The end comes
+    /// after the last whole frame.
     pub(super) fn take_input(&mut self) -> Result<AlignedBuf, CloseReason> {
         if self.input.len() < self.needed
             && let Some(reason) = self.ended.take()
@@ -342,7 +352,7 @@ impl Socket {
         if self.unsent > SMALL_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// The same, and counts a receipt when the system has taken the last byte.
+    /// Sends `bytes`, and counts a receipt when the system has taken the last of them.
     pub(super) fn deliver(&mut self, bytes: Vec<u8>) -> io::Result<()> {
         self.send(bytes)?;
         self.receipts.extend((!self.is_deaf).then_some(self.taken + self.unsent as u64));
@@ -354,20 +364,20 @@ impl Socket {
         std::iter::from_fn(|| self.receipts.pop_front_if(|end| *end <= self.taken)).count()
     }
 
-    /// After a write that failed because the other side is gone.
+    /// Discards all output from now on, after a write has failed because the other side is gone.
     pub(super) fn discard_output(&mut self) {
         (self.output, self.sent, self.unsent) = (VecDeque::new(), 0, 0);
         (self.writing, self.is_deaf) = (Writing::Open, true);
         self.count();
     }
 
-    /// After `Completion::Sent`. Returns the buffer if all of it was taken.
+    /// Handles `Completion::Sent`. Returns the buffer if all of it was taken.
     pub(super) fn sent(
         &mut self,
         mut bytes: Vec<u8>,
         result: io::Result<usize>,
     ) -> io::Result<Option<Vec<u8>>> {
-        // Whatever it has done, the ring is done with these bytes.
+        // Whatever the result, the ring is done with these bytes.
         self.writing = Writing::Blocked;
         let taken = result.or_else(|error| if passes(&error) { Ok(0) } else { Err(error) })?;
         self.unsent -= taken;
@@ -380,7 +390,7 @@ impl Socket {
         self.writable().map(|()| is_whole.then_some(bytes))
     }
 
-    /// After `Completion::Writable`.
+    /// Handles `Completion::Writable` by writing the waiting output.
     pub(super) fn writable(&mut self) -> io::Result<()> {
         self.writing = Writing::Open;
         self.flush()
@@ -409,15 +419,15 @@ impl Socket {
         Ok(())
     }
 
-    /// Says that nothing follows.
+    /// Sends the last bytes, and shuts down the sending half.
     pub(super) fn finish(&mut self) {
         self.send_last_bytes();
-        // Whoever has left need not hear it.
+        // This fails if the other side has left, which needs no notice.
         let _ = self.stream.shutdown(Shutdown::Write);
     }
 
-    /// The same, and discards what has arrived. Unread bytes would make the system reset the connection, and answers
-    /// on their way would be lost.
+    /// Shuts down the sending half, and discards the input that has arrived. Unread bytes would
+    /// make the system reset the connection, and answers in flight would be lost.
     pub(super) fn say_goodbye(&mut self) {
         self.finish();
         for _ in 0..GOODBYE_READS_MAX {
@@ -427,12 +437,12 @@ impl Socket {
         }
     }
 
-    /// Bytes of memory that are held for it.
+    /// Bytes of memory that the connection holds, here and in the gateway.
     pub(super) fn held(&self) -> usize {
         self.held.bytes()
     }
 
-    /// So many bytes are held for it elsewhere.
+    /// Records the `bytes` that the gateway holds for this connection.
     pub(super) fn hold_aside(&mut self, bytes: usize) {
         self.aside = bytes;
         self.count();
@@ -443,7 +453,7 @@ impl Socket {
         self.stream.local_addr()
     }
 
-    /// Has the system ask the other side, after so many seconds of silence, whether it is still there; 0: never.
+    /// Turns on TCP keepalive after `seconds` of silence, unless that is 0.
     ///
     /// # Errors
     /// If the system refuses.
@@ -468,7 +478,7 @@ impl Socket {
         if let Some(tunnel) = &mut self.tunnel {
             tunnel.end();
         }
-        // Whoever has left need not hear it.
+        // This fails if the other side has left, which needs no notice.
         let _ = self.send(Vec::new()).and_then(|()| self.flush());
     }
 
@@ -492,7 +502,7 @@ impl Socket {
     }
 }
 
-/// Whether the call is to be repeated when the socket is ready.
+/// Whether a failed system call is to be repeated when the socket is ready.
 fn passes(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

@@ -36,12 +36,12 @@ pub(super) struct Sockets {
     changed_clients: Vec<Token>,
     /// Sockets that may have input to take.
     unread: Vec<Token>,
-    /// What all sockets hold.
+    /// The bytes that all sockets hold.
     pub(super) buffers: Buffers,
 }
 
 struct TableEntry {
-    /// Of its present or last socket.
+    /// The token of the entry's present or last socket.
     token: Token,
     is_changed: bool,
     socket: Option<Socket>,
@@ -76,7 +76,7 @@ impl Sockets {
         self.entries.get(token.index()).filter(|entry| entry.token == token)?.socket.as_ref()
     }
 
-    /// The next submission acts on whatever the caller changes.
+    /// Borrows a socket to change it. The next submission acts on the change.
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Socket> {
         let entry = self.entries.get_mut(token.index()).filter(|entry| entry.token == token)?;
         let socket = entry.socket.as_mut()?;
@@ -97,7 +97,7 @@ impl Sockets {
         }
     }
 
-    /// The caller is to [`close`](Socket::close) it.
+    /// Takes a socket out of the table. The caller is to [`close`](Socket::close) it.
     pub(super) fn remove(&mut self, token: Token) -> Option<Socket> {
         self.get(token)?;
         self.free.push(token.index());
@@ -185,7 +185,7 @@ impl Sockets {
         });
         let token = Token(self.entries[number].token.0 + SOCKETS_MAX as u64);
         self.entries[number] = TableEntry { token, is_changed: false, socket };
-        // Has it watched from the next submission on.
+        // This marks the socket as changed, so that the next submission watches it.
         self.get_mut(token);
         Ok(token)
     }

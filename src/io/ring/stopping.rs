@@ -1,19 +1,20 @@
-//! How a core stops: whoever was promised an answer gets it, and whoever asks meanwhile hears whom to ask now.
+//! How a core stops: it answers every request that it has taken, and redirects the clients that ask
+//! meanwhile.
 //!
 //! ```text
-//!   serves ──SIGTERM──▶ hands over ──▶ takes leave ──▶ answers ──no core owes anything──▶ ends
+//!   serves ──SIGTERM──▶ hands over ──▶ redirects ────▶ answers ──no core owes anything──▶ ends
 //!   listeners  open          open         closed        closed
 //!   clients    heard         heard        heard         not heard
 //! ```
 //!
-//! While it takes leave, clients are served as by any node that leads nothing: they are sent on. Clients of Redis
-//! that know no clusters are told to come again. So whoever is answered and silent loses nothing when its
-//! connection closes, and whoever asks again learns first that this is the wrong place. What is not heard any more
-//! is not carried out.
+//! While it redirects, clients are served as by any node that leads nothing. Redis clients that
+//! know no clusters are told to come again. So a client that is answered and silent loses nothing
+//! when its connection closes, and one that asks again first learns that this is the wrong place. A
+//! request that is no longer read is not carried out.
 //!
-//! A core that owes nothing may be asked something by another core. So each takes its word back before it looks
-//! at its letters, and gives it only when all of its own have been read: if at one moment all have given it,
-//! nothing is on its way between them either.
+//! A core that owes nothing may get a request from another core. So each stops counting as drained
+//! before it reads its letters, and counts again only when all of its own have been read. If at one
+//! moment all cores count as drained, nothing is in flight between them either.
 
 use std::sync::atomic::Ordering;
 
@@ -22,23 +23,27 @@ use sunstar_reactor::Input;
 
 use super::core::Core;
 
-/// After so long without a word from or to any client there is nobody to take leave of.
+/// The time without traffic from or to any client after which none is left to redirect.
 const SILENCE: Micros = Micros::from_millis(100);
-/// A core that took no turn for so long did not hear anybody either.
+/// A gap between turns after which the silence starts anew: the core could not have heard a client
+/// meanwhile.
 const DEAFNESS: Micros = Micros::from_millis(50);
-/// How long clients that go on asking are told to ask elsewhere, at most.
+/// The longest that clients which go on asking are redirected.
 const LEAVE_TIME: Micros = Micros::from_secs(1);
-/// How long a stopping core waits for what it owes: longer than a command of a client of Redis may take.
+/// How long a stopping core waits for the answers that it owes: longer than a Redis client's
+/// command may take.
 const ANSWER_TIME: Micros = Micros::from_secs(5);
 
 /// How long a core takes to stop once its groups are handed over, at most.
 pub(crate) const STOP_TIME: Micros = Micros(LEAVE_TIME.0 + ANSWER_TIME.0);
 
-/// Added to the number of cores that owe nothing once these were all: it can be taken back no more.
+/// Added to the count of drained cores once all are drained, so that no core can lower it below the
+/// total again.
 const ALL_DONE: usize = 1 << 32;
 
 impl Core {
-    /// Once the node stops: takes the next step, if its time has come. Before this turn's letters are read.
+    /// While the node stops: takes the next step, if its time has come. Runs before this turn's
+    /// letters are read.
     pub(super) fn part(&mut self) {
         if !self.node.is_stopping() {
             return;
@@ -47,7 +52,7 @@ impl Core {
             self.node.quiescent_cores.fetch_sub(1, Ordering::SeqCst);
         }
         self.serve_held();
-        // Its steps are taken at ticks, if nothing else happens.
+        // The steps are taken at ticks, if nothing else happens.
         self.ticks.keep_busy();
         if self.now.since(std::mem::replace(&mut self.parting.turned, self.now)) >= DEAFNESS {
             self.parting.heard = self.now;
@@ -56,12 +61,12 @@ impl Core {
             self.step(Input::HandOver);
         }
         let since = *self.parting.hands_over.get_or_insert(self.now);
-        // An attempt is given up after an election timeout; another may follow.
+        // A handover is given up after an election timeout, and a second may follow.
         let patience = Micros(self.node.config.election_timeout.0 * 2);
         if self.parting.takes_leave.is_none()
             && (self.reactor.has_handed_over() || self.now.since(since) >= patience)
         {
-            // Those who have connected already are served.
+            // Connections that are already established are still served.
             self.accept();
             self.listening.close();
             self.parting.takes_leave = Some(self.now);
@@ -77,14 +82,16 @@ impl Core {
         }
     }
 
-    /// Whether clients need not be heard any longer.
+    /// Whether clients have fallen silent, or have been redirected for long enough `since`
+    /// accepting stopped.
     fn has_taken_leave(&self, since: Time) -> bool {
-        // Who waits for an answer asks again when it is there.
+        // A client that waits for an answer asks again once it has it.
         let is_silent = self.now.since(self.parting.heard) >= SILENCE && self.owes_nothing();
         is_silent || self.now.since(since) >= LEAVE_TIME
     }
 
-    /// Whether the whole node owes nothing any more, or has waited long enough for that. At the end of a turn.
+    /// At the end of a turn: whether the whole node owes no answer any more, or has waited long
+    /// enough for that.
     pub(super) fn is_finished(&mut self) -> bool {
         let Some(since) = self.parting.answers else { return false };
         let (node, cores) = (self.node.clone(), self.mesh.cores());
@@ -104,7 +111,8 @@ impl Core {
         is_done || is_late
     }
 
-    /// Whether nobody waits for anything from this core, nor for what it has sent to another.
+    /// Whether no client waits for anything from this core, and the other cores have read all its
+    /// letters.
     fn owes_nothing(&self) -> bool {
         self.reactor.owes_nothing()
             && self.resp.as_ref().is_none_or(|listener| listener.transport.gateway.owes_nothing())

@@ -4,21 +4,22 @@ use sunstar_base::{Micros, Time};
 
 /// How often the tick is due while the core has something to do.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);
-/// And while it has not: each tick of an idle core costs as much as a small turn.
+/// How often the tick is due while the core is idle. Each tick of an idle core costs as much as a
+/// small turn.
 const IDLE_TICK_INTERVAL: Micros = Micros::from_millis(40);
 
-/// A gap this long counts as a stall.
+/// The gap between two ticks above which the core counts as stalled.
 const STALL: Micros = Micros::from_secs(1);
 
 /// The gaps between ticks of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Ticks {
-    /// The last tick.
+    /// The time of the last tick.
     last: Option<Time>,
-    /// The core had something to do since then, and in the interval before.
+    /// Whether the core had work since the last tick, and in the interval before it.
     is_busy: bool,
     was_busy: bool,
-    /// Gaps of more than a second.
+    /// How many gaps were longer than a second.
     count: u64,
     /// The longest gap.
     longest: Micros,

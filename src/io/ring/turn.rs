@@ -19,7 +19,7 @@ use crate::system::{Completion, allocator};
 const LETTERS_MAX: usize = 1_024;
 
 impl Core {
-    /// One turn. Returns whether the reactor had anything to do.
+    /// Takes one turn. Returns whether the reactor had anything to do.
     pub(super) fn turn(&mut self) -> bool {
         let began = self.node.clock.now();
         self.now = began;
@@ -43,7 +43,7 @@ impl Core {
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.end_turn();
         }
-        // What was answered may let others begin: theirs is the next turn.
+        // This turn's answers may let further commands begin, which the next turn takes.
         self.pump_gateway();
         self.now = self.node.clock.now();
         self.complain_of_long_turn(began);
@@ -92,7 +92,7 @@ impl Core {
         }
     }
 
-    /// New connections, and what background threads have left.
+    /// Accepts new connections, and takes the results of background threads.
     fn take_rare_events(&mut self) {
         if self.listening.is_due() {
             self.accept();
@@ -116,8 +116,8 @@ impl Core {
     }
 
     pub(super) fn finish_turn(&mut self) -> bool {
-        // Not before anything that came in this turn: a read may not be answered by a lease that
-        // had run out when it was sent.
+        // The time is read after all of this turn's input: a read must not be answered under a
+        // lease that had run out when it was sent.
         self.now = self.node.clock.now();
         if self.reactor.deadline() <= self.now {
             self.step(Input::Tick);
@@ -260,7 +260,8 @@ impl Core {
         }
     }
 
-    /// Whoever sets the wall clock, or corrects it little by little, tells nobody.
+    /// Tells the reactor and the gateway if the wall clock was set or has drifted. The system gives
+    /// no notice of that.
     fn look_at_wall_clock(&mut self) {
         let Some(offset) = self.node.clock.moved_from(self.wall_offset) else { return };
         self.wall_offset = offset;

@@ -23,7 +23,7 @@ const NO_TICKET: u64 = 0;
 const WAITING_MAX: usize = 256;
 
 impl Core {
-    /// Every connection gets its user's present rights.
+    /// Gives every connection its user's present rights, and closes those whose user is gone.
     pub(super) fn guard_changed(&mut self) {
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.follow_guard(&self.auth.guard);
@@ -66,7 +66,8 @@ impl Core {
         }
     }
 
-    /// Earlier releases stored what `POST /users` was given.
+    /// Warns of stored settings that cannot be used. Earlier releases stored whatever `POST /users`
+    /// was given.
     fn warn_of_settings(&mut self) {
         let guard = self.auth.guard.borrow();
         let users = guard.users();
@@ -82,7 +83,7 @@ impl Core {
         }
     }
 
-    /// Judges a native client or an administrator; `context` says which.
+    /// Authenticates a native client or an administrator; `context` says which, for `ACL LOG`.
     pub(super) fn log_in(
         &self,
         credentials: Option<&Credentials>,
@@ -129,13 +130,14 @@ impl Core {
         });
     }
 
-    /// On core 0.
+    /// On core 0: passes an edit of the users to the editor.
     pub(super) fn edit_users(&mut self, asker: EditAsker, (author, edit): (String, Edit)) {
         self.auth.editor.request(asker, author, edit, self.now);
         self.pump_editor();
     }
 
-    /// On core 0.
+    /// On core 0: sends the editor's proposals to the shard master, and its answers to those who
+    /// asked.
     pub(super) fn pump_editor(&mut self) {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         if let Some(settings) = gateway.and_then(Gateway::unstored_settings) {
@@ -177,7 +179,8 @@ impl Core {
         self.ask_master(NO_TICKET, MasterRequest::Attribute { group, author, is_withdrawn: false });
     }
 
-    /// On core 0: an answer may be the editor's, or end an attribution.
+    /// On core 0: passes an answer to the editor if it has asked, or withdraws the author of a
+    /// refused change.
     pub(super) fn note_answer(&mut self, AdminAnswer { ticket, answer }: &AdminAnswer) {
         match (answer, self.auth.authors.remove(ticket)) {
             (AdminOutcome::Placement(answer), _) if ticket & EDITOR_TICKET != 0 => {

@@ -6,7 +6,8 @@ use super::core::Core;
 use crate::system::Wait;
 
 impl Core {
-    /// `has_worked`: the last turn ran the reactor.
+    /// Submits the queued operations, and waits for the next turn. `has_worked`: the last turn ran
+    /// the reactor.
     pub(super) fn wait(&mut self, has_worked: bool) {
         // The kernel works in this order. Other nodes come first, so that their disks start along with ours.
         self.sockets.submit_to_nodes(&mut self.ring);

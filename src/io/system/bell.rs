@@ -25,7 +25,7 @@ impl Bell {
         let _ = rustix::io::write(&self.0, bytemuck::bytes_of(&1_u64));
     }
 
-    /// Returns whether it was rung.
+    /// Silences the bell. Returns whether it was rung.
     pub(crate) fn silence(&self) -> bool {
         rustix::io::read(&self.0, &mut [0; 8]).is_ok()
     }
@@ -55,7 +55,7 @@ impl<T> Mailbox<T> {
         (Self { sender, bell: bell.clone() }, receiver)
     }
 
-    /// Does nothing once the core has stopped.
+    /// Leaves a result for the core, and rings its bell. Does nothing once the core has stopped.
     pub(crate) fn post(&self, item: T) {
         if self.sender.send(item).is_ok() {
             self.bell.ring();

@@ -13,7 +13,7 @@ pub(crate) struct BlockMemory {
 }
 
 impl BlockMemory {
-    /// Sees to it that there are `length` bytes, zeros or what was there before.
+    /// Makes room for `length` bytes, which are zeros or what was there before.
     pub(crate) fn make_room(&mut self, length: usize) {
         if self.storage.len() < self.aligned + length {
             self.storage = vec![0; length + BLOCK];
@@ -21,7 +21,7 @@ impl BlockMemory {
         }
     }
 
-    /// Bytes there are, about.
+    /// The bytes that are allocated.
     pub(crate) fn capacity(&self) -> usize {
         self.storage.len()
     }

@@ -6,12 +6,12 @@ thread_local! {
     static CALLS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// This thread makes one.
+/// Counts one system call of this thread.
 pub(crate) fn count() {
     CALLS.set(CALLS.get() + 1);
 }
 
-/// How many this thread has made.
+/// How many system calls this thread has counted.
 pub(crate) fn so_far() -> u64 {
     CALLS.get()
 }

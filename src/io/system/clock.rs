@@ -5,20 +5,21 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sunstar_base::{Time, WallTime};
 
-/// The process's clocks, shared by all cores: one that counts what passes, that of a suspended machine
-/// too, and is never set; and the wall clock, which may be.
+/// The process's clocks, shared by all cores: a monotonic one, which also counts while the machine
+/// is suspended, and the wall clock, which may be set.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
-    /// What the first one showed at the start, since the machine was booted.
+    /// The time since boot when the process started.
     origin: Duration,
-    /// What was to be added to a `Time` for the wall clock at the start, µs.
+    /// The offset from `Time` to the wall clock at the start, in µs.
     wall_offset: u64,
 }
 
-/// What the clock shows at its origin, µs: a time "long before" can be subtracted from any moment.
+/// The `Time` at which the process starts, in µs. It is not zero, so that an earlier time can be
+/// named at any moment.
 const ORIGIN: u64 = 3_600_000_000;
 
-/// By less than this the wall clock may move away from the other before anybody is told, µs: the two
+/// The smallest shift of the wall clock against the monotonic one that is reported, in µs: the two
 /// are not read at the same moment.
 const WALL_MOVED_MIN: u64 = 20_000;
 
@@ -32,12 +33,12 @@ impl Clock {
         Time(ORIGIN + micros(since_boot().saturating_sub(self.origin)))
     }
 
-    /// At the start; another number for every life of a node.
+    /// The offset from `Time` to the wall clock at the start. It differs for every run of a node.
     pub(crate) fn wall_offset(&self) -> u64 {
         self.wall_offset
     }
 
-    /// What is to be added to a `Time` for the wall clock, if that is no longer `known`.
+    /// The present offset from `Time` to the wall clock, if it has moved away from `known`.
     pub(crate) fn moved_from(&self, known: u64) -> Option<u64> {
         let offset = self.wall_offset_now();
         (offset.abs_diff(known) >= WALL_MOVED_MIN).then_some(offset)
@@ -60,7 +61,7 @@ impl Clock {
     }
 }
 
-/// What has passed since the machine was booted, while it was suspended too. `Instant` leaves that out.
+/// The time since the machine was booted, including suspensions, which `Instant` leaves out.
 #[expect(unsafe_code, reason = "by libc, so that tests can put wrong clocks in its place")]
 fn since_boot() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };

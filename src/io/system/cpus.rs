@@ -23,7 +23,8 @@ pub(crate) fn machine_id() -> Option<u32> {
     u32::from_str_radix(read_to_string("/proc/sys/kernel/random/boot_id").ok()?.get(..8)?, 16).ok()
 }
 
-/// Source: `idle` and `iowait` in `proc_stat(5)`.
+/// Adds up the idle ticks of `cpus` in the text of `/proc/stat`. Source: `idle` and `iowait` in
+/// `proc_stat(5)`.
 fn idle_ticks_in(text: &str, cpus: &[usize]) -> u64 {
     let idle = |line: &str| -> Option<u64> {
         let (cpu, times) = line.strip_prefix("cpu")?.split_once(' ')?;

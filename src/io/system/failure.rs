@@ -3,13 +3,14 @@
 use std::fmt::Display;
 use std::io;
 
-/// Ends the process: the environment failed in a way that nothing can be promised after.
+/// Ends the process, after a failure of the environment that leaves no promise possible.
 pub(crate) fn die(what: &str, error: &dyn Display) -> ! {
     tracing::error!(%error, "{what} failed: the process stops at once; restart it once the cause is removed");
     std::process::abort();
 }
 
-/// Whether what failed may succeed later, once there is room.
+/// Whether an I/O error means that the disk or a quota is full, so that a later attempt may
+/// succeed.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
         || error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error())

@@ -1,4 +1,4 @@
-//! A last word before a fault or an abort ends the process.
+//! A last report before a fault or an abort ends the process.
 //!
 //! `signal-hook` refuses these signals, and its handlers would not run once a stack has overflowed.
 
@@ -9,13 +9,14 @@ use std::{io, mem, ptr};
 
 use libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, c_int, c_void};
 
-/// A panic and a failed allocation end in `SIGABRT`.
+/// The signals that get a report. A panic and a failed allocation end in `SIGABRT`.
 const SIGNALS: [c_int; 5] = [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV];
 
-/// The runtime's stack for signals is too small for writing to the log.
+/// Bytes of each thread's stack for signals. The runtime's is too small for writing to the log.
 const STACK_BYTES: usize = 256 << 10;
 
-/// A report that hangs, on a lock that the crash left behind, is cut short after so many seconds.
+/// The seconds after which a report is cut short, since it may hang on a lock that the crash left
+/// behind.
 const REPORT_SECONDS_MAX: u32 = 5;
 
 static HANDLING: OnceLock<Handling> = OnceLock::new();
@@ -43,7 +44,8 @@ pub(crate) fn on_fatal_signal(report: fn(c_int)) {
     HANDLING.get_or_init(|| Handling { report, before: SIGNALS.map(install) });
 }
 
-/// Gives this thread room for a report. The memory is never freed, and not touched before a crash.
+/// Gives this thread a stack for a report. The memory is never freed, and not touched before a
+/// crash.
 pub(crate) fn reserve_signal_stack() -> io::Result<()> {
     let memory = Box::leak(Box::<[u8]>::new_uninit_slice(STACK_BYTES));
     let stack =

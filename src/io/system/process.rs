@@ -1,28 +1,28 @@
-//! What the process takes of its machine, and what it needs of its system to keep a secret.
+//! The process's use of CPU and memory, and the system's source of secret random bytes.
 
 use std::fs::{File, read_to_string};
 use std::io::Read;
 
 use sunstar_base::Micros;
 
-/// What the process has taken so far, and has now.
+/// The CPU time that the process has used so far, and its memory now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
-    /// Time of processors, for itself.
+    /// CPU time in user mode.
     pub(crate) cpu_user: Micros,
-    /// Time of processors, of the system for it.
+    /// CPU time in the kernel.
     pub(crate) cpu_system: Micros,
-    /// Memory.
+    /// Bytes of resident memory.
     pub(crate) resident_bytes: u64,
 }
 
-/// What the process takes; zeros where the system does not tell.
+/// The process's CPU time and memory; zeros where the system does not tell.
 pub(crate) fn usage() -> Usage {
     let text = read_to_string("/proc/self/stat").unwrap_or_default();
     usage_in(&text).unwrap_or_default()
 }
 
-/// Source: `proc_pid_stat(5)`.
+/// Parses the text of `/proc/self/stat`. Source: `proc_pid_stat(5)`.
 fn usage_in(text: &str) -> Option<Usage> {
     // The name, which is in brackets, may hold anything.
     let (_, after_name) = text.rsplit_once(')')?;
@@ -35,7 +35,7 @@ fn usage_in(text: &str) -> Option<Usage> {
     })
 }
 
-/// Fills `bytes` with what nobody can guess.
+/// Fills `bytes` from the system's secure random source.
 pub(crate) fn fill_unguessable(bytes: &mut [u8]) {
     let filled = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
     filled.expect("the node would not have been formatted without this file");

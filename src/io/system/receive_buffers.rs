@@ -13,11 +13,12 @@ use io_uring::IoUring;
 use io_uring::types::BufRingEntry;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
-/// The name of the buffers in their ring.
+/// The ID of the buffer group in the ring.
 pub(super) const GROUP: u16 = 0;
-/// Their list fills one page, which is all of them that is locked.
+/// The number of buffers. Their list fills one page, which is the only part of them that is locked.
 const COUNT: u16 = 256;
-/// Not a power of two, or the starts of all buffers would compete for the same cache sets.
+/// Bytes of a buffer. Not a power of two, or the starts of all buffers would compete for the same
+/// cache sets.
 const BYTES: u16 = (16 << 10) + 192;
 
 pub(super) struct ReceiveBuffers {

@@ -11,7 +11,7 @@ pub(crate) fn pin_to(cpu: usize) -> io::Result<()> {
     Ok(sched_setaffinity(None, &cpus)?)
 }
 
-/// Has the system let this thread finish what it does when it wakes another.
+/// Keeps a thread that this one wakes from preempting it in the middle of a turn.
 ///
 /// Cores that share CPUs (`--overprovisioned`) wake each other with every message they send. By
 /// default the one that is woken may run at once: in the middle of the other's turn, on the little

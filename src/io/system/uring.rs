@@ -28,11 +28,13 @@ use super::receive_buffers::{Buffer, GROUP, ReceiveBuffers};
 /// What a ring uses beyond Linux 5.11.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Features {
-    /// 5.18: cores wake each other by ring messages. Otherwise by an eventfd.
+    /// Cores wake each other by ring messages (Linux 5.18). Otherwise they use an eventfd.
     pub(crate) messages: bool,
-    /// 6.0: one multishot receive per socket, into provided buffers. Otherwise a poll and a `recv` per read.
+    /// Each socket has one multishot receive, into provided buffers (Linux 6.0). Otherwise each
+    /// read takes a poll and a `recv`.
     pub(crate) multishot: bool,
-    /// 6.1: completions wait for the next turn (`DEFER_TASKRUN`). Otherwise they interrupt the thread.
+    /// Completions wait for the next turn (`DEFER_TASKRUN`, Linux 6.1). Otherwise they interrupt
+    /// the thread.
     pub(crate) deferred: bool,
 }
 
@@ -46,7 +48,7 @@ impl Features {
 pub(crate) enum Interest {
     Readable,
     Writable,
-    /// Everything that arrives, until it is cancelled. Needs [`Features::multishot`].
+    /// Receives all bytes that arrive, until it is cancelled. Needs [`Features::multishot`].
     Bytes,
 }
 
@@ -74,7 +76,7 @@ pub(crate) enum Completion {
     NotWoken(u64),
 }
 
-/// When [`Ring::wait`] returns: after so many events, or after so long.
+/// When [`Ring::wait`] returns: after `events` events, or after the time `at_most`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     pub(crate) events: u32,
@@ -96,7 +98,7 @@ const IGNORED: u64 = 5;
 
 /// Linux 6.13 and later stop after this many deferred completions, unless the caller waits for more.
 const DEFERRED_AT_ONCE: usize = 20;
-/// Calls that fetch the rest of them for the same turn, at most.
+/// The most system calls that fetch further deferred completions for the same turn.
 const FETCHES_MAX: usize = 8;
 
 enum Held {
@@ -109,13 +111,14 @@ pub(crate) struct Ring {
     features: Features,
     enter_flags: u32,
     buffers: Option<ReceiveBuffers>,
-    /// What the kernel may still read or write.
+    /// The buffers of operations in flight, which the kernel may still read or write.
     held: Vec<Option<Held>>,
     /// Empty places of `held`.
     free: Vec<usize>,
-    /// Queued operations that complete while they are submitted. They must not end the wait.
+    /// How many queued operations complete while they are submitted. They must not end the wait.
     immediate: u32,
-    /// Queued operations may name these, so their numbers must not be reused yet.
+    /// Descriptors to close after the next submission. Queued operations may name them, so their
+    /// numbers must not be reused yet.
     closing: Vec<OwnedFd>,
     completions: Vec<Completion>,
 }
@@ -170,7 +173,7 @@ impl Ring {
         self.features
     }
 
-    /// What other rings can [`wake`](Self::wake) this one by.
+    /// A descriptor by which other rings can [`wake`](Self::wake) this one.
     pub(crate) fn address(&self) -> io::Result<OwnedFd> {
         // SAFETY: the ring owns the descriptor, and outlives this borrow.
         unsafe { BorrowedFd::borrow_raw(self.queues.as_raw_fd()) }.try_clone_to_owned()
@@ -252,7 +255,7 @@ impl Ring {
         self.queues.submission().taskrun() || !self.queues.completion().is_empty()
     }
 
-    /// Moves what has completed to `empty`.
+    /// Moves the completed operations to the vector `empty`.
     pub(crate) fn take_completions(&mut self, empty: &mut Vec<Completion>) {
         assert!(empty.is_empty(), "{} completions were not handled", empty.len());
         std::mem::swap(&mut self.completions, empty);
@@ -274,7 +277,7 @@ impl Ring {
         }
     }
 
-    /// Returns the number of events.
+    /// Submits and waits in one system call. Returns the number of events.
     fn enter(&mut self, wait: Wait) -> usize {
         calls::count();
         let queued = u32::try_from(self.queues.submission().len()).expect("the queue is small");
@@ -333,7 +336,7 @@ impl Ring {
 
 impl Drop for Ring {
     fn drop(&mut self) {
-        // The kernel may still be using it.
+        // The kernel may still be using these buffers.
         self.held.drain(..).for_each(std::mem::forget);
     }
 }

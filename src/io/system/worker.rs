@@ -14,7 +14,7 @@ use super::threads;
 /// How often a resting thread looks at its flag, µs.
 const REST_SLICE: u64 = 4_000;
 
-/// A signal to a job that is running, and so takes no messages.
+/// A signal to a running job, which takes no messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flag(Arc<AtomicBool>);
 
@@ -38,15 +38,16 @@ impl Flag {
     }
 }
 
-/// Dropping it discards the jobs that wait and joins the thread, so nothing touches a data directory after its lock
-/// is released.
+/// A thread that runs jobs in order. Dropping it discards the jobs that wait and joins the thread,
+/// so nothing touches a data directory after its lock is released.
 pub(crate) struct Worker<J> {
     running: Option<(Sender<J>, JoinHandle<()>)>,
     stop: Flag,
 }
 
 impl<J: Send + 'static> Worker<J> {
-    /// `work` should return soon once its flag is raised.
+    /// Starts a thread that passes each job to `work`, which should return soon once its flag is
+    /// raised.
     pub(crate) fn start(
         name: &str,
         mut work: impl FnMut(J, &Flag) + Send + 'static,
@@ -71,7 +72,7 @@ impl<J> Drop for Worker<J> {
         self.stop.raise();
         if let Some((jobs, thread)) = self.running.take() {
             drop(jobs);
-            // Its panic was reported when it happened.
+            // A panic of the thread was reported when it happened.
             let _ = thread.join();
         }
     }

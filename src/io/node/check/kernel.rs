@@ -57,7 +57,7 @@ fn io_uring(cores: usize) -> Finding {
     )
 }
 
-/// A container may hide both facts.
+/// The finding on the clock's source and synchronization. A container may hide both.
 fn clock(source: Option<&str>, is_synchronized: Option<bool>) -> Finding {
     let source = source.map_or("unknown", str::trim);
     let state = match is_synchronized {

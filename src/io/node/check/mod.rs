@@ -28,7 +28,7 @@ pub enum Grade {
 }
 
 impl Grade {
-    /// The word for it in a table, where what needs attention stands out.
+    /// The grade's label in a table, in capitals where it needs attention.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -42,9 +42,9 @@ impl Grade {
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// What was checked.
+    /// The name of the check.
     pub name: &'static str,
-    /// How that ended.
+    /// How the check ended.
     pub grade: Grade,
     /// What was found and, unless it is fine, the remedy.
     pub message: String,
