@@ -99,11 +99,11 @@ pub enum ReactorBackend {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RespConfig {
     /// The listeners that other nodes are told of. This or `plain_listeners` has at least one.
-    pub doors: Vec<RespDoor>,
+    pub listeners: Vec<RespAddress>,
     /// Whether `listeners` serve every slot, whichever node leads its group.
     pub forward: bool,
     /// Further listeners, which always serve every slot. Only Sentinel sends clients to them.
-    pub plain_doors: Vec<RespDoor>,
+    pub plain_listeners: Vec<RespAddress>,
     /// What becomes of work on keys of several groups.
     pub cross_group: CrossGroup,
     /// Whether pipelined commands keep their order only within a slot.
@@ -129,7 +129,7 @@ pub enum CrossGroup {
 
 /// An address at which a node listens for Redis clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RespDoor {
+pub struct RespAddress {
     /// Where the node listens.
     pub addr: SocketAddr,
     /// The `host:port` to which other nodes redirect the clients of their own listener with the
@@ -139,31 +139,33 @@ pub struct RespDoor {
 
 impl RespConfig {
     /// Every listener, and whether it forwards.
-    pub(super) fn listeners(&self) -> impl Iterator<Item = (&RespDoor, bool)> {
-        let plain = self.plain_doors.iter().map(|door| (door, true));
-        self.doors.iter().map(|door| (door, self.forward)).chain(plain)
+    pub(super) fn all_listeners(&self) -> impl Iterator<Item = (&RespAddress, bool)> {
+        let plain = self.plain_listeners.iter().map(|listener| (listener, true));
+        self.listeners.iter().map(|listener| (listener, self.forward)).chain(plain)
     }
 
     /// Whether some listener answers `MOVED`.
     pub(super) fn redirects(&self) -> bool {
-        self.listeners().any(|(_, forwards)| !forwards)
+        self.all_listeners().any(|(_, forwards)| !forwards)
     }
 
     /// The addresses to which other nodes redirect cluster clients, one for each listener,
     /// separated by commas.
     pub(super) fn advertised(&self) -> Option<String> {
-        addresses_of(self.doors.iter())
+        addresses_of(self.listeners.iter())
     }
 
     /// The addresses to which Sentinel sends clients: those of the listeners that forward,
     /// separated by commas.
     pub(super) fn advertised_plain(&self) -> Option<String> {
-        addresses_of(self.listeners().filter(|(_, forwards)| *forwards).map(|(door, _)| door))
+        addresses_of(
+            self.all_listeners().filter(|(_, forwards)| *forwards).map(|(listener, _)| listener),
+        )
     }
 }
 
-fn addresses_of<'a>(doors: impl Iterator<Item = &'a RespDoor>) -> Option<String> {
-    let addresses: Vec<&str> = doors.map(|door| door.advertised.as_str()).collect();
+fn addresses_of<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Option<String> {
+    let addresses: Vec<&str> = listeners.map(|listener| listener.advertised.as_str()).collect();
     (!addresses.is_empty()).then(|| addresses.join(","))
 }
 
@@ -218,7 +220,10 @@ impl NodeConfig {
     /// Whether a cluster that this node founds gathers its slots: its Redis clients may use any keys together.
     pub(super) fn gathers(&self) -> bool {
         self.auto_placement
-            && self.resp.as_ref().is_some_and(|resp| resp.listeners().any(|(_, forwards)| forwards))
+            && self
+                .resp
+                .as_ref()
+                .is_some_and(|resp| resp.all_listeners().any(|(_, forwards)| forwards))
     }
 
     /// The number of cores, as the type of a core's ID.

@@ -29,7 +29,7 @@ mod security;
 mod starting;
 mod system;
 
-pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespConfig, RespDoor};
+pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespAddress, RespConfig};
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };

@@ -174,7 +174,7 @@ pub(super) fn with_usage(host: Host) -> Host {
 
 fn redis_listeners(config: &NodeConfig) -> Vec<RedisListener> {
     let Some(resp) = &config.resp else { return Vec::new() };
-    resp.listeners()
+    resp.all_listeners()
         .map(|(door, forwards)| RedisListener::new(door.advertised.clone(), forwards))
         .collect()
 }

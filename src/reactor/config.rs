@@ -92,8 +92,8 @@ impl ReactorConfig {
     }
 
     /// The most bytes of commands, reads and unapplied entries that may be in flight on the core.
-    pub(crate) fn under_way_max(&self) -> u64 {
-        (self.memory_max / u64::from(self.smp) / 2).clamp(UNDER_WAY_RANGE.0, UNDER_WAY_RANGE.1)
+    pub(crate) fn in_flight_bytes_max(&self) -> u64 {
+        (self.memory_max / u64::from(self.smp) / 2).clamp(IN_FLIGHT_RANGE.0, IN_FLIGHT_RANGE.1)
     }
 }
 
@@ -152,4 +152,4 @@ const OVERDRAFT_BYTES: u64 = 8 << 20;
 
 /// The lower and upper bound on a core's limit of bytes in flight. The lower one fits a few of the
 /// largest frames.
-const UNDER_WAY_RANGE: (u64, u64) = (16 << 20, 128 << 20);
+const IN_FLIGHT_RANGE: (u64, u64) = (16 << 20, 128 << 20);

@@ -13,10 +13,10 @@ use sunstar_wire::client::LocalReply;
 use sunstar_wire::pubsub::{Packet, ToGateway};
 
 use crate::messages::admin::GroupAnswer;
-use crate::messages::lanes::LaneWord;
+use crate::messages::lanes::LaneMessage;
 use crate::messages::master::PlacementAnswer;
-use crate::messages::memory::MemoryWord;
-use crate::messages::users::UsersWord;
+use crate::messages::memory::MemoryMessage;
+use crate::messages::users::UsersUpdate;
 use crate::messages::whereabouts::Whereabouts;
 
 /// All that one turn asks of the outside. The order between kinds does not matter: a reply or
@@ -201,9 +201,9 @@ pub enum CoreMessage {
         bytes: Vec<u8>,
     },
     /// A message about the node's memory.
-    Memory(Box<MemoryWord>),
+    Memory(Box<MemoryMessage>),
     /// A message about the table of users.
-    Users(Box<UsersWord>),
+    Users(Box<UsersUpdate>),
     /// A packet from one Pub/Sub broker to another.
     PubSub(Box<Packet>),
     /// A newer cluster version is in force.
@@ -222,7 +222,7 @@ pub enum CoreMessage {
         /// The lane.
         lane: GroupId,
         /// The message.
-        word: Box<LaneWord>,
+        body: Box<LaneMessage>,
     },
     /// A message from the leader of one group to that of another.
     Movement {

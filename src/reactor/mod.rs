@@ -84,13 +84,13 @@ pub use input::Input;
 pub use messages::admin::{
     GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
 };
-pub use messages::lanes::{LaneStatus, LaneWord};
+pub use messages::lanes::{LaneMessage, LaneStatus};
 pub use messages::master::{
     EpochView, GroupPlacement, GroupProgress, MasterRequest, NodePlacement, PlacementAnswer,
     PlacementOperation, PlacementView,
 };
-pub use messages::memory::MemoryWord;
-pub use messages::users::UsersWord;
+pub use messages::memory::MemoryMessage;
+pub use messages::users::UsersUpdate;
 pub use messages::whereabouts::Whereabouts;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;

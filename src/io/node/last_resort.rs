@@ -46,7 +46,7 @@ fn end_if_overdue(node: &Node, since: Time) {
         process::exit(0);
     }
     let waited = node.clock.now().since(since);
-    if waited < patience(node.config.election_timeout) {
+    if waited < stop_timeout(node.config.election_timeout) {
         return;
     }
     if !progress.is_loaded() {
@@ -58,7 +58,7 @@ fn end_if_overdue(node: &Node, since: Time) {
 }
 
 /// How long a node may take to stop: it hands over, and then finishes what is in flight.
-fn patience(election_timeout: Micros) -> Micros {
+fn stop_timeout(election_timeout: Micros) -> Micros {
     Micros(election_timeout.0 * 2 + STOP_TIME.0 + GRACE.0)
 }
 

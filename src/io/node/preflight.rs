@@ -177,13 +177,15 @@ pub(super) fn check_system(config: &NodeConfig) -> Result<(), PreflightError> {
 
 /// Binds the listening sockets of a node, without `SO_REUSEPORT`, so that a second server fails.
 pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
-    let doors = config.resp.iter().flat_map(|resp| {
-        let plain = resp.plain_doors.iter().map(|door| ("--resp-plain-addr", door));
-        resp.doors.iter().map(|door| ("--resp-addr", door)).chain(plain)
+    let listeners = config.resp.iter().flat_map(|resp| {
+        let plain = resp.plain_listeners.iter().map(|listener| ("--resp-plain-addr", listener));
+        resp.listeners.iter().map(|listener| ("--resp-addr", listener)).chain(plain)
     });
     Ok(Listeners {
         client: Some(listen("--client-addr", config.client_addr)?),
-        resp: doors.map(|(flag, door)| listen(flag, door.addr)).collect::<Result<_, _>>()?,
+        resp: listeners
+            .map(|(flag, listener)| listen(flag, listener.addr))
+            .collect::<Result<_, _>>()?,
         peer: Some(listen("--peer-addr", config.peer_addr)?),
         admin: config.admin_addr.map(|address| listen("--admin-addr", address)).transpose()?,
     })
@@ -197,12 +199,12 @@ const PAUSE: Duration = Duration::from_millis(20);
 const BACKLOG: i32 = 4_096;
 
 fn listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
-    patiently(|| listen_now(flag, address))
+    with_retries(|| listen_now(flag, address))
 }
 
 /// Retries `attempt` while a port or locked memory is busy. The kernel frees those only a while
 /// after a process has ended, and a killed node may be restarted at once.
-fn patiently<T>(attempt: impl Fn() -> Result<T, PreflightError>) -> Result<T, PreflightError> {
+fn with_retries<T>(attempt: impl Fn() -> Result<T, PreflightError>) -> Result<T, PreflightError> {
     for _ in 1..ATTEMPTS {
         match attempt() {
             Err(PreflightError::AddressInUse { .. } | PreflightError::Memlock { .. }) => pause(),
@@ -270,12 +272,12 @@ pub(super) fn ring_entries(cores: usize) -> u32 {
 /// Opens a core's ring. It retries, because the locked memory of the last run's ring comes back
 /// with some delay.
 pub(super) fn open_ring(entries: u32, wanted: Features) -> Result<Ring, PreflightError> {
-    patiently(|| Ring::new(entries, wanted).map_err(why_no_ring))
+    with_retries(|| Ring::new(entries, wanted).map_err(why_no_ring))
 }
 
 /// Checks that a ring can be made, probed and entered.
 pub(super) fn check_io_uring() -> Result<(), PreflightError> {
-    let ring = patiently(|| IoUring::new(1).map_err(why_no_ring))?;
+    let ring = with_retries(|| IoUring::new(1).map_err(why_no_ring))?;
     let used = ring.submitter().register_probe(&mut Probe::new()).and_then(|()| ring.submit());
     used.map(drop).map_err(|error| match why_no_ring(error) {
         // The kernel has `io_uring`, since the ring was made.

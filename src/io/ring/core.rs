@@ -20,7 +20,6 @@ use super::listeners::{Listeners, Listening};
 use super::lookout::Lookout;
 use super::mesh::Mesh;
 use super::meters::Meters;
-use super::parting::Parting;
 use super::purging::Purging;
 use super::questions::Questions;
 use super::replaying::Replaying;
@@ -28,6 +27,7 @@ use super::resp_listener::RespListener;
 use super::role::Role;
 use super::shared::Node;
 use super::sockets::{Sockets, Token};
+use super::stop_progress::StopProgress;
 use super::ticks::Ticks;
 use crate::config::RespConfig;
 use crate::data_dir::{write_map, write_users};
@@ -60,7 +60,7 @@ pub(crate) struct Core {
     pub(super) gather: Gather<(Token, Role)>,
     /// Set until all cores have applied their logs.
     pub(super) replaying: Option<Replaying>,
-    pub(super) parting: Parting,
+    pub(super) stop_progress: StopProgress,
     pub(super) auth: Authentication,
 
     pub(super) ring: Ring,
@@ -138,7 +138,7 @@ impl Core {
             purging: Purging::default(),
             peering: Peering::new(node.clock.now(), settings, map, incarnations),
             gather: Gather::new(),
-            parting: Parting::default(),
+            stop_progress: StopProgress::default(),
             map_keeper: (id == CoreId(0))
                 .then(|| Keeper::start("shard map", write_map, config, bell))
                 .transpose()?,

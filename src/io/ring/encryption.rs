@@ -71,9 +71,9 @@ impl Core {
             return Ok(());
         };
         // The peering itself refuses a frame that is no greeting of a known node.
-        let claimed =
+        let named =
             PeerHello::parse(frame).ok().and_then(|hello| self.peering.map().node(hello.node));
-        let checked = claimed.map_or(Ok(()), |node| tunnel.check_name(&node.peer_address));
+        let checked = named.map_or(Ok(()), |node| tunnel.check_name(&node.peer_address));
         checked.inspect_err(|_| self.auth.handshakes.failed += 1).map_err(CloseReason::Tls)
     }
 

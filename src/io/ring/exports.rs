@@ -17,7 +17,7 @@ const BACKLOG_MAX: usize = 1 << 20;
 
 /// How often the client gets an empty line while its file is made, as from Redis: proxies close
 /// silent connections.
-const SIGN_OF_LIFE: Micros = Micros::from_secs(1);
+const KEEPALIVE_INTERVAL: Micros = Micros::from_secs(1);
 
 /// The most clients of a core that wait for a file or get one. Each that gets one holds a thread, a
 /// file and some chunks.
@@ -35,7 +35,7 @@ pub(super) struct Download {
     ticket: u64,
     connection: ConnectionId,
     /// When the last empty line was sent; `None` once the file has begun.
-    signed_at: Option<Time>,
+    keepalive_at: Option<Time>,
     stall: Stall,
 }
 
@@ -85,7 +85,7 @@ impl Core {
             export: None,
             ticket,
             connection,
-            signed_at: Some(now),
+            keepalive_at: Some(now),
             stall,
         });
     }
@@ -118,7 +118,7 @@ impl Core {
                     self.downloads.push(download);
                 }
                 Some(result) => {
-                    if result.is_err() && download.signed_at.is_none() {
+                    if result.is_err() && download.keepalive_at.is_none() {
                         let reason =
                             CloseReason::Gateway("its RDB file could not be read to the end");
                         self.close(Token(download.connection.0), &reason);
@@ -156,13 +156,16 @@ impl Core {
             }
             match download.export.as_ref().and_then(Export::poll) {
                 Some(Chunk::Bytes(bytes)) => {
-                    download.signed_at = None;
+                    download.keepalive_at = None;
                     self.reply(download.connection, bytes);
                 }
                 Some(Chunk::End(result)) => return Some(result),
                 None => {
-                    if download.signed_at.is_some_and(|at| self.now.since(at) >= SIGN_OF_LIFE) {
-                        download.signed_at = Some(self.now);
+                    if download
+                        .keepalive_at
+                        .is_some_and(|at| self.now.since(at) >= KEEPALIVE_INTERVAL)
+                    {
+                        download.keepalive_at = Some(self.now);
                         self.reply(download.connection, b"\n".to_vec());
                     }
                     return None;

@@ -50,7 +50,7 @@ pub(super) struct Gather<C> {
     /// Some request of the next round is not to wait.
     is_urgent: bool,
     /// The previous round, timed from its beginning, with the clients that have no answer yet.
-    under_way: Round,
+    in_flight: Round,
     wave: Wave,
     round_time: Average,
     /// The time between requests.
@@ -88,14 +88,14 @@ struct Average(u64);
 
 impl<C: Copy> Gather<C> {
     pub(super) fn new() -> Self {
-        let (held, under_way, wave, round_time, interval, last_request) = Default::default();
-        let next = Round { number: 1, ..under_way };
-        Self { held, next, is_urgent: false, under_way, wave, round_time, interval, last_request }
+        let (held, in_flight, wave, round_time, interval, last_request) = Default::default();
+        let next = Round { number: 1, ..in_flight };
+        Self { held, next, is_urgent: false, in_flight, wave, round_time, interval, last_request }
     }
 
     /// Notes that a client is sent answers.
     pub(super) fn answered(&mut self, now: Time, habit: &mut Habit) {
-        let round = &mut self.under_way;
+        let round = &mut self.in_flight;
         if habit.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
             round.clients -= 1;
             self.round_time.note(now.since(round.since));
@@ -137,7 +137,7 @@ impl<C: Copy> Gather<C> {
     pub(super) fn begins_round(&mut self, now: Time) -> bool {
         let begins = self.next.clients > 0 && self.due() <= now;
         if begins {
-            self.under_way = Round { since: now, ..self.next };
+            self.in_flight = Round { since: now, ..self.next };
             self.next = Round { number: self.next.number + 1, ..Round::default() };
             self.is_urgent = false;
         }
@@ -152,7 +152,7 @@ impl<C: Copy> Gather<C> {
     pub(super) fn wait(&self, now: Time) -> Option<Wait> {
         let Wave { away, until, .. } = self.wave;
         // Waking for each returning client would be in vain.
-        let expects_many = away > 1 && until > now && self.under_way.clients == 0 && self.pays();
+        let expects_many = away > 1 && until > now && self.in_flight.clients == 0 && self.pays();
         let events = if expects_many { away } else { 1 };
         let due = (self.next.clients > 0).then(|| self.due()).or(expects_many.then_some(until))?;
         Some(Wait { events, at_most: due.since(now) })
@@ -187,12 +187,12 @@ impl<C: Copy> Gather<C> {
     /// When the next round begins if nothing else happens.
     fn due(&self) -> Time {
         let latest = self.next.since + HOLD_MAX;
-        match (self.under_way.clients, self.wave.away) {
+        match (self.in_flight.clients, self.wave.away) {
             _ if self.is_urgent || !self.pays() => Time(0),
             (0, 0) => Time(0),
             (0, _) => latest.min(self.wave.until),
             // A client that has left, or whose group is stuck, is not waited for long.
-            _ => latest.min(self.under_way.since + Micros(4 * self.round_time.get().0)),
+            _ => latest.min(self.in_flight.since + Micros(4 * self.round_time.get().0)),
         }
     }
 

@@ -32,9 +32,9 @@ impl Lookout {
         let seen = reactor.unfinished().iter().map(|(left, _)| left.transaction.nonce).collect();
         let before = std::mem::replace(self, Self { looked_at: now, seen });
         (!before.seen.is_disjoint(&self.seen)).then(|| RespConfig {
-            doors: Vec::new(),
+            listeners: Vec::new(),
             forward: false,
-            plain_doors: Vec::new(),
+            plain_listeners: Vec::new(),
             unordered_pipelines: false,
             cross_group: CrossGroup::Refuse,
             argument_max: LIMIT,

@@ -98,11 +98,11 @@ impl Core {
     fn consume(&mut self, token: Token, bytes: &[u8]) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let role = socket.role;
-        if !self.parting.hears(role) {
+        if !self.stop_progress.hears(role) {
             socket.is_paused = true;
             return socket.append_input(bytes);
         }
-        self.parting.heard(role, self.now);
+        self.stop_progress.heard(role, self.now);
         match role {
             Role::Parted => {}
             Role::Resp => self.take_request(token, bytes),

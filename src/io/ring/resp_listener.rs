@@ -19,7 +19,7 @@ use crate::system::process;
 
 /// How long a command may take before its outcome is called unknown: shorter than most clients wait
 /// for a reply.
-const PATIENCE: Micros = Micros::from_secs(4);
+const COMMAND_TIMEOUT: Micros = Micros::from_secs(4);
 
 /// The seconds of silence after which TCP probes whether a client is still there, as in Redis.
 const KEEPALIVE_SECONDS: u32 = 300;
@@ -57,9 +57,9 @@ impl RespListener {
             core,
             smp: config.cores(),
             client_address: client_address.unwrap_or_default(),
-            doors: resp.doors.iter().map(|door| door.addr).collect(),
+            doors: resp.listeners.iter().map(|listener| listener.addr).collect(),
             forward: resp.forward,
-            patience: PATIENCE,
+            patience: COMMAND_TIMEOUT,
             seed: node.clock.wall_offset() ^ u64::from(core).rotate_left(32),
             started: node.clock.now(),
             wall_offset: node.clock.wall_offset(),
@@ -79,8 +79,8 @@ impl RespListener {
             figures: NodeFigures::default(),
         };
         let mut transport = Transport::new(Gateway::new(settings, view));
-        for door in &resp.plain_doors {
-            transport.gateway.add_plain_listener(door.addr);
+        for listener in &resp.plain_listeners {
+            transport.gateway.add_plain_listener(listener.addr);
         }
         transport.gateway.follow_guard(&auth.guard);
         transport.gateway.limit_sizes(resp.argument_max, resp.command_max);

@@ -24,7 +24,7 @@ impl Core {
     pub(super) fn reply(&mut self, connection: ConnectionId, mut bytes: Vec<u8>) {
         let token = Token(connection.0);
         let Some(socket) = self.sockets.get_mut(token) else { return };
-        self.parting.heard(socket.role, self.now);
+        self.stop_progress.heard(socket.role, self.now);
         self.gather.answered(self.now, &mut socket.habit);
         if socket.role == Role::Client {
             let notices = self.meters.requests.answered(self.now, connection, &bytes);
@@ -38,7 +38,7 @@ impl Core {
     /// Sends a Redis client answers, and tells the gateway when they are written.
     pub(super) fn deliver(&mut self, token: Token, bytes: Vec<u8>) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
-        self.parting.heard(socket.role, self.now);
+        self.stop_progress.heard(socket.role, self.now);
         self.gather.answered(self.now, &mut socket.habit);
         self.write(token, |socket| socket.deliver(bytes));
         self.relieve_buffers();
@@ -93,7 +93,7 @@ impl Core {
             return;
         }
         if let Some(reason) = socket.closing.take() {
-            self.take_leave_of(token, reason);
+            self.close_gracefully(token, reason);
         } else if socket.role == Role::Client
             && socket.unanswered == 0
             && let Some(reason) = socket.exhausted.take()
@@ -121,7 +121,7 @@ impl Core {
     /// Ends a connection that has all its answers. A Redis client may go on sending, so it is only
     /// half closed. Closed with unread input, it would be reset, and might not see the last answer,
     /// which says why.
-    fn take_leave_of(&mut self, token: Token, reason: String) {
+    fn close_gracefully(&mut self, token: Token, reason: String) {
         match self.sockets.get_mut(token) {
             Some(socket) if socket.role == Role::Resp && socket.exhausted.is_some() => {
                 self.close(token, &CloseReason::Ended);

@@ -31,7 +31,7 @@ const FLOOD_READS: u8 = 8;
 /// Unanswered probes after which a silent connection is given up.
 const KEEPALIVE_QUESTIONS: u32 = 3;
 /// Reads that discard a client's last bytes when the node stops, at most.
-const GOODBYE_READS_MAX: usize = 1_024;
+const DRAIN_READS_MAX: usize = 1_024;
 /// Buffers handed to the system in one call.
 const SLICES_MAX: usize = 16;
 
@@ -91,7 +91,7 @@ pub(super) struct Socket {
     taken: u64,
     receipts: VecDeque<u64>,
     /// The other side takes no more, and output is discarded. What it has sent is still read.
-    is_deaf: bool,
+    discards_output: bool,
     /// The reason for closing the socket, if it is to be closed once all is sent.
     pub(super) closing: Option<String>,
 
@@ -148,7 +148,7 @@ impl Socket {
             writing: if role.is_call() { Writing::Blocked } else { Writing::Open },
             taken: 0,
             receipts: VecDeque::new(),
-            is_deaf: false,
+            discards_output: false,
             closing: None,
             aside: 0,
             held,
@@ -332,7 +332,7 @@ impl Socket {
     }
 
     pub(super) fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
-        if self.is_deaf {
+        if self.discards_output {
             return Ok(());
         }
         if let Some(tunnel) = &mut self.tunnel {
@@ -355,7 +355,7 @@ impl Socket {
     /// Sends `bytes`, and counts a receipt when the system has taken the last of them.
     pub(super) fn deliver(&mut self, bytes: Vec<u8>) -> io::Result<()> {
         self.send(bytes)?;
-        self.receipts.extend((!self.is_deaf).then_some(self.taken + self.unsent as u64));
+        self.receipts.extend((!self.discards_output).then_some(self.taken + self.unsent as u64));
         Ok(())
     }
 
@@ -367,7 +367,7 @@ impl Socket {
     /// Discards all output from now on, after a write has failed because the other side is gone.
     pub(super) fn discard_output(&mut self) {
         (self.output, self.sent, self.unsent) = (VecDeque::new(), 0, 0);
-        (self.writing, self.is_deaf) = (Writing::Open, true);
+        (self.writing, self.discards_output) = (Writing::Open, true);
         self.count();
     }
 
@@ -428,9 +428,9 @@ impl Socket {
 
     /// Shuts down the sending half, and discards the input that has arrived. Unread bytes would
     /// make the system reset the connection, and answers in flight would be lost.
-    pub(super) fn say_goodbye(&mut self) {
+    pub(super) fn finish_and_drain(&mut self) {
         self.finish();
-        for _ in 0..GOODBYE_READS_MAX {
+        for _ in 0..DRAIN_READS_MAX {
             if !matches!(self.stream.read(&mut [0; 4096]), Ok(1..)) {
                 return;
             }

@@ -158,7 +158,7 @@ impl Sockets {
         for TableEntry { token, socket, .. } in self.entries {
             let Some(mut socket) = socket else { continue };
             if socket.role.is_client() && socket.flush().is_ok() {
-                socket.say_goodbye();
+                socket.finish_and_drain();
             }
             socket.close(token.0, ring);
         }

@@ -49,8 +49,12 @@ impl Core {
     /// Whether other hosts can use this node without a password.
     pub(super) fn is_exposed(&self) -> bool {
         let (guard, config) = (self.auth.guard.borrow(), &self.node.config);
-        let doors = config.resp.iter().flat_map(RespConfig::listeners).map(|(door, _)| door.addr);
-        let mut addresses = doors.chain([config.client_addr]).chain(config.admin_addr);
+        let listeners = config
+            .resp
+            .iter()
+            .flat_map(RespConfig::all_listeners)
+            .map(|(listener, _)| listener.addr);
+        let mut addresses = listeners.chain([config.client_addr]).chain(config.admin_addr);
         guard.is_open()
             && !guard.policy().protected_mode
             && addresses.any(|it| !it.ip().is_loopback())

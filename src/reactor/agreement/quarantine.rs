@@ -57,7 +57,7 @@ impl Replica {
     /// whether to come back later.
     fn compare(&mut self, core: &mut Core, now: Time) -> bool {
         if self.is_quarantined() {
-            self.seek_health(core, now);
+            self.try_to_heal(core, now);
             return true;
         }
         if !self.is_leader() || !self.is_here() {
@@ -72,7 +72,7 @@ impl Replica {
             return false;
         };
         for member in unheard {
-            self.say(core, member, StateMessage::Ask { index });
+            self.send_state_message(core, member, StateMessage::Ask { index });
         }
         self.note_own(core, now, index);
         true
@@ -99,9 +99,11 @@ impl Replica {
         match self.raft.leader() {
             Some(leader) if leader == own => self.hear(core, now, own, index, Some(hash)),
             Some(leader) if self.is_quarantined() => {
-                self.say(core, leader, StateMessage::Quarantined { index });
+                self.send_state_message(core, leader, StateMessage::Quarantined { index });
             }
-            Some(leader) => self.say(core, leader, StateMessage::Answer { index, hash }),
+            Some(leader) => {
+                self.send_state_message(core, leader, StateMessage::Answer { index, hash });
+            }
             None => {}
         }
     }
@@ -149,7 +151,11 @@ impl Replica {
             Judgement::Equal => {}
             Judgement::Wrong { right, members } => {
                 for &member in members.iter().filter(|&&member| member != own) {
-                    self.say(core, member, StateMessage::Verdict { index, hash: right });
+                    self.send_state_message(
+                        core,
+                        member,
+                        StateMessage::Verdict { index, hash: right },
+                    );
                 }
                 if members.contains(&own) {
                     self.quarantine(core, now);
@@ -160,7 +166,7 @@ impl Replica {
                 let Some(hash) = self.agreement.hashes.noted(index) else { return };
                 let members: Vec<NodeId> = self.raft.configuration().members().collect();
                 for member in members.into_iter().filter(|&member| member != own) {
-                    self.say(core, member, StateMessage::Undecided { index, hash });
+                    self.send_state_message(core, member, StateMessage::Undecided { index, hash });
                 }
             }
         }
@@ -240,19 +246,19 @@ impl Replica {
         self.agreement.quarantine = Some(Box::new(Quarantine { healing: None, led_at: now }));
         self.agreement.healing.begin(now, core.config.election_timeout);
         self.raft.bar(true);
-        self.turn_everyone_away(core);
+        self.refuse_all_requests(core);
         self.hand_over(core, now);
     }
 
     /// Takes the next step towards ending the quarantine: hands over, or asks the leader for its
     /// state.
-    fn seek_health(&mut self, core: &mut Core, now: Time) {
+    fn try_to_heal(&mut self, core: &mut Core, now: Time) {
         self.stand_in_if_leaderless(core, now);
         if self.is_leader() {
             return self.hand_over(core, now);
         }
         let waits = self.reception.is_active()
-            || core.snapshots.is_under_way(self.group)
+            || core.snapshots.is_writing(self.group)
             || self.agreement.quarantine.as_ref().is_some_and(|it| it.healing.is_some());
         let timeout = core.config.election_timeout;
         if waits {
@@ -262,17 +268,17 @@ impl Replica {
             && self.agreement.healing.ask(now, timeout)
         {
             self.report_attempt(leader);
-            self.say(core, leader, StateMessage::Wants);
+            self.send_state_message(core, leader, StateMessage::Wants);
         }
     }
 
     fn stand_in_if_leaderless(&mut self, core: &Core, now: Time) {
         let is_led = self.is_leader() || self.raft.leader().is_some_and(|it| core.peers.is_up(it));
         let Some(quarantine) = &mut self.agreement.quarantine else { return };
-        let patience = Micros(core.config.election_timeout.0 * STAND_IN_TIMEOUTS);
+        let timeout = Micros(core.config.election_timeout.0 * STAND_IN_TIMEOUTS);
         if is_led {
             quarantine.led_at = now;
-        } else if now.since(quarantine.led_at) >= patience
+        } else if now.since(quarantine.led_at) >= timeout
             && !makes(Mistake::QuarantinedWithholdsLog)
         {
             self.raft.stand_in(now, &mut self.output);
@@ -281,7 +287,7 @@ impl Replica {
 
     fn report_attempt(&self, leader: NodeId) {
         let (group, attempts) = (self.group, self.agreement.healing.attempts());
-        if self.agreement.healing.is_hopeless() {
+        if self.agreement.healing.needs_attention() {
             tracing::error!(
                 %group,
                 %leader,
@@ -302,7 +308,7 @@ impl Replica {
         }
     }
 
-    fn say(&self, core: &mut Core, to: NodeId, message: StateMessage) {
+    fn send_state_message(&self, core: &mut Core, to: NodeId, message: StateMessage) {
         let body = PeerBody::State(message);
         core.peers.send_body(to, self.group, self.raft.term(), &body);
     }

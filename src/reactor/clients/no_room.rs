@@ -23,10 +23,10 @@ const BRIDGED_FOR: Micros = Micros::from_secs(2);
 impl Replica {
     /// Refuses the commands that wait to become entries: the disk has no room for them.
     pub(super) fn refuse_for_want_of_room(&mut self, core: &mut Core) {
-        while let Some(draft) = self.requests.queue.pop() {
+        while let Some(proposal) = self.requests.queue.pop() {
             let frames =
-                trusted_frames(&draft.payload).filter(|it| it.kind != FrameKind::Allowance);
-            for (&waiting, frame) in draft.waiting.iter().zip(frames) {
+                trusted_frames(&proposal.payload).filter(|it| it.kind != FrameKind::Allowance);
+            for (&waiting, frame) in proposal.waiting.iter().zip(frames) {
                 self.refuse_and_send_on(core, (waiting, &frame), Outcome::DiskFull);
             }
         }

@@ -28,14 +28,14 @@ impl Replica {
         if waits {
             return;
         }
-        while let Some(mut draft) = self.requests.queue.pop() {
-            self.append_allowance(core, now, &mut draft.payload);
-            let payload = Bytes::from(std::mem::take(&mut draft.payload));
+        while let Some(mut proposal) = self.requests.queue.pop() {
+            self.append_allowance(core, now, &mut proposal.payload);
+            let payload = Bytes::from(std::mem::take(&mut proposal.payload));
             match self.raft.propose(now, wall, payload, &mut self.output) {
                 Ok((term, index)) => {
-                    self.requests.proposed.push(term, index, draft.waiting);
+                    self.requests.proposed.push(term, index, proposal.waiting);
                 }
-                Err(error) => self.refuse_all(core, &draft.waiting, outcome_of(error)),
+                Err(error) => self.refuse_all(core, &proposal.waiting, outcome_of(error)),
             }
         }
     }

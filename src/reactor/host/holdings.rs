@@ -41,11 +41,11 @@ impl Host {
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
     pub(crate) fn is_crowded(&self, length: usize) -> bool {
-        self.under_way() + length as u64 > self.core.config.under_way_max()
+        self.in_flight_bytes() + length as u64 > self.core.config.in_flight_bytes_max()
     }
 
     /// Bytes of commands, reads and messages about slots that wait, and of entries that are not applied.
-    pub(crate) fn under_way(&self) -> u64 {
+    pub(crate) fn in_flight_bytes(&self) -> u64 {
         let held = &self.core.held;
         // Entries that a reset log has dropped still count among the applied, so this saturates.
         let unapplied = held.entries.saturating_sub(self.core.retention.applied_bytes());

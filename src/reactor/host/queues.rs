@@ -10,7 +10,7 @@ use sunstar_wire::movement::Order;
 use super::Host;
 use crate::core::Core;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
-use crate::messages::requests::Draft;
+use crate::messages::requests::Proposal;
 use crate::replica::Replica;
 use crate::state::clients::queue::Queue;
 
@@ -60,12 +60,12 @@ impl Host {
     }
 
     /// Queues clients' commands that their group's state has passed on to the lane at `i`.
-    pub(crate) fn take_commands(&mut self, i: usize, draft: Draft) {
-        let (length, replica) = (draft.payload.len(), &self.replicas[i]);
+    pub(crate) fn take_commands(&mut self, i: usize, proposal: Proposal) {
+        let (length, replica) = (proposal.payload.len(), &self.replicas[i]);
         if self.is_crowded(length) || replica.requests.queue.is_full(length) {
-            return replica.refuse_all(&mut self.core, &draft.waiting, Outcome::Overloaded);
+            return replica.refuse_all(&mut self.core, &proposal.waiting, Outcome::Overloaded);
         }
-        self.enqueue(i, |queue, max| queue.push_owned(&draft.waiting, draft.payload, max));
+        self.enqueue(i, |queue, max| queue.push_owned(&proposal.waiting, proposal.payload, max));
     }
 
     /// Has `push` add to the queue of the replica at `i`. It also gets the most bytes that one
@@ -89,8 +89,8 @@ impl Replica {
     pub(crate) fn propose_orders(&mut self, core: &Core, now: Time, wall: WallTime) {
         // On a full disk only promised orders were queued, and those may use the reserve.
         let waits = self.awaits_leader() || core.persistence.is_reserve_low();
-        while let Some(draft) = self.orders.pop() {
-            let payload = Bytes::from(draft.payload);
+        while let Some(proposal) = self.orders.pop() {
+            let payload = Bytes::from(proposal.payload);
             if !waits
                 && let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output)
             {

@@ -8,7 +8,7 @@ use super::broken_links::tell_broken_links;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::leadership::patience;
+use crate::state::leadership::review_interval;
 
 /// The election timeouts for which the leader and the preferred node must have been steady before
 /// leadership goes back there. A node that comes and goes is not followed.
@@ -64,7 +64,7 @@ impl Handovers {
     /// Schedules a review of leadership. None is scheduled while all leaders are in place, so that
     /// an idle core sleeps.
     pub(crate) fn review_soon(&mut self, core: &Core, now: Time) {
-        let at = now + patience(core.config.election_timeout);
+        let at = now + review_interval(core.config.election_timeout);
         self.look_at = self.look_at.min(at);
     }
 

@@ -6,7 +6,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
 use sunstar_placement::{FIRST_EPOCH, META, Planner, ShardMap, Supervisor};
 
-use super::returns::Census;
+use super::inventories::Reconciler;
 use crate::admin::Asker;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
@@ -39,9 +39,9 @@ pub(super) struct Leader {
     /// The term in which this replica proposed the shard master's first map.
     pub(super) founded_in: Option<Term>,
     /// The reconciliation in flight, or the last one. Forgotten with the leadership.
-    pub(super) census: Option<Census>,
+    pub(super) reconciler: Option<Reconciler>,
     /// When to take the reconciliation further.
-    pub(super) census_at: Option<Time>,
+    pub(super) reconcile_at: Option<Time>,
     /// The load that nodes have reported. Forgotten with the leadership.
     pub(super) planner: Planner,
     /// The states that nodes have reported. Forgotten with the leadership.
@@ -81,7 +81,7 @@ impl Leader {
         self.known.clear();
         self.authors.clear();
         (self.planner, self.supervisor) = Default::default();
-        (self.census, self.census_at) = (None, None);
+        (self.reconciler, self.reconcile_at) = (None, None);
         self.leads = leads;
         leads.is_some()
     }

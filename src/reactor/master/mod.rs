@@ -16,12 +16,12 @@
 
 mod admitting;
 mod arranging;
-mod census;
 mod checks;
+mod inventories;
 mod leader;
 pub(crate) mod map;
+mod reconciling;
 mod requests;
-mod returns;
 pub(crate) mod supervising;
 mod torn;
 pub(crate) mod versions;
@@ -63,9 +63,11 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let Leader { tell_at, census_at, supervisor, .. } = &self.leader;
-        let due =
-            [*tell_at, *census_at, supervisor.due_at(), self.admit_at].into_iter().flatten().min();
+        let Leader { tell_at, reconcile_at, supervisor, .. } = &self.leader;
+        let due = [*tell_at, *reconcile_at, supervisor.due_at(), self.admit_at]
+            .into_iter()
+            .flatten()
+            .min();
         if self.raising.is_empty() { due } else { Some(Time(0)) }
     }
 

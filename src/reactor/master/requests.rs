@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::messages::admin::{GroupReason, refusal};
 use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
 use crate::movement::Movement;
-use crate::movement::ways::{By, Origin};
+use crate::movement::paths::{By, Origin};
 use crate::state::clients::proposed::Awaited;
 use crate::state::master::Decision;
 use crate::users::state::Users;
@@ -120,7 +120,9 @@ impl Placement {
                 // This may be the last group that a newer version waited for.
                 host.touch(i);
             }
-            Message::Inventory(ref answer) => self.census_answered(host, movement, now, i, answer),
+            Message::Inventory(ref answer) => {
+                self.inventory_received(host, movement, now, i, answer);
+            }
             // Leaders of groups may give no other commands.
             Message::DoneByHand { command }
                 if let Ok(
@@ -186,7 +188,7 @@ impl Placement {
             say_progress_again(host, movement);
         }
         self.settle_requests(host, administration, (now, i), &decisions);
-        self.note_census(host, now, i, &decisions);
+        self.note_reconciliation(host, now, i, &decisions);
         users.note(host, administration, now, i, &decisions);
         self.tell_map(host, movement, now, i);
     }

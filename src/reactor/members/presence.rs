@@ -33,7 +33,7 @@ use crate::host::Host;
 use crate::merging::outlet::lane_gone;
 use crate::recovery::{self, losses};
 use crate::replica::Replica;
-use crate::state::membership::{Grounds, Presence};
+use crate::state::membership::{Presence, PresenceInputs};
 
 /// Election timeouts that a replica stays after it has learnt that it is out.
 const PAUSE_TIMEOUTS: u64 = 4;
@@ -44,11 +44,11 @@ const BUSY_FOR: Micros = Micros::from_secs(1);
 impl Replica {
     /// The inputs that decide the replica's presence; `None` while its configuration is
     /// uncommitted.
-    fn grounds(&self, core: &Core) -> Option<Grounds> {
+    fn presence_inputs(&self, core: &Core) -> Option<PresenceInputs> {
         let (leads, directory) = (self.is_leader(), core.directory.revision());
         let configuration = self.raft.configuration_index();
         let is_certain = self.raft.is_configuration_committed();
-        is_certain.then_some(Grounds { configuration, leads, directory })
+        is_certain.then_some(PresenceInputs { configuration, leads, directory })
     }
 
     /// Whether the replica's group goes on without `node`, or was forgotten.
@@ -101,11 +101,11 @@ impl Reviews {
     /// Decides again whether a replica belongs here, if this turn has changed what that depends on.
     pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        let grounds = replica.grounds(&host.core);
-        if grounds.is_some() && replica.membership.judged_on == grounds {
+        let presence_inputs = replica.presence_inputs(&host.core);
+        if presence_inputs.is_some() && replica.membership.judged_on == presence_inputs {
             return;
         }
-        replica.membership.judged_on = grounds;
+        replica.membership.judged_on = presence_inputs;
         let out = replica.is_here() && replica.is_out(host.core.config.node, &host.core);
         match replica.membership.presence {
             Presence::Here if out => {
@@ -130,7 +130,7 @@ impl Reviews {
             let due = since + leaving_pause(&host.core);
             if due > now {
                 self.look_for_departures_at(due);
-            } else if host.core.snapshots.is_under_way(host.replicas[i].group) {
+            } else if host.core.snapshots.is_writing(host.replicas[i].group) {
                 self.look_for_departures_at(now + BUSY_FOR);
             } else {
                 retire(host, now, i);
@@ -145,7 +145,7 @@ impl Reviews {
 
 /// Restarts a leaving replica's pause: a leader that writes to it counts on it, whatever it has
 /// heard.
-pub(crate) fn claimed(host: &mut Host, now: Time, i: usize, leader: NodeId) {
+pub(crate) fn leader_wrote(host: &mut Host, now: Time, i: usize, leader: NodeId) {
     let replica = &mut host.replicas[i];
     if replica.raft.leader() == Some(leader)
         && let Presence::Leaving { since } = &mut replica.membership.presence
@@ -180,7 +180,7 @@ fn retire(host: &mut Host, now: Time, i: usize) {
     let votes = (hard_state, losses::after_leaving(replica.raft.doubt()));
     assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
     replica.abandon_suspended(&mut host.core);
-    replica.turn_everyone_away(&mut host.core);
+    replica.refuse_all_requests(&mut host.core);
     replica.give_up_receiving(&mut host.core);
     host.core.persistence.stage_retirement(group);
     let mut vacant = recovery::vacant(now, &host.core.config, group, votes, salt);

@@ -23,15 +23,17 @@ impl Reviews {
         let (index, configuration) = replica.raft.committed_configuration();
         let committed = replica.raft.commit_place();
         // Announced again once an entry of the term is committed, which settles more of other logs.
-        let story = (index, replica.raft.term(), committed.0);
-        if replica.membership.told == story || configuration.voters.is_empty() || !replica.is_here()
+        let announcement = (index, replica.raft.term(), committed.0);
+        if replica.membership.told == announcement
+            || configuration.voters.is_empty()
+            || !replica.is_here()
         {
             return;
         }
-        replica.membership.told = story;
+        replica.membership.told = announcement;
         host.core.peers.review_strangers_soon();
         let (configuration, group) = (configuration.clone(), replica.group);
-        let told = Whereabouts { committed, configuration, term: story.1, leader };
+        let told = Whereabouts { committed, configuration, term: announcement.1, leader };
         self.learn(host, movement, group, &told);
         if leader == host.core.config.node || host.core.peers.is_hub() {
             tell_nodes(&mut host.core, group, &told);

@@ -108,7 +108,7 @@ impl Replica {
                 "this node has no memory for the next entry of the group: its replica applies and serves \
                  nothing until there is room. Raise --memory, delete keys, or move groups to other nodes"
             );
-            self.turn_everyone_away(core);
+            self.refuse_all_requests(core);
         }
         core.want_round();
         if self.is_leader() {

@@ -38,7 +38,7 @@ const RESEND_PART: u64 = 8;
 
 /// The memory that a request asks for beyond the state's size.
 #[derive(Clone, Copy, Debug, Default)]
-struct Wish {
+struct RequestSize {
     /// Bytes beyond the state, for commands.
     headroom: u64,
     /// Bytes for arriving slots, beyond what they were promised.
@@ -132,7 +132,7 @@ impl Replica {
         if is_due || has_new_members {
             let headroom = self.headroom(core) + 4 * growth + self.asking().boost;
             let for_slots = self.slot_headroom(core);
-            self.ask_for_room(core, now, Wish { headroom, for_slots, lacking: None });
+            self.ask_for_room(core, now, RequestSize { headroom, for_slots, lacking: None });
         }
         self.review_relief(core, now);
         let asking = self.asking();
@@ -179,7 +179,7 @@ impl Replica {
         if self.slots.arriving().is_empty() { 0 } else { self.headroom(core) }
     }
 
-    fn ask_for_room(&mut self, core: &mut Core, now: Time, wish: Wish) {
+    fn ask_for_room(&mut self, core: &mut Core, now: Time, extra: RequestSize) {
         let (size, own, usual) = (self.machine.bytes(), core.config.node, self.headroom(core));
         let fence = (!self.is_merged()).then(|| self.raft.last_index());
         let asking = self.asking();
@@ -187,17 +187,17 @@ impl Replica {
         let base = size + asking.promised;
         // A command may need more than it had when it was stopped: offers double.
         let for_command = asking.need.map(|(least, _)| (least - size, 2 * (least - size)));
-        let for_slots = wish.lacking.map(|(least, all)| (least, all + wish.headroom));
+        let for_slots = extra.lacking.map(|(least, all)| (least, all + extra.headroom));
         let (least, needed) = for_command
             .or(for_slots)
             .map_or((0, 0), |(least, needed)| (base + least, base.saturating_add(needed)));
-        let wanted = base.saturating_add(wish.headroom).saturating_add(wish.for_slots);
+        let wanted = base.saturating_add(extra.headroom).saturating_add(extra.for_slots);
         let spares_keys = for_command.is_some()
             && !asking.is_worth_evicting(size)
             && core.peers.versions.in_force.rules().can_forbid_eviction();
         let number = core.next_number();
         asking.ask = RoomAsk { number, size, least, needed, wanted, fence, spares_keys };
-        asking.ceiling = size + wish.headroom.max(for_command.map_or(0, |(_, needed)| needed));
+        asking.ceiling = size + extra.headroom.max(for_command.map_or(0, |(_, needed)| needed));
         asking.lower_below = size.saturating_sub(usual);
         (asking.opened_at, asking.asked_at, asking.is_open) = (now, now, true);
         asking.is_for_command = for_command.is_some();
@@ -235,8 +235,8 @@ impl Replica {
         if asking.is_holding {
             // Two groups may each have on one node what the other waits for. One of them gives way
             // first, and its command is put off once more. Until then the member keeps asking.
-            let patience = resend * (1 + (asking.ask.number + u64::from(group.0)) % 4);
-            if !asking.is_open || now.since(asking.opened_at).0 < patience {
+            let give_way_after = resend * (1 + (asking.ask.number + u64::from(group.0)) % 4);
+            if !asking.is_open || now.since(asking.opened_at).0 < give_way_after {
                 return;
             }
             (asking.need, asking.is_holding) = (None, false);
@@ -244,12 +244,12 @@ impl Replica {
         // A refused command is not sent again.
         asking.need.take_if(|(least, _)| asking.refusal.is_some() && *least > asking.allowance);
         asking.boost = 0;
-        self.ask_for_room(core, now, Wish::default());
+        self.ask_for_room(core, now, RequestSize::default());
     }
 
     /// Forgets what a node has asked for and offered, because it came up or went down.
     pub(crate) fn forget_offer_of(&mut self, core: &Core, now: Time, node: NodeId) {
-        self.room.claims.forget_numbers(node);
+        self.room.reservations.forget_numbers(node);
         let (is_up, others) = (core.peers.is_up(node), core.node_state() - self.counted.state);
         if let Some(asking) = &mut self.room.asking
             && asking.offers.forget(node, is_up)
@@ -301,7 +301,7 @@ impl Replica {
         self.follow_members(core);
         let headroom = self.headroom(core) + self.asking().boost;
         let for_slots = self.slot_headroom(core);
-        self.ask_for_room(core, now, Wish { headroom, for_slots, lacking: None });
+        self.ask_for_room(core, now, RequestSize { headroom, for_slots, lacking: None });
     }
 
     /// Repeats the request to members that have not answered, and gives back memory that was kept
@@ -379,7 +379,7 @@ impl Replica {
         if has_new_members || is_low && may_ask && !asking.is_open {
             let headroom = if asking.members_of.is_some() { usual + asking.boost } else { 0 };
             let for_slots = usual + promised + lacking.map_or(0, |(_, all)| all);
-            self.ask_for_room(core, now, Wish { headroom, for_slots, lacking });
+            self.ask_for_room(core, now, RequestSize { headroom, for_slots, lacking });
         }
     }
 

@@ -20,7 +20,7 @@ use sunstar_wire::peer::Verdict;
 use super::surveying::survey;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{Quota, Shortfall, Word};
+use crate::messages::memory::{Body, Quota, Shortfall};
 use crate::replica::Replica;
 use crate::state::memory::asking::Asking;
 use crate::state::memory::pressure::Evicting;
@@ -36,7 +36,7 @@ const MARGIN_PART: u64 = 16;
 const RETRY_AFTER: Micros = Micros::from_millis(1);
 
 /// A node with less than one part in `NEARLY_FULL_PART` of `maxmemory` free counts as full.
-const CRUMBS_PART: u64 = 1_024;
+const NEARLY_FULL_PART: u64 = 1_024;
 
 /// Has keys evicted if the node holds too much. Runs before anything is proposed. `is_paused`: a backup wants no entries.
 #[inline]
@@ -51,7 +51,7 @@ fn review(host: &mut Host, now: Time, is_paused: bool) {
     let core = &mut host.core;
     core.memory.pressure.review_at = None;
     if std::mem::take(&mut core.memory.pressure.is_changed) {
-        core.memory.pressure.canvass.shortfall = None;
+        core.memory.pressure.node_survey.shortfall = None;
         for replica in &mut host.replicas {
             replica.room.evicting = Evicting::default();
             replica.note_use(core, now);
@@ -145,7 +145,7 @@ impl Core {
     #[inline]
     pub(super) fn note_pressure(&mut self) {
         if self.memory.pressure.rule.is_some()
-            && let Some(at) = self.canvass_at()
+            && let Some(at) = self.node_survey_at()
         {
             self.memory.pressure.wake(at);
         }
@@ -153,7 +153,7 @@ impl Core {
 
     /// Whether writes are refused for `maxmemory`.
     pub(super) fn is_at_maxmemory(&self) -> bool {
-        let is_reached = |limit| self.node_kept() >= limit - limit / CRUMBS_PART;
+        let is_reached = |limit| self.node_kept() >= limit - limit / NEARLY_FULL_PART;
         self.memory.pressure.maxmemory.is_some_and(is_reached)
     }
 
@@ -181,7 +181,7 @@ impl Core {
         // Data above the floor is being evicted anyway.
         if lacks > 0 && self.data_floor() == 0 {
             let shortfall = Shortfall { bytes: lacks, data: self.node_data() };
-            self.tell(now, BANK, Word::Shortfall(shortfall));
+            self.tell(now, BANK, Body::Shortfall(shortfall));
         }
         let is_known = self.peers.versions.in_force.rules().surveys_leaders_for_eviction();
         Some(if is_known { Verdict::Evicting } else { Verdict::Exhausted })

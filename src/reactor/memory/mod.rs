@@ -33,9 +33,9 @@
 
 pub(crate) mod applying;
 mod asking;
-mod claims;
 pub(crate) mod evicting;
 mod relief;
+mod reservations;
 mod share;
 pub(crate) mod shrinking;
 mod surveying;

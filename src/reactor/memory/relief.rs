@@ -13,10 +13,10 @@ use crate::state::memory::asking::{Asking, Relief};
 
 /// How long commands wait for the next slot to move: a report and a step. A Redis client is told of
 /// an outage after four seconds.
-const PATIENCE: Micros = Micros::from_millis(3_500);
+const RELIEF_TIMEOUT: Micros = Micros::from_millis(3_500);
 
 /// After a wait in vain, commands are refused at once until none has lacked memory for this time.
-const DISAPPOINTMENT: Micros = Micros::from_secs(60);
+const COOLDOWN: Micros = Micros::from_secs(60);
 
 /// A node lends its memory divided by this to slots that move between two of its own groups.
 const LOAN_PART: u64 = 16;
@@ -38,7 +38,7 @@ impl Replica {
             asking.offers.sponsors().all(|(_, memory)| least.saturating_sub(size) < memory / 2);
         let awaits = is_modest
             && core.map.layout.is_automatic()
-            && is_patient(asking, now, (core.map.epoch, in_transit), moves || has_others);
+            && renew_wait(asking, now, (core.map.epoch, in_transit), moves || has_others);
         if std::mem::replace(&mut asking.awaits_relief, awaits) != awaits {
             asking.write_frame();
         }
@@ -69,13 +69,13 @@ impl Replica {
 
 /// Whether commands go on waiting for slots to move. The wait is renewed at each new `stage` of a
 /// move, if relief `may_come`.
-fn is_patient(asking: &mut Asking, now: Time, stage: (u64, usize), may_come: bool) -> bool {
-    let last = asking.relief.filter(|it| now < it.lacked_at + DISAPPOINTMENT);
+fn renew_wait(asking: &mut Asking, now: Time, stage: (u64, usize), may_come: bool) -> bool {
+    let last = asking.relief.filter(|it| now < it.lacked_at + COOLDOWN);
     let until = match last {
         Some(last) if last.stage == stage => last.until,
         // The group's own slots have arrived or left, and those of others may still be leaving the member.
-        Some(last) if last.stage.1 > 0 && now < last.until => now + PATIENCE,
-        _ if may_come => now + PATIENCE,
+        Some(last) if last.stage.1 > 0 && now < last.until => now + RELIEF_TIMEOUT,
+        _ if may_come => now + RELIEF_TIMEOUT,
         _ => now,
     };
     asking.relief = Some(Relief { stage, until, lacked_at: now });

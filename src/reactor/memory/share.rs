@@ -3,7 +3,7 @@
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
-use crate::messages::memory::{MemoryWord, Portion, Tally, Usage, Word};
+use crate::messages::memory::{Body, MemoryMessage, Portion, Tally, Usage};
 use crate::planted::{Mistake, makes};
 use crate::state::memory::bank::divide;
 use crate::state::memory::share::BANK;
@@ -93,7 +93,7 @@ impl Core {
             if self.config.core == BANK {
                 share.bank.want();
             } else {
-                share.send(BANK, Word::Wanted);
+                share.send(BANK, Body::Wanted);
             }
         }
         share.asked
@@ -115,7 +115,7 @@ impl Core {
         }
         if self.memory.share.bank.maybe_begin(now, self.config.smp) {
             for core in 1..self.config.smp {
-                self.memory.share.send(CoreId(core), Word::Collect);
+                self.memory.share.send(CoreId(core), Body::Collect);
             }
             self.report(now);
         }
@@ -149,33 +149,33 @@ impl Core {
     }
 
     /// Handles another core's message about memory.
-    pub(crate) fn memory_word(&mut self, now: Time, from: CoreId, word: &MemoryWord) {
-        self.hear(now, from, word.0.clone());
+    pub(crate) fn memory_message(&mut self, now: Time, from: CoreId, body: &MemoryMessage) {
+        self.hear(now, from, body.0.clone());
     }
 
     /// Sends a message about memory to a core, which may be this one.
-    pub(super) fn tell(&mut self, now: Time, to: CoreId, word: Word) {
+    pub(super) fn tell(&mut self, now: Time, to: CoreId, body: Body) {
         if to == self.config.core {
-            self.hear(now, to, word);
+            self.hear(now, to, body);
         } else {
-            self.memory.share.send(to, word);
+            self.memory.share.send(to, body);
         }
     }
 
-    fn hear(&mut self, now: Time, from: CoreId, word: Word) {
+    fn hear(&mut self, now: Time, from: CoreId, body: Body) {
         let pressure = &mut self.memory.pressure;
-        match word {
-            Word::Wanted => self.memory.share.bank.want(),
-            Word::Collect => self.memory.share.is_collected = true,
-            Word::Tally(tally) => self.take_tally(now, from, tally),
-            Word::Portion(portion) => self.take_portion(portion),
-            Word::Shortfall(shortfall) => self.take_shortfall(shortfall),
-            Word::Survey => {
+        match body {
+            Body::Wanted => self.memory.share.bank.want(),
+            Body::Collect => self.memory.share.is_collected = true,
+            Body::Tally(tally) => self.take_tally(now, from, tally),
+            Body::Portion(portion) => self.take_portion(portion),
+            Body::Shortfall(shortfall) => self.take_shortfall(shortfall),
+            Body::Survey => {
                 pressure.is_surveyed = true;
                 pressure.wake(now);
             }
-            Word::Reports(reports) => self.take_reports(now, from, reports),
-            Word::Quotas(quotas, spared) => {
+            Body::Reports(reports) => self.take_reports(now, from, reports),
+            Body::Quotas(quotas, spared) => {
                 (pressure.quotas, pressure.spared) = (quotas, (spared, now + SPARED_STANDS));
                 pressure.wake(now);
             }
@@ -188,14 +188,14 @@ impl Core {
         share.portion.bytes = share.portion.bytes.min(usage.held);
         let tally = Tally { usage, lack: share.lack };
         (share.told, share.reported) = (tally, share.reported + 1);
-        self.tell(now, BANK, Word::Tally(tally));
+        self.tell(now, BANK, Body::Tally(tally));
     }
 
     fn take_tally(&mut self, now: Time, from: CoreId, tally: Tally) {
         let Some(tallies) = self.memory.share.bank.take(now, from, tally) else { return };
         let portions = divide(&tallies, self.config.memory_max, self.config.overdrawn_max());
         for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
-            self.tell(now, core, Word::Portion(portion));
+            self.tell(now, core, Body::Portion(portion));
         }
     }
 

@@ -17,10 +17,10 @@ use sunstar_wire::peer::RoomMessage;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{Quota, Report, Shortfall, Word};
+use crate::messages::memory::{Body, Quota, Report, Shortfall};
 use crate::replica::Replica;
 use crate::state::memory::pressure::Survey;
-use crate::state::memory::quotas::{Terms, quotas};
+use crate::state::memory::quotas::{EvictionLimits, quotas};
 use crate::state::memory::share::BANK;
 
 /// The shortest pause between two surveys. As a rule it is longer than an entry takes to commit.
@@ -30,15 +30,15 @@ const SURVEY_PAUSE: Micros = Micros::from_millis(5);
 const SAMPLES: u64 = 128;
 
 /// A survey waits for a leader's answer for an election timeout divided by this.
-const PATIENCE_PART: u64 = 4;
+const TIMEOUT_PART: u64 = 4;
 
 /// Takes the core's next steps in a survey: asks its groups' leaders, reports to core 0, and passes
 /// quotas on.
 pub(super) fn survey(host: &mut Host, now: Time) {
     let (core, replicas) = (&mut host.core, &mut host.replicas);
-    core.maybe_begin_canvass(now);
+    core.maybe_begin_node_survey(now);
     if std::mem::take(&mut core.memory.pressure.is_surveyed) {
-        let until = now + Micros(core.config.election_timeout.0 / PATIENCE_PART);
+        let until = now + Micros(core.config.election_timeout.0 / TIMEOUT_PART);
         let (number, awaited, reports) = (core.next_number(), Vec::new(), Vec::new());
         core.memory.pressure.survey = Some(Survey { number, until, awaited, reports });
         for replica in replicas.iter_mut().filter(|it| it.counted.data > 0) {
@@ -50,7 +50,7 @@ pub(super) fn survey(host: &mut Host, now: Time) {
     {
         let silent = replicas.iter().filter(|it| awaited.contains(&it.group));
         reports.extend(silent.map(Replica::unconfirmed_report));
-        core.tell(now, BANK, Word::Reports(reports));
+        core.tell(now, BANK, Body::Reports(reports));
     } else if let Some(until) = core.memory.pressure.survey.as_ref().map(|survey| survey.until) {
         core.memory.pressure.wake(until);
     }
@@ -63,50 +63,52 @@ pub(super) fn survey(host: &mut Host, now: Time) {
 
 impl Core {
     /// On core 0: when the next survey is to begin, if there is cause for one.
-    pub(super) fn canvass_at(&self) -> Option<Time> {
+    pub(super) fn node_survey_at(&self) -> Option<Time> {
         let pressure = &self.memory.pressure;
-        let is_idle = self.config.core == BANK && pressure.canvass.awaited == 0;
+        let is_idle = self.config.core == BANK && pressure.node_survey.awaited == 0;
         let has_excess = || self.node_evictable() > 0 && self.node_data() > self.data_limit();
-        (is_idle && (pressure.canvass.shortfall.is_some() || has_excess()))
-            .then_some(pressure.canvass.next_at)
+        (is_idle && (pressure.node_survey.shortfall.is_some() || has_excess()))
+            .then_some(pressure.node_survey.next_at)
     }
 
-    fn maybe_begin_canvass(&mut self, now: Time) {
-        if self.canvass_at().is_some_and(|at| at <= now) {
-            let canvass = &mut self.memory.pressure.canvass;
-            (canvass.current, canvass.awaited) = (canvass.shortfall.take(), self.config.smp);
+    fn maybe_begin_node_survey(&mut self, now: Time) {
+        if self.node_survey_at().is_some_and(|at| at <= now) {
+            let node_survey = &mut self.memory.pressure.node_survey;
+            (node_survey.current, node_survey.awaited) =
+                (node_survey.shortfall.take(), self.config.smp);
             for core in 0..self.config.smp {
-                self.tell(now, CoreId(core), Word::Survey);
+                self.tell(now, CoreId(core), Body::Survey);
             }
         }
     }
 
     /// On core 0: notes that a command waits for keys to be evicted.
     pub(super) fn take_shortfall(&mut self, shortfall: Shortfall) {
-        let largest = &mut self.memory.pressure.canvass.shortfall;
+        let largest = &mut self.memory.pressure.node_survey.shortfall;
         *largest = largest.filter(|it| it.bytes > shortfall.bytes).or(Some(shortfall));
     }
 
     /// On core 0: takes the reports of one core's groups, and decides the quotas once all cores
     /// have reported.
     pub(super) fn take_reports(&mut self, now: Time, from: CoreId, reports: Vec<Report>) {
-        let canvass = &mut self.memory.pressure.canvass;
-        canvass.reports.push((from, reports));
-        canvass.awaited -= 1;
-        if canvass.awaited > 0 {
+        let node_survey = &mut self.memory.pressure.node_survey;
+        node_survey.reports.push((from, reports));
+        node_survey.awaited -= 1;
+        if node_survey.awaited > 0 {
             return;
         }
-        canvass.next_at = now + SURVEY_PAUSE;
-        let (shortfall, by_core) = (canvass.current.take(), std::mem::take(&mut canvass.reports));
+        node_survey.next_at = now + SURVEY_PAUSE;
+        let (shortfall, by_core) =
+            (node_survey.current.take(), std::mem::take(&mut node_survey.reports));
         let all: Vec<&Report> = by_core.iter().flat_map(|(_, reports)| reports).collect();
         let samples = self.memory.pressure.rule.map_or(1, |rule| rule.samples.into());
-        let terms = Terms { limit: self.data_limit(), margin: self.margin(), samples };
-        let quotas = quotas(&all, terms, shortfall);
+        let limits = EvictionLimits { limit: self.data_limit(), margin: self.margin(), samples };
+        let quotas = quotas(&all, limits, shortfall);
         let spared = all.iter().map(|it| it.spared).fold(0, u64::saturating_add);
         for (core, reports) in &by_core {
             let own =
                 quotas.iter().filter(|quota| reports.iter().any(|it| it.group == quota.group));
-            self.tell(now, *core, Word::Quotas(own.copied().collect(), spared));
+            self.tell(now, *core, Body::Quotas(own.copied().collect(), spared));
         }
     }
 

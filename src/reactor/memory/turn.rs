@@ -43,8 +43,8 @@ pub(crate) fn review_memory(host: &mut Host, now: Time) {
 #[inline]
 pub(crate) fn note_memory(host: &mut Host, now: Time, i: usize) {
     let (replica, core) = (&mut host.replicas[i], &mut host.core);
-    if replica.room.claims.may_lapse(replica.machine.applied().1) {
-        replica.let_claims_lapse(core, now);
+    if replica.room.reservations.may_lapse(replica.machine.applied().1) {
+        replica.let_reservations_lapse(core, now);
     }
     replica.note_use(core, now);
     replica.note_growth(core, now);
@@ -73,7 +73,7 @@ fn ring_alarms(host: &mut Host, now: Time) {
         let Some(i) = host.position(group) else { continue };
         host.touch(i).room.alarm = None;
         let (replica, core) = (&mut host.replicas[i], &mut host.core);
-        replica.let_claims_lapse(core, now);
+        replica.let_reservations_lapse(core, now);
         replica.review_asking(core, now);
         replica.review_stall(core, now);
     }
@@ -87,7 +87,7 @@ fn serve_waiting(host: &mut Host, now: Time) {
     for group in std::mem::take(&mut host.core.memory.waiting) {
         let Some(i) = host.position(group) else { continue };
         host.touch(i);
-        if host.replicas[i].answer_claims(&mut host.core, now, lack.needed == 0, &mut lack) {
+        if host.replicas[i].answer_requests(&mut host.core, now, lack.needed == 0, &mut lack) {
             still.push(group);
         }
     }

@@ -8,7 +8,7 @@ use sunstar_wire::client::Outcome;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::messages::lanes::{FromLane, Handed, LaneWord, Role, ToLane, Word};
+use crate::messages::lanes::{Body, FromLane, Handed, LaneMessage, Role, ToLane};
 use crate::messages::requests::Waiting;
 use crate::planted::{Mistake, makes};
 use crate::state::clients::answers::Context;
@@ -16,21 +16,21 @@ use crate::state::merging::ends::{Inlet, Inlets, Wanted};
 use crate::state::merging::{Merging, entry_of, meta_of};
 
 /// Sends a message to a further lane of a group whose state lives on this core.
-pub(super) fn tell_lane(host: &mut Host, lane: GroupId, word: ToLane) {
+pub(super) fn tell_lane(host: &mut Host, lane: GroupId, body: ToLane) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane, smp);
     if to == own {
-        return host.merges.said.push_back((lane, word));
+        return host.merges.said.push_back((lane, body));
     }
-    let word = Box::new(LaneWord(Word::ToLane(word.sent(own, to))));
-    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
+    let body = Box::new(LaneMessage(Body::ToLane(body.sent(own, to))));
+    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, body } });
 }
 
 /// Handles a lane's message to its group's state.
-pub(super) fn lane_told(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes>) {
+pub(super) fn lane_told(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let base = lane.base();
     let inlet = host.merges.inlet(lane);
-    match word {
+    match body {
         FromLane::Stands(standing) => {
             let heard = std::mem::replace(&mut inlet.standing, standing).hears_all;
             if heard != standing.hears_all

@@ -12,7 +12,7 @@ use sunstar_wire::client::Outcome;
 use super::inlet::{lane_told, refuse_for};
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::messages::lanes::{FromLane, Handed, LaneWord, Role, Standing, ToLane, Word};
+use crate::messages::lanes::{Body, FromLane, Handed, LaneMessage, Role, Standing, ToLane};
 use crate::replica::Replica;
 use crate::state::merging::ends::Wants;
 
@@ -20,7 +20,7 @@ use crate::state::merging::ends::Wants;
 const TURN_BYTES: usize = 4 << 20;
 
 /// How long a lane whose log has no room waits for a snapshot of the state, before its entries are written again.
-const PATIENCE: Micros = Micros::from_secs(10);
+const SNAPSHOT_TIMEOUT: Micros = Micros::from_secs(10);
 
 impl Replica {
     fn standing(&self, own: NodeId) -> Standing {
@@ -62,27 +62,27 @@ impl Replica {
 }
 
 /// Sends a message from a lane to the state of its group.
-fn tell_state_of(host: &mut Host, now: Time, lane: GroupId, word: FromLane<Bytes>) {
+fn tell_state_of(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane.base(), smp);
     if to == own {
-        return lane_told(host, now, lane, word);
+        return lane_told(host, now, lane, body);
     }
-    let word = Box::new(LaneWord(Word::FromLane(word.sent(own, to))));
-    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, word } });
+    let body = Box::new(LaneMessage(Body::FromLane(body.sent(own, to))));
+    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, body } });
 }
 
 /// Handles a message from a group's state to one of its lanes.
-pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
+pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
     let Some(i) = host.position(lane) else {
-        return told_in_vain(host, now, lane, word);
+        return told_in_vain(host, now, lane, body);
     };
-    if let ToLane::Commands(_, time) = word {
+    if let ToLane::Commands(_, time) = body {
         host.replicas[i].time.observe(now, time);
     }
     let wall = host.log_time(i, now);
     let outlet = host.replicas[i].lanes.outlet.as_mut().expect("only lanes are told");
-    match word {
+    match body {
         ToLane::Wants { asked, next } => {
             let entries = |next| Wants::Entries { asked, next };
             outlet.wants = next.map_or(Wants::Nothing, entries);
@@ -97,7 +97,7 @@ pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, word: ToLane
             outlet.up_to = outlet.up_to.max(stamp);
             outlet.clock.follow(wall, stamp);
         }
-        ToLane::Commands(draft, _) => return host.take_commands(i, draft),
+        ToLane::Commands(proposal, _) => return host.take_commands(i, proposal),
         ToLane::Read { round } => outlet.rounds.push(round),
     }
     host.merges.tell(i);
@@ -105,10 +105,10 @@ pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, word: ToLane
 
 /// Fails the commands or the read of a message for a lane that is not here, so that no client waits
 /// for it.
-fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, word: ToLane) {
-    match word {
-        ToLane::Commands(draft, _) => {
-            refuse_for(&mut host.core, lane, &draft.waiting, Outcome::NotLeader);
+fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
+    match body {
+        ToLane::Commands(proposal, _) => {
+            refuse_for(&mut host.core, lane, &proposal.waiting, Outcome::NotLeader);
         }
         ToLane::Read { round } => {
             tell_state_of(host, now, lane, FromLane::Read { round, index: None });
@@ -148,7 +148,7 @@ fn hand_on(host: &mut Host, now: Time, i: usize) {
     let outlet = replica.lanes.outlet.as_mut().expect("a lane has one");
     if outlet.wants == Wants::Nothing {
         // There is no state here that could answer.
-        return replica.turn_everyone_away(&mut host.core);
+        return replica.refuse_all_requests(&mut host.core);
     }
     let Wants::Entries { asked, next } = outlet.wants else { return };
     if next > applied {
@@ -200,7 +200,7 @@ pub(crate) fn ask_to_cover(host: &mut Host, now: Time, i: usize) -> bool {
     let lane = host.replicas[i].group;
     let Some(outlet) = &mut host.replicas[i].lanes.outlet else { return false };
     let is_first = outlet.crowded_at.is_none();
-    if outlet.crowded_at.is_some_and(|at| now < at + PATIENCE) {
+    if outlet.crowded_at.is_some_and(|at| now < at + SNAPSHOT_TIMEOUT) {
         return true;
     }
     outlet.crowded_at = Some(now);

@@ -11,7 +11,7 @@ use super::outlet::{lane_clock, let_out, state_told, write_up_to};
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::messages::lanes::{LaneWord, Role, ToLane, Word};
+use crate::messages::lanes::{Body, LaneMessage, Role, ToLane};
 use crate::messages::requests::Waiting;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty;
@@ -41,10 +41,10 @@ pub(crate) fn note_merging(host: &mut Host, i: usize) {
 }
 
 /// Handles another core's message from a lane or to one.
-pub(crate) fn lane_word(host: &mut Host, now: Time, lane: GroupId, word: LaneWord) {
-    match word.0 {
-        Word::FromLane(word) => lane_told(host, now, lane, word.received()),
-        Word::ToLane(word) => state_told(host, now, lane, word),
+pub(crate) fn lane_message(host: &mut Host, now: Time, lane: GroupId, body: LaneMessage) {
+    match body.0 {
+        Body::FromLane(body) => lane_told(host, now, lane, body.received()),
+        Body::ToLane(body) => state_told(host, now, lane, body),
     }
 }
 
@@ -84,8 +84,8 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
 
 /// Delivers the messages from states on this core to lanes on this core.
 fn deliver(host: &mut Host, now: Time) {
-    while let Some((lane, word)) = host.merges.said.pop_front() {
-        state_told(host, now, lane, word);
+    while let Some((lane, body)) = host.merges.said.pop_front() {
+        state_told(host, now, lane, body);
     }
 }
 
@@ -123,9 +123,9 @@ pub(crate) fn pass_commands_on(host: &mut Host, now: Time) {
             && host.replicas[i].prepare_allowance(&mut host.core, now)
         {
             let time = host.log_time(i, now);
-            while let Some(mut draft) = host.replicas[i].requests.take_draft() {
-                host.replicas[i].append_allowance(&host.core, now, &mut draft.payload);
-                tell_lane(host, lane, ToLane::Commands(draft, time));
+            while let Some(mut proposal) = host.replicas[i].requests.take_proposal() {
+                host.replicas[i].append_allowance(&host.core, now, &mut proposal.payload);
+                tell_lane(host, lane, ToLane::Commands(proposal, time));
             }
             host.count(i);
         }

@@ -5,14 +5,14 @@ use serde::Serialize;
 use sunstar_base::{AlignedBuf, Bytes, CoreId, GroupId, Index, NodeId, Term, WallTime};
 use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
-use super::requests::{Draft, Waiting};
+use super::requests::{Proposal, Waiting};
 
 /// A message between a lane and its group's state, on its way to another core.
 #[derive(Debug)]
-pub struct LaneWord(pub(crate) Word);
+pub struct LaneMessage(pub(crate) Body);
 
 #[derive(Debug)]
-pub(crate) enum Word {
+pub(crate) enum Body {
     FromLane(FromLane),
     ToLane(ToLane),
 }
@@ -49,7 +49,7 @@ pub(crate) enum ToLane {
     /// Other lanes have entries with this timestamp, so this lane's leader is to write up to it.
     UpTo(WallTime),
     /// Clients' commands for an entry, with the group's log time.
-    Commands(Draft, WallTime),
+    Commands(Proposal, WallTime),
     /// Requests a read index for the round of this number.
     Read { round: u64 },
 }
@@ -129,7 +129,10 @@ impl<P> FromLane<P> {
 impl FromLane<Bytes> {
     /// Converts the message for its way from core `from` to core `to`.
     pub(crate) fn sent(self, from: CoreId, to: CoreId) -> FromLane {
-        self.map(|payload| AlignedBuf::copy_of(&payload), |waiting| cross(waiting, from, to))
+        self.map(
+            |payload| AlignedBuf::copy_of(&payload),
+            |waiting| translate_origins(waiting, from, to),
+        )
     }
 }
 
@@ -143,15 +146,15 @@ impl FromLane {
 impl ToLane {
     /// Converts the message for its way from core `from` to core `to`.
     pub(crate) fn sent(mut self, from: CoreId, to: CoreId) -> Self {
-        if let Self::Commands(draft, _) = &mut self {
-            cross(&mut draft.waiting, from, to);
+        if let Self::Commands(proposal, _) = &mut self {
+            translate_origins(&mut proposal.waiting, from, to);
         }
         self
     }
 }
 
 /// Rewrites the origins of requests from the view of core `from` to that of core `to`.
-fn cross(waiting: &mut [Waiting], from: CoreId, to: CoreId) {
+fn translate_origins(waiting: &mut [Waiting], from: CoreId, to: CoreId) {
     for Waiting { origin, .. } in waiting {
         origin.core = Some(origin.core.unwrap_or(from)).filter(|&core| core != to);
     }
@@ -187,9 +190,9 @@ mod tests {
         for (core, seen) in [(None, Some(here)), (Some(there), None), (Some(third), Some(third))] {
             let origin = Origin { core, connection: ConnectionId(5) };
             let mut waiting = [Waiting { origin, request: 9 }];
-            cross(&mut waiting, here, there);
+            translate_origins(&mut waiting, here, there);
             assert_eq!(waiting[0].origin, Origin { core: seen, ..origin });
-            cross(&mut waiting, there, here);
+            translate_origins(&mut waiting, there, here);
             assert_eq!(waiting[0].origin, origin, "and back");
         }
     }

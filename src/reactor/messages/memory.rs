@@ -5,10 +5,10 @@ use sunstar_base::GroupId;
 
 /// A message about memory between the cores of a node.
 #[derive(Debug)]
-pub struct MemoryWord(pub(crate) Word);
+pub struct MemoryMessage(pub(crate) Body);
 
 #[derive(Clone, Debug)]
-pub(crate) enum Word {
+pub(crate) enum Body {
     Wanted,
     Collect,
     Tally(Tally),

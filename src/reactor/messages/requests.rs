@@ -13,7 +13,7 @@ pub(crate) struct Waiting {
 /// The next entry of a log, before it is proposed: `waiting[i]` awaits the outcome of the i-th
 /// frame of `payload`.
 #[derive(Debug, Default)]
-pub(crate) struct Draft {
+pub(crate) struct Proposal {
     pub payload: AlignedBuf,
     pub waiting: Vec<Waiting>,
 }

@@ -4,7 +4,7 @@ use sunstar_base::{NodeId, UserTable};
 
 /// A message about the table of users between the cores of a node.
 #[derive(Clone, Debug)]
-pub enum UsersWord {
+pub enum UsersUpdate {
     /// From core 0: the newest table.
     Table(UserTable),
     /// From core 0: whether the node reaches a majority, and the highest version that it has heard of.

@@ -6,9 +6,9 @@ use sunstar_wire::movement::Message;
 
 use crate::replica::Replica;
 use crate::state::movement::Moves;
-use crate::state::movement::doings::Doings;
+use crate::state::movement::effects::MoveEffects;
 use crate::state::movement::report::progress_of;
-use crate::state::movement::view::{Means, View};
+use crate::state::movement::view::{Resources, View};
 
 impl Replica {
     /// Whether this replica is the leader that decides about its group's slots.
@@ -50,28 +50,37 @@ impl Replica {
 
     /// Takes the next steps in moving the group's slots, if this replica leads, and returns their
     /// effects.
-    pub(super) fn move_on(&mut self, (map, means): (&ShardMap, Means), now: Time) -> Doings {
-        let is_halted = self.is_halted(means.in_force);
+    pub(super) fn move_on(
+        &mut self,
+        (map, resources): (&ShardMap, Resources),
+        now: Time,
+    ) -> MoveEffects {
+        let is_halted = self.is_halted(resources.in_force);
         if !self.leads_movement() || !(self.is_to_move(map.epoch) || is_halted) {
             self.moves.forget();
-            return Doings::default();
+            return MoveEffects::default();
         }
-        let (moves, view) = self.moves_and_view(means);
+        let (moves, view) = self.moves_and_view(resources);
         moves.go_on(view, map, is_halted, now)
     }
 
     /// Handles a message from the leader of another group, or of group 0, if this replica leads.
-    pub(super) fn moves_told(&mut self, message: Message<'_>, means: Means, now: Time) -> Doings {
+    pub(super) fn moves_told(
+        &mut self,
+        message: Message<'_>,
+        resources: Resources,
+        now: Time,
+    ) -> MoveEffects {
         if !self.leads_movement() {
-            return Doings::default();
+            return MoveEffects::default();
         }
-        let is_halted = self.is_halted(means.in_force);
-        let (moves, view) = self.moves_and_view(means);
+        let is_halted = self.is_halted(resources.in_force);
+        let (moves, view) = self.moves_and_view(resources);
         moves.told(view, message, is_halted, now)
     }
 
     /// The leader's state of moves in this term, and the view that its decisions read.
-    fn moves_and_view(&mut self, means: Means) -> (&mut Moves, View<'_>) {
+    fn moves_and_view(&mut self, resources: Resources) -> (&mut Moves, View<'_>) {
         let term = Some(self.raft.term());
         if self.moves.term != term {
             self.ordered = Index::ZERO;
@@ -79,6 +88,6 @@ impl Replica {
         }
         let in_flight = self.has_orders_in_flight();
         let Self { group, machine, slots, moves, .. } = self;
-        (moves, View { group: *group, machine, slots, in_flight, means })
+        (moves, View { group: *group, machine, slots, in_flight, resources })
     }
 }

@@ -42,16 +42,16 @@
 
 mod leading;
 mod members;
+pub(crate) mod paths;
 mod sending;
 pub(crate) mod turn;
-pub(crate) mod ways;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{AlignedBuf, GroupId, Time};
 
-use self::ways::{Origin, Ways};
+use self::paths::{Origin, Paths};
 
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ pub(crate) struct Movement {
     /// When to tell leaders elsewhere that the disk is full.
     full_told_at: Option<Time>,
     /// The paths by which other groups' leaders are reached.
-    ways: Ways,
+    paths: Paths,
 }
 
 impl Movement {
@@ -88,7 +88,7 @@ impl Movement {
             reclaiming: VecSet::new(),
             reclaim_at: None,
             full_told_at: None,
-            ways: Ways::new(seed),
+            paths: Paths::new(seed),
         }
     }
 

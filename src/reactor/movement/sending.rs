@@ -6,7 +6,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
 
 use super::Movement;
-use super::ways::{By, Origin};
+use super::paths::{By, Origin};
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
@@ -40,7 +40,7 @@ impl Movement {
         if sent == 0 {
             return self.told(&mut host.core, group, None, frame);
         }
-        self.ways.heard(now, origin, sent > 1);
+        self.paths.heard(now, origin, sent > 1);
         if host.position(group).is_some_and(|i| host.replicas[i].is_leader()) {
             return self.told(&mut host.core, group, Some(origin), frame);
         }
@@ -54,7 +54,7 @@ impl Movement {
         let to = if host.core.peers.is_up(leader) {
             vec![leader]
         } else if sent + 1 < SENT_MAX {
-            self.go_betweens(&host.core, group, &[leader, origin.node], frame.len())
+            self.relays(&host.core, group, &[leader, origin.node], frame.len())
         } else {
             Vec::new()
         };
@@ -82,12 +82,12 @@ impl Movement {
             return host.core.forwards.push(CoreSend { to: home, message });
         }
         let is_up = host.core.peers.is_up(leader);
-        let to = match (by, self.ways.to(now, group)) {
+        let to = match (by, self.paths.to(now, group)) {
             (By::Node(node), _) => vec![node],
             (By::Usual, Some(node)) if host.core.peers.is_up(node) => vec![node],
             (By::Usual, _) if is_up => vec![leader],
             _ => {
-                let mut all = self.go_betweens(&host.core, group, &[leader], frame.len());
+                let mut all = self.relays(&host.core, group, &[leader], frame.len());
                 all.extend(is_up.then_some(leader));
                 all
             }
@@ -97,7 +97,7 @@ impl Movement {
 
     /// The nodes that are asked to relay a message to a group's leader: its members, most of which
     /// reach it, and a few others.
-    fn go_betweens(
+    fn relays(
         &mut self,
         core: &Core,
         group: GroupId,
@@ -108,9 +108,9 @@ impl Movement {
         let known = core.directory.find(group).map(|known| &known.configuration);
         let is_member = |node: &NodeId| known.is_some_and(|known| known.is_member(*node));
         let (members, others): (Vec<_>, Vec<_>) = up.partition(is_member);
-        let ways = &mut self.ways;
-        let mut chosen = ways.some_of(members, MEMBERS_MAX);
-        chosen.extend(ways.some_of(others, OTHERS_MAX));
+        let paths = &mut self.paths;
+        let mut chosen = paths.some_of(members, MEMBERS_MAX);
+        chosen.extend(paths.some_of(others, OTHERS_MAX));
         if length > SHORT {
             chosen.truncate(1);
         }

@@ -6,16 +6,16 @@ use sunstar_placement::{Command, META};
 use sunstar_wire::movement::Message;
 
 use super::Movement;
-use super::ways::{By, Origin};
+use super::paths::{By, Origin};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{Mistake, makes};
 use crate::state::memory::cost::Cost;
-use crate::state::movement::doings::{Doings, Saying};
-use crate::state::movement::report::{LAST_WORDS, Report};
+use crate::state::movement::effects::{LeaderMessage, MoveEffects};
+use crate::state::movement::report::{REPORT_REPEATS, Report};
 use crate::state::movement::room::Room;
-use crate::state::movement::view::Means;
+use crate::state::movement::view::Resources;
 
 /// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
 const INBOX_BYTES_MAX: usize = 32 << 20;
@@ -63,7 +63,7 @@ impl Movement {
     fn report(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
         replica.moves.reported_in = replica.raft.term();
-        replica.moves.report = Report { said: None, left: LAST_WORDS };
+        replica.moves.report = Report { said: None, left: REPORT_REPEATS };
         self.ready.insert(i);
     }
 
@@ -100,10 +100,10 @@ impl Movement {
             if let Some(due) = host.replicas[i].moves.due.take() {
                 self.due.remove(&(due, i));
             }
-            let means = self.means(host, now, i);
+            let resources = self.resources(host, now, i);
             let map = host.core.map_for_slots().clone();
-            let doings = host.replicas[i].move_on((&map, means), now);
-            self.carry_out(host, now, i, None, doings);
+            let effects = host.replicas[i].move_on((&map, resources), now);
+            self.carry_out(host, now, i, None, effects);
         }
     }
 
@@ -187,10 +187,10 @@ impl Movement {
             Message::DiskFull { node } => host.replicas[i].note_full(node, now),
             Message::DiskHasRoom { node } => _ = host.replicas[i].moves.full.remove(&node),
             message => {
-                let means = self.means(host, now, i);
-                let doings = host.replicas[i].moves_told(message, means, now);
-                let bytes = doings.bytes();
-                self.carry_out(host, now, i, origin, doings);
+                let resources = self.resources(host, now, i);
+                let effects = host.replicas[i].moves_told(message, resources, now);
+                let bytes = effects.bytes();
+                self.carry_out(host, now, i, origin, effects);
                 return bytes;
             }
         }
@@ -198,7 +198,7 @@ impl Movement {
     }
 
     /// The room and settings for the moves of the replica at `i`.
-    fn means(&self, host: &Host, now: Time, i: usize) -> Means {
+    fn resources(&self, host: &Host, now: Time, i: usize) -> Resources {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full = persistence.is_full() || host.replicas[i].has_full_majority(Micros(0), now);
         let disk_full = disk_full && !makes(Mistake::FreezesForFullDisk);
@@ -209,7 +209,7 @@ impl Movement {
         let time = host.replicas[i].time.read(now);
         let (map_epoch, in_force) = (host.core.map_for_slots().epoch, host.core.cluster_version());
         let is_hurried = host.core.is_hurried();
-        Means {
+        Resources {
             room,
             disk_full,
             is_hurried,
@@ -228,7 +228,7 @@ impl Movement {
         now: Time,
         i: usize,
         origin: Option<Origin>,
-        doings: Doings,
+        effects: MoveEffects,
     ) {
         if host.replicas[i].promised().any(|bytes| bytes > 0) {
             self.promising.insert(i);
@@ -242,12 +242,12 @@ impl Movement {
         if host.replicas[i].moves.giving.has_exports() {
             self.exporting.insert(i);
         }
-        let Doings { messages, orders, inquiries, wake_at } = doings;
+        let MoveEffects { messages, orders, inquiries, wake_at } = effects;
         for (frame, promised) in orders {
             host.order_frame(i, &frame, promised);
         }
         let sender = host.replicas[i].group;
-        for Saying { to, frame, again } in messages {
+        for LeaderMessage { to, frame, again } in messages {
             let by = match origin.filter(|origin| origin.sender == to) {
                 Some(origin) => By::Node(origin.node),
                 None if again => By::Any,
@@ -288,6 +288,6 @@ impl Movement {
 /// Drops the export of a slot, whose arrival then begins anew.
 pub(crate) fn drop_export(host: &mut Host, group: GroupId, slot: Slot) {
     if let Some(i) = host.position(group) {
-        host.replicas[i].moves.giving.drop_dear(slot);
+        host.replicas[i].moves.giving.drop_costly(slot);
     }
 }

@@ -17,7 +17,7 @@ const LOCAL_FLIGHT: usize = 1 << 20;
 
 /// How long a core's replies wait for a script's message to arrive. Other clients wait too, so it
 /// is shorter than a publisher's timeout.
-const ORDER_PATIENCE: Micros = Micros::from_millis(100);
+const ORDER_TIMEOUT: Micros = Micros::from_millis(100);
 
 /// Whom a broker exchanges packets with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,7 +104,7 @@ impl Broker {
 
     /// Notes that the batch just submitted has a script's message, which replies must wait for.
     pub(super) fn note_scripted(&mut self, now: Time) {
-        self.scripted.push_back((self.numbered, now + ORDER_PATIENCE));
+        self.scripted.push_back((self.numbered, now + ORDER_TIMEOUT));
     }
 
     /// The numbers of the batches with scripts' messages that a responsive gateway has yet to get.

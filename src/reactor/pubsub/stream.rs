@@ -21,7 +21,7 @@ const PARCEL_OVERHEAD: usize = 128;
 /// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
 pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
 /// How long publishers wait for a node that is up but does not acknowledge.
-pub(super) const PATIENCE: Micros = Micros::from_secs(2);
+pub(super) const ACK_TIMEOUT: Micros = Micros::from_secs(2);
 /// How long requests are kept for a node that cannot be reached.
 pub(super) const RETENTION: Micros = Micros::from_secs(10);
 
@@ -134,7 +134,7 @@ impl Stream {
     /// The batch in flight, if it is time to send it again.
     pub(super) fn resend(&mut self, now: Time) -> Option<(u64, Batch)> {
         let flight = self.flight.as_mut().filter(|flight| flight.resend_at <= now)?;
-        flight.resend_at = now + now.since(flight.began).clamp(RESEND_AFTER, PATIENCE);
+        flight.resend_at = now + now.since(flight.began).clamp(RESEND_AFTER, ACK_TIMEOUT);
         Some((flight.number, flight.batch.clone()))
     }
 
@@ -160,7 +160,7 @@ impl Stream {
     }
 
     pub(super) fn is_overdue(&self, now: Time) -> bool {
-        self.flight.as_ref().is_some_and(|flight| now.since(flight.began) >= PATIENCE)
+        self.flight.as_ref().is_some_and(|flight| now.since(flight.began) >= ACK_TIMEOUT)
     }
 
     /// Marks the destination as unresponsive and drops parcels that are too old. Returns the jobs

@@ -7,7 +7,7 @@ use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Answer, Kind, Notifications, Packet, Request};
 
 use super::broker::{Broker, Contact, Party, REMOTE_FLIGHT};
-use super::stream::{PATIENCE, QUEUED_MAX, RETENTION};
+use super::stream::{ACK_TIMEOUT, QUEUED_MAX, RETENTION};
 
 const STEP: Micros = Micros::from_millis(10);
 const MOMENT: Micros = Micros::from_millis(200);
@@ -167,7 +167,7 @@ fn messages_arrive_once_and_in_order_over_bad_links() {
 
 #[test]
 fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
-    for (outage, first) in [(PATIENCE, "a"), (RETENTION, "lost")] {
+    for (outage, first) in [(ACK_TIMEOUT, "a"), (RETENTION, "lost")] {
         let mut network = Network { cut: Some(Contact::Down), ..Network::new() };
         network.publish(at(2, 1), "a");
         network.pass(MOMENT);
@@ -187,7 +187,7 @@ fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
 fn a_silent_node_delays_publishers_only_once() {
     let mut network = Network { cut: Some(Contact::Up), ..Network::new() };
     network.publish(at(1, 0), "a");
-    network.pass(PATIENCE);
+    network.pass(ACK_TIMEOUT);
     assert_eq!(network.counts, [0; 0]);
     network.pass(MOMENT);
     network.pass(RETENTION);
@@ -195,7 +195,7 @@ fn a_silent_node_delays_publishers_only_once() {
     network.pass(MOMENT);
     assert_eq!(network.counts, [3, 3]);
     network.cut = None;
-    network.pass(PATIENCE);
+    network.pass(ACK_TIMEOUT);
     assert_eq!(network.heard[&at(3, 0)], ["lost", "b"]);
 }
 
@@ -250,7 +250,7 @@ fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
 
 #[test]
 fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long_one() {
-    for (outage, is_lost) in [(PATIENCE, false), (RETENTION, true)] {
+    for (outage, is_lost) in [(ACK_TIMEOUT, false), (RETENTION, true)] {
         let (mut network, message) = (Network::new(), long_message());
         network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.pass(MOMENT);

@@ -85,7 +85,7 @@ pub(crate) fn after_leaving(before: Option<Doubt>) -> Option<Doubt> {
 }
 
 /// The name of a doubt in the status.
-pub(crate) fn word(doubt: Doubt) -> &'static str {
+pub(crate) fn name_of(doubt: Doubt) -> &'static str {
     match doubt {
         Doubt::Entries => "entries",
         Doubt::Votes => "votes",

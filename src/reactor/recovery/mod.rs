@@ -45,7 +45,7 @@ const APPLY_BYTES_MAX: usize = 1 << 20;
 
 /// How long a read waits for the quickest followers before the others are asked too. Where round trips are longer, all
 /// are asked each time, and no read is slower for it.
-const READ_PATIENCE: Micros = Micros::from_millis(2);
+const READ_FALLBACK_AFTER: Micros = Micros::from_millis(2);
 
 /// Builds the replicas whose home is this core.
 pub(crate) fn recover(
@@ -366,7 +366,7 @@ fn first_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta {
 
 fn start_raft(now: Time, config: RaftConfig, stored: Stored, life: u64) -> Raft {
     let mut raft = Raft::with_life(now, config, stored, life);
-    raft.ask_quorum_first(READ_PATIENCE);
+    raft.ask_quorum_first(READ_FALLBACK_AFTER);
     raft
 }
 

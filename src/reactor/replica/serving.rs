@@ -156,11 +156,11 @@ impl Replica {
 
     /// Refuses every request that waits at this replica. Proposed commands get `Unknown`, and a
     /// retry within the session settles that.
-    pub(crate) fn turn_everyone_away(&mut self, core: &mut Core) {
+    pub(crate) fn refuse_all_requests(&mut self, core: &mut Core) {
         self.disown_suspended(core);
         self.refuse_proposed(core, Outcome::Unknown);
-        while let Some(draft) = self.requests.queue.pop() {
-            self.refuse_all(core, &draft.waiting, Outcome::NotLeader);
+        while let Some(proposal) = self.requests.queue.pop() {
+            self.refuse_all(core, &proposal.waiting, Outcome::NotLeader);
         }
         let rounds: Vec<Round> = self.requests.reads.take_all().collect();
         for round in rounds {

@@ -242,7 +242,7 @@ impl Replica {
 
 /// Ends a transfer that holds too much memory. The follower asks again.
 pub(crate) fn drop_sending(host: &mut Host, now: Time, group: GroupId, to: NodeId) {
-    host.core.snapshots.sendings.drop_dear((group, to));
+    host.core.snapshots.sendings.drop_costly((group, to));
     if let Some(i) = host.position(group) {
         host.step_raft(now, i, raft::Input::SnapshotFailed { to });
     }

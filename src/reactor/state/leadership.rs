@@ -46,7 +46,7 @@ impl Leadership {
         if known {
             self.waits_until = None;
         } else if self.known {
-            self.waits_until = Some(now + patience(raft.config().election_timeout));
+            self.waits_until = Some(now + review_interval(raft.config().election_timeout));
         }
         self.known = known;
     }
@@ -100,7 +100,7 @@ impl Leadership {
     }
 }
 
-pub(crate) fn patience(election_timeout: Micros) -> Micros {
+pub(crate) fn review_interval(election_timeout: Micros) -> Micros {
     Micros(election_timeout.0 / LOOKS_PER_TIMEOUT)
 }
 

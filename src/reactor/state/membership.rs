@@ -8,7 +8,7 @@ pub(crate) struct Membership {
     /// Whether the replica is on this core, or about to leave it.
     pub presence: Presence,
     /// The inputs from which `presence` was last decided.
-    pub judged_on: Option<Grounds>,
+    pub judged_on: Option<PresenceInputs>,
     /// What the replica last announced of its group: the configuration's index, the leader's term,
     /// and the term of the last committed entry.
     pub told: (Index, Term, Term),
@@ -63,7 +63,7 @@ pub(crate) enum Presence {
 /// The inputs that decide whether a replica belongs here, once its configuration is committed. They
 /// change only with elections and members, so comparing them spares the decision in most turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Grounds {
+pub(crate) struct PresenceInputs {
     /// The index of the configuration in force, which is committed.
     pub configuration: Index,
     pub leads: bool,

@@ -19,7 +19,7 @@ impl Replica {
             state_bytes: self.counted.state,
             term: self.raft.term(),
             leader: self.raft.leader(),
-            doubt: self.raft.doubt().map(losses::word),
+            doubt: self.raft.doubt().map(losses::name_of),
             awaits: self.raft.unheard().collect(),
             commit_index: self.raft.commit_index(),
             applied_index: self.applied_index(),

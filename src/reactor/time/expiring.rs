@@ -23,7 +23,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{Mistake, makes};
 use crate::replica::Replica;
-use crate::state::time::{Expiring, Standstill};
+use crate::state::time::{ClientPause, Expiring};
 
 /// The shortest pause between two entries that expire keys for which no read waits.
 const PAUSE: Micros = Micros::from_millis(100);
@@ -35,7 +35,7 @@ const RETRY_AFTER: Micros = Micros::from_millis(20);
 pub(crate) fn keep_data(host: &mut Host, now: Time, until: Time) {
     for replica in &mut host.replicas {
         let data = replica.time.kept_data(now).unwrap_or_else(|| replica.machine.data().bytes);
-        replica.time.standstill = Standstill { until, data };
+        replica.time.client_pause = ClientPause { until, data };
     }
 }
 

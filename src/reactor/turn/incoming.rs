@@ -15,14 +15,14 @@ use crate::effects::CoreMessage;
 use crate::master::map::map_overdue;
 use crate::master::versions::{version_in_force, version_trusted, versions_told};
 use crate::members::operations::operate;
-use crate::members::presence::{claimed, says_who_leads};
+use crate::members::presence::{leader_wrote, says_who_leads};
 use crate::members::replacement::counts;
 use crate::memory::applying::declines_for_memory;
 use crate::memory::turn::room_message;
-use crate::merging::turn::lane_word;
+use crate::merging::turn::lane_message;
 use crate::messages::admin::{GroupOperation, GroupReason, refusal};
 use crate::messages::master::MasterRequest;
-use crate::movement::ways::Origin;
+use crate::movement::paths::Origin;
 use crate::storage::disk_full::is_declined;
 
 /// Bytes of pieces of slots that one turn makes or takes in, about.
@@ -106,7 +106,7 @@ impl Reactor {
                 }
                 self.host.step_raft(now, i, raft::Input::Message(message));
                 if leads {
-                    claimed(&mut self.host, now, i, from.node);
+                    leader_wrote(&mut self.host, now, i, from.node);
                 }
             }
             (Some(Incoming::SnapshotChunk(chunk)), Some(i)) => {
@@ -162,14 +162,14 @@ impl Reactor {
             CoreMessage::MapOverdue { bytes } => {
                 map_overdue(&mut self.host, &mut self.movement, &bytes);
             }
-            CoreMessage::Memory(word) => self.host.core.memory_word(now, from, &word),
-            CoreMessage::Users(word) => self.users.word(&mut self.host.core, from, *word),
+            CoreMessage::Memory(body) => self.host.core.memory_message(now, from, &body),
+            CoreMessage::Users(update) => self.users.update(&mut self.host.core, from, *update),
             CoreMessage::PubSub(packet) => self.host.core.broker.take_from_core(now, from, *packet),
             CoreMessage::VersionInForce { version } => {
                 version_in_force(&mut self.host, version, false);
             }
             CoreMessage::VersionTrusted { version } => version_trusted(&mut self.host, version),
-            CoreMessage::Lane { lane, word } => lane_word(&mut self.host, now, lane, *word),
+            CoreMessage::Lane { lane, body } => lane_message(&mut self.host, now, lane, *body),
             CoreMessage::Movement { group, bytes } => {
                 self.movement.told(&mut self.host.core, group, None, &bytes);
             }

@@ -150,7 +150,7 @@ impl Reactor {
         self.move_slots(now);
         self.comparisons.compare_states(&mut self.host, now);
         self.placement.found_master(&mut self.host, now);
-        self.placement.take_census(&mut self.host, &mut self.movement, now);
+        self.placement.reconcile(&mut self.host, &mut self.movement, now);
         self.placement.raise_versions(&mut self.host, now);
         self.placement.gather_new_cluster(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);

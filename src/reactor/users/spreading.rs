@@ -12,7 +12,7 @@ use crate::admin::Administration;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::host::Host;
-use crate::messages::users::UsersWord;
+use crate::messages::users::UsersUpdate;
 use crate::planted::{Mistake, makes};
 
 const ASK_EVERY: Micros = Micros::from_millis(200);
@@ -39,7 +39,7 @@ impl Users {
         if is_first_core {
             self.send(core, from, true, false);
         } else {
-            tell_first_core(core, UsersWord::Heard(from, version));
+            tell_first_core(core, UsersUpdate::Heard(from, version));
         }
     }
 
@@ -65,15 +65,15 @@ impl Users {
         }
     }
 
-    pub(crate) fn word(&mut self, core: &mut Core, from: CoreId, word: UsersWord) {
+    pub(crate) fn update(&mut self, core: &mut Core, from: CoreId, update: UsersUpdate) {
         self.review_soon();
-        match word {
-            UsersWord::Table(table) => self.adopt(core, &table),
-            UsersWord::Contact(has_quorum, heard) => {
+        match update {
+            UsersUpdate::Table(table) => self.adopt(core, &table),
+            UsersUpdate::Contact(has_quorum, heard) => {
                 (self.has_quorum, self.heard) = (has_quorum, self.heard.max(heard));
             }
-            UsersWord::Applied(version) => _ = self.cores.insert(from, version),
-            UsersWord::Heard(node, version) => self.heard_of(core, node, version),
+            UsersUpdate::Applied(version) => _ = self.cores.insert(from, version),
+            UsersUpdate::Heard(node, version) => self.heard_of(core, node, version),
         }
     }
 
@@ -88,9 +88,9 @@ impl Users {
         core.limit_memory(&settings);
         core.broker.configure(Notifications::stored(table.version, &settings));
         if core.config.core == CoreId(0) {
-            tell_other_cores(core, &UsersWord::Table(table.clone()));
+            tell_other_cores(core, &UsersUpdate::Table(table.clone()));
         } else {
-            tell_first_core(core, UsersWord::Applied(table.version));
+            tell_first_core(core, UsersUpdate::Applied(table.version));
         }
     }
 
@@ -130,8 +130,8 @@ impl Users {
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum
             || self.heard > self.table.version
         {
-            let word = UsersWord::Contact(has_quorum, self.heard);
-            tell_other_cores(&mut host.core, &word);
+            let update = UsersUpdate::Contact(has_quorum, self.heard);
+            tell_other_cores(&mut host.core, &update);
         }
     }
 
@@ -212,13 +212,13 @@ fn witnesses(core: &Core) -> impl Iterator<Item = &Configuration> {
     })
 }
 
-fn tell_first_core(core: &mut Core, word: UsersWord) {
-    let message = CoreMessage::Users(Box::new(word));
+fn tell_first_core(core: &mut Core, update: UsersUpdate) {
+    let message = CoreMessage::Users(Box::new(update));
     core.forwards.push(CoreSend { to: CoreId(0), message });
 }
 
-fn tell_other_cores(core: &mut Core, word: &UsersWord) {
-    core.tell_other_cores(|| CoreMessage::Users(Box::new(word.clone())));
+fn tell_other_cores(core: &mut Core, update: &UsersUpdate) {
+    core.tell_other_cores(|| CoreMessage::Users(Box::new(update.clone())));
 }
 
 /// Whether the nodes that `count` are a majority, of both halves in a joint configuration.

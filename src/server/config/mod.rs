@@ -35,7 +35,7 @@ use self::membership::{FirstNodes, Membership};
 use self::settings::{SETTINGS, Settings};
 use crate::base::ClusterId;
 use crate::client::Access;
-use crate::io::{Founding, KeptMap, NodeConfig, RespConfig, RespDoor, Security, identity_of};
+use crate::io::{Founding, KeptMap, NodeConfig, RespAddress, RespConfig, Security, identity_of};
 use crate::placement::ShardMap;
 use crate::tls::NodeTls;
 use crate::wal::Superblock;
@@ -161,7 +161,7 @@ impl Config {
                 }
                 (None, _) => addr.to_string(),
             };
-            RespDoor { addr, advertised }
+            RespAddress { addr, advertised }
         };
         let listeners =
             resp_addr.iter().enumerate().map(|(at, &addr)| listener(addr, resp_advertised.get(at)));
@@ -171,8 +171,8 @@ impl Config {
             .map(|(at, &addr)| listener(addr, resp_plain_advertised.get(at)));
         let listens = !resp_addr.is_empty() || !resp_plain_addr.is_empty();
         let resp = listens.then(|| RespConfig {
-            doors: listeners.collect(),
-            plain_doors: plain_listeners.collect(),
+            listeners: listeners.collect(),
+            plain_listeners: plain_listeners.collect(),
             ..*resp
         });
         let first = match &self.membership {

@@ -59,7 +59,7 @@ impl Healing {
     }
 
     /// Whether healing has taken more attempts than it normally does.
-    pub(crate) fn is_hopeless(&self) -> bool {
+    pub(crate) fn needs_attention(&self) -> bool {
         self.attempts > ATTEMPTS_EXPECTED
     }
 }
@@ -87,7 +87,7 @@ mod tests {
         let times = asked(&mut healing, 1_000..4_800);
         let pauses: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
         assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 640, 640, 640, 640]);
-        assert!(healing.is_hopeless());
+        assert!(healing.needs_attention());
     }
 
     #[test]

@@ -110,9 +110,9 @@ impl Answers {
 
 /// A group's slots and the shard map, which together tell whom to ask for a slot that the group
 /// does not serve.
-type Signpost<'a> = (&'a GroupState, &'a ShardMap);
+type SlotLocator<'a> = (&'a GroupState, &'a ShardMap);
 
 /// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
-fn whom_to_ask((slots, map): Signpost<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
+fn whom_to_ask((slots, map): SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
     slot.map_or(0, |slot| slots.whom_to_ask((group, slot), map).0.into())
 }

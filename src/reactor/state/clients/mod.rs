@@ -28,7 +28,7 @@ use self::replies::Replies;
 use self::suspension::Suspension;
 use super::movement::orders::Hosted;
 use crate::effects::{Effects, LocalReplies};
-use crate::messages::requests::{Draft, Origin, Waiting};
+use crate::messages::requests::{Origin, Proposal, Waiting};
 
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl Requests {
     }
 
     /// Takes the oldest proposal out of the queue, for another lane to propose.
-    pub(crate) fn take_draft(&mut self) -> Option<Draft> {
+    pub(crate) fn take_proposal(&mut self) -> Option<Proposal> {
         self.queue.pop()
     }
 

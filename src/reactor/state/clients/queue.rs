@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::AlignedBuf;
 
-use crate::messages::requests::{Draft, Waiting};
+use crate::messages::requests::{Proposal, Waiting};
 
 /// The most bytes of proposals that one group may queue; past it clients are told to come back
 /// later.
@@ -31,32 +31,32 @@ const LARGE_BYTES: usize = 4 << 10;
 #[derive(Debug, Default)]
 struct Parts {
     earlier: Vec<AlignedBuf>,
-    draft: Draft,
+    proposal: Proposal,
     /// Bytes of all parts together.
     bytes: usize,
 }
 
 impl Parts {
     fn appends(&self, length: usize) -> bool {
-        length < LARGE_BYTES && !self.draft.payload.is_empty()
+        length < LARGE_BYTES && !self.proposal.payload.is_empty()
     }
 
     fn begin(&mut self, part: AlignedBuf) {
-        let last = std::mem::replace(&mut self.draft.payload, part);
+        let last = std::mem::replace(&mut self.proposal.payload, part);
         if !last.is_empty() {
             self.earlier.push(last);
         }
     }
 
-    fn join(self) -> Draft {
+    fn join(self) -> Proposal {
         if self.earlier.is_empty() {
-            return self.draft;
+            return self.proposal;
         }
         let mut payload = AlignedBuf::with_capacity(self.bytes + ALLOWANCE_BYTES);
-        for part in self.earlier.iter().chain([&self.draft.payload]) {
+        for part in self.earlier.iter().chain([&self.proposal.payload]) {
             payload.extend_from_slice(part);
         }
-        Draft { payload, ..self.draft }
+        Proposal { payload, ..self.proposal }
     }
 }
 
@@ -70,17 +70,17 @@ pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
 /// One group's proposals, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    drafts: VecDeque<Parts>,
+    proposals: VecDeque<Parts>,
     bytes: usize,
 }
 
 impl Queue {
     pub(crate) fn is_empty(&self) -> bool {
-        self.drafts.is_empty()
+        self.proposals.is_empty()
     }
 
     pub(super) fn waiting(&self) -> impl Iterator<Item = &Waiting> {
-        self.drafts.iter().flat_map(|parts| &parts.draft.waiting)
+        self.proposals.iter().flat_map(|parts| &parts.proposal.waiting)
     }
 
     /// Bytes of all queued proposals.
@@ -97,8 +97,8 @@ impl Queue {
     /// bytes.
     pub(crate) fn push(&mut self, waiting: Waiting, frame: &[u8], entry_max: usize) {
         self.push_unawaited(frame, entry_max);
-        let parts = self.drafts.back_mut().expect("pushed to just now");
-        parts.draft.waiting.push(waiting);
+        let parts = self.proposals.back_mut().expect("pushed to just now");
+        parts.proposal.waiting.push(waiting);
     }
 
     /// Adds a frame whose outcome no client awaits. Either all frames of a queue are awaited, or
@@ -106,7 +106,7 @@ impl Queue {
     pub(crate) fn push_unawaited(&mut self, frame: &[u8], entry_max: usize) {
         let parts = self.make_room(frame.len(), entry_max);
         if parts.appends(frame.len()) {
-            parts.draft.payload.extend_from_slice(frame);
+            parts.proposal.payload.extend_from_slice(frame);
         } else {
             parts.begin(payload_of(frame));
         }
@@ -116,26 +116,26 @@ impl Queue {
     pub(crate) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf, entry_max: usize) {
         let parts = self.make_room(frames.len(), entry_max);
         if parts.appends(frames.len()) {
-            parts.draft.payload.extend_from_slice(&frames);
+            parts.proposal.payload.extend_from_slice(&frames);
         } else {
             parts.begin(frames);
         }
-        parts.draft.waiting.extend_from_slice(waiting);
+        parts.proposal.waiting.extend_from_slice(waiting);
     }
 
     /// Takes the oldest proposal.
-    pub(crate) fn pop(&mut self) -> Option<Draft> {
-        let parts = self.drafts.pop_front()?;
+    pub(crate) fn pop(&mut self) -> Option<Proposal> {
+        let parts = self.proposals.pop_front()?;
         self.bytes -= parts.bytes;
         Some(parts.join())
     }
 
     /// Counts `length` more bytes, and returns the proposal that takes them.
     fn make_room(&mut self, length: usize, entry_max: usize) -> &mut Parts {
-        if self.drafts.back().is_none_or(|last| last.bytes + length > entry_max) {
-            self.drafts.push_back(Parts::default());
+        if self.proposals.back().is_none_or(|last| last.bytes + length > entry_max) {
+            self.proposals.push_back(Parts::default());
         }
-        let parts = self.drafts.back_mut().expect("pushed above if there was none");
+        let parts = self.proposals.back_mut().expect("pushed above if there was none");
         parts.bytes += length;
         self.bytes += length;
         parts
@@ -161,7 +161,7 @@ mod tests {
         let (mut queue, frame) = (Queue::default(), payload_of(&[1; 16 << 10]));
         let address = frame.as_ptr();
         queue.push_owned(&[waiting(1)], frame, ENTRY_BYTES_MAX);
-        let mut payload = queue.pop().expect("a draft").payload;
+        let mut payload = queue.pop().expect("a proposal").payload;
         payload.extend_from_slice(&[2; ALLOWANCE_BYTES]);
         assert_eq!(Bytes::from(payload).as_ptr(), address);
     }
@@ -180,9 +180,9 @@ mod tests {
             }
         }
         for range in [0..6, 6..8, 8..9] {
-            let draft = queue.pop().expect("a draft");
-            assert!(draft.payload[..] == frames[range.clone()].concat(), "frames {range:?}");
-            assert!(draft.waiting.iter().map(|it| it.request).eq(range.map(|it| it as u64)));
+            let proposal = queue.pop().expect("a proposal");
+            assert!(proposal.payload[..] == frames[range.clone()].concat(), "frames {range:?}");
+            assert!(proposal.waiting.iter().map(|it| it.request).eq(range.map(|it| it as u64)));
         }
         assert_eq!((queue.is_empty(), queue.bytes()), (true, 0));
     }

@@ -2,12 +2,12 @@
 
 pub(crate) mod asking;
 pub(crate) mod bank;
-pub(crate) mod claims;
 pub(crate) mod cost;
 pub(crate) mod gate;
 mod offers;
 pub(crate) mod pressure;
 pub(crate) mod quotas;
+pub(crate) mod reservations;
 pub(crate) mod share;
 
 use std::collections::BTreeSet;
@@ -16,9 +16,9 @@ use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Time};
 
 use self::asking::Asking;
-use self::claims::Claims;
 use self::gate::Gate;
 use self::pressure::{Evicting, Pressure};
+use self::reservations::Reservations;
 use self::share::Share;
 use crate::config::ReactorConfig;
 
@@ -79,7 +79,7 @@ impl Memory {
 #[derive(Default)]
 pub(crate) struct Room {
     /// The memory that the replica has reserved, and for which proposers.
-    pub claims: Claims,
+    pub reservations: Reservations,
     /// What the replica has asked the members to reserve, if it proposes commands or takes slots
     /// in.
     pub asking: Option<Box<Asking>>,
@@ -97,7 +97,7 @@ pub(crate) struct Room {
 impl Room {
     /// The size that is reserved for the state.
     pub(crate) const fn reserved(&self) -> u64 {
-        self.claims.bytes()
+        self.reservations.bytes()
     }
 
     /// Has this replica, which belongs to `group`, reviewed no later than `at`.

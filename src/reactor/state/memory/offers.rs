@@ -6,7 +6,7 @@ use sunstar_wire::peer::{RoomOffer, Verdict};
 /// A member that has never answered is waited for an election timeout divided by this, and any
 /// other for a whole one. Such a member is mostly the previous leader, whose silence has already
 /// cost clients an election.
-const FIRST_PATIENCE_PART: u64 = 4;
+const FIRST_TIMEOUT_PART: u64 = 4;
 
 /// The members' offers.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl Offers {
     /// Leaves out the members that have been silent for too long.
     pub(crate) fn leave_out_silent(&mut self, now: Time, timeout: Micros) {
         for member in &mut self.0 {
-            let part = if member.offer.is_some() { 1 } else { FIRST_PATIENCE_PART };
+            let part = if member.offer.is_some() { 1 } else { FIRST_TIMEOUT_PART };
             if member.silent_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
                 (member.offer, member.is_left_out) = (None, true);
             }

@@ -25,7 +25,7 @@ pub(crate) struct Pressure {
     /// The node's evictable bytes that commands were using at the last survey, and until when that counts.
     pub spared: (u64, Time),
     /// The survey of the whole node. Used on core 0 only.
-    pub canvass: Canvass,
+    pub node_survey: NodeSurvey,
 }
 
 /// One core's questions to the leaders of its groups.
@@ -41,7 +41,7 @@ pub(crate) struct Survey {
 
 /// Core 0's state of the surveys of a whole node. One is in flight at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Canvass {
+pub(crate) struct NodeSurvey {
     /// The largest shortfall that the next survey is to make room for.
     pub shortfall: Option<Shortfall>,
     /// The shortfall that the current survey is to make room for.

@@ -12,7 +12,7 @@ const STEP_PART: u64 = 4;
 
 /// The limits by which a node decides how much to evict.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct EvictionLimits {
     /// The most bytes of data that the node may hold.
     pub limit: u64,
     /// The bytes that are to be free once a command has its memory.
@@ -24,16 +24,16 @@ pub(crate) struct Terms {
 /// The quotas that bring a node within its limit, or a step towards that, and make room for a command.
 pub(crate) fn quotas(
     reports: &[&Report],
-    terms: Terms,
+    limits: EvictionLimits,
     shortfall: Option<Shortfall>,
 ) -> Vec<Quota> {
     let sum = |of: fn(&Report) -> u64| reports.iter().map(|it| of(it)).fold(0, u64::saturating_add);
     let (data, evictable) = (sum(|it| it.data), sum(|it| it.evictable));
-    let excess = data.saturating_sub(sum(|it| it.unsure)).saturating_sub(terms.limit);
+    let excess = data.saturating_sub(sum(|it| it.unsure)).saturating_sub(limits.limit);
     let freeable = evictable.saturating_sub(sum(|it| it.spared));
     let lack = shortfall.map_or(0, |it| it.bytes.saturating_sub(it.data.saturating_sub(data)));
     // Nothing is evicted for a command that would not fit even then.
-    let for_command = if (1..=freeable).contains(&lack) { lack + terms.margin } else { 0 };
+    let for_command = if (1..=freeable).contains(&lack) { lack + limits.margin } else { 0 };
 
     let mut keys = Vec::new();
     for (at, report) in reports.iter().enumerate() {
@@ -50,7 +50,7 @@ pub(crate) fn quotas(
     }
     for (rank, at, bytes) in keys {
         met = met.saturating_add(bytes);
-        if left == 0 && met > evictable / terms.samples {
+        if left == 0 && met > evictable / limits.samples {
             break;
         }
         shares[at] += bytes.min(left);
@@ -80,9 +80,9 @@ mod tests {
     }
 
     fn shares(reports: &[Report], limit: u64, shortfall: Option<Shortfall>) -> Vec<(u32, u64)> {
-        let (reports, terms) =
-            (reports.iter().collect::<Vec<_>>(), Terms { limit, margin: 10, samples: 5 });
-        quotas(&reports, terms, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
+        let (reports, limits) =
+            (reports.iter().collect::<Vec<_>>(), EvictionLimits { limit, margin: 10, samples: 5 });
+        quotas(&reports, limits, shortfall).iter().map(|it| (it.group.0, it.bytes)).collect()
     }
 
     #[test]

@@ -5,7 +5,7 @@ use sunstar_base::{CoreId, Time};
 use super::bank::Bank;
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::messages::memory::{Lack, MemoryWord, Portion, Tally, Usage, Word};
+use crate::messages::memory::{Body, Lack, MemoryMessage, Portion, Tally, Usage};
 
 /// The core that divides the node's memory.
 pub(crate) const BANK: CoreId = CoreId(0);
@@ -86,8 +86,8 @@ impl Share {
         }
     }
 
-    pub(crate) fn send(&mut self, to: CoreId, word: Word) {
-        let message = CoreMessage::Memory(Box::new(MemoryWord(word)));
+    pub(crate) fn send(&mut self, to: CoreId, body: Body) {
+        let message = CoreMessage::Memory(Box::new(MemoryMessage(body)));
         self.sends.push(CoreSend { to, message });
     }
 }

@@ -6,7 +6,7 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::Moves;
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::gaining::{Gaining, tell_verdicts};
 use super::giving::Giving;
 use super::legs::Leg;
@@ -22,24 +22,24 @@ impl Moves {
         map: &ShardMap,
         is_halted: bool,
         now: Time,
-    ) -> Doings {
-        let (newest, mut doings) = (map.epoch, Doings::default());
+    ) -> MoveEffects {
+        let (newest, mut effects) = (map.epoch, MoveEffects::default());
         self.seen = view.slots.changes();
         if is_halted {
             (self.gaining, self.giving) = (Gaining::default(), Giving::default());
-            self.pleading.go_on(view, now, &mut doings);
-            return doings;
+            self.halt_reporter.go_on(view, now, &mut effects);
+            return effects;
         }
-        self.gaining.go_on(view, now, &mut doings);
-        self.giving.go_on(view, now, &mut doings);
+        self.gaining.go_on(view, now, &mut effects);
+        self.giving.go_on(view, now, &mut effects);
         if view.skips_epochs() {
-            self.offers.go_on(view, map, now, &mut doings);
+            self.offers.go_on(view, map, now, &mut effects);
         }
         if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_done()) {
-            self.advance(view, map, now, &mut doings);
+            self.advance(view, map, now, &mut effects);
         }
-        self.report.tell(view, now, &mut doings);
-        doings
+        self.report.tell(view, now, &mut effects);
+        effects
     }
 
     /// Handles a message from the leader of another group, or of group 0, and returns its effects.
@@ -49,49 +49,49 @@ impl Moves {
         message: Message<'_>,
         is_halted: bool,
         now: Time,
-    ) -> Doings {
-        let mut doings = Doings::default();
+    ) -> MoveEffects {
+        let mut effects = MoveEffects::default();
         match message {
-            Message::Census { round } => view.counted(round, &mut doings),
-            Message::Award(award) => view.awarded(award, &mut doings),
+            Message::Census { round } => view.inventory_requested(round, &mut effects),
+            Message::Award(award) => view.awarded(award, &mut effects),
             // A halted group stays silent: it might contradict a verdict that it has given and
             // forgotten.
             _ if is_halted => {}
             Message::Transition { epoch, gained, lost } => {
                 let next = view.slots.goes_on_to(epoch);
                 if next && view.slots.is_done() && !view.in_flight && !view.skips_epochs() {
-                    doings.order(&Order::BeginEpoch { epoch, gained, lost });
+                    effects.order(&Order::BeginEpoch { epoch, gained, lost });
                 }
             }
             Message::Pull { epoch, group, slot, arrival, next, room } => {
                 let (taker, wanted) = (Leg { group, epoch }, (slot, arrival, next, room));
-                self.giving.pulled(view, taker, wanted, now, &mut doings);
+                self.giving.pulled(view, taker, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
-                view.expect((group, epoch), &slots, &mut doings);
+                view.expect((group, epoch), &slots, &mut effects);
                 if self.gaining.offered(group, &slots) {
-                    self.gaining.go_on(view, now, &mut doings);
+                    self.gaining.go_on(view, now, &mut effects);
                 }
             }
             Message::PieceSent { epoch, bytes, .. } => {
-                self.gaining.piece(view, epoch, bytes, &mut doings);
+                self.gaining.piece(view, epoch, bytes, &mut effects);
             }
             Message::RoomWanted { slot, arrival, bytes, .. } => {
-                self.gaining.room_wanted(view, (slot, arrival, bytes), now, &mut doings);
+                self.gaining.room_wanted(view, (slot, arrival, bytes), now, &mut effects);
             }
             Message::ArrivalUnknown { slot, arrival, .. } => {
-                self.gaining.unknown(view, (slot, arrival), &mut doings);
+                self.gaining.unknown(view, (slot, arrival), &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
                 let awaited = view.judged(&slots, epoch, Verdict::Awaited);
-                view.expect((group, epoch), &awaited, &mut doings);
-                self.gaining.hurry(view, &awaited, now, &mut doings);
-                tell_verdicts(view, (group, epoch), &slots, &mut doings);
+                view.expect((group, epoch), &awaited, &mut effects);
+                self.gaining.hurry(view, &awaited, now, &mut effects);
+                tell_verdicts(view, (group, epoch), &slots, &mut effects);
             }
             Message::Taken { epoch, slots } => {
-                self.giving.taken(view, epoch, &slots, now, &mut doings);
+                self.giving.taken(view, epoch, &slots, now, &mut effects);
             }
-            Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut doings),
+            Message::Refused { epoch, slots } => Giving::refused(view, epoch, &slots, &mut effects),
             Message::TransitionWanted { .. }
             | Message::DiskFull { .. }
             | Message::DiskHasRoom { .. }
@@ -100,27 +100,27 @@ impl Moves {
             | Message::Inventory(_)
             | Message::DoneByHand { .. } => {}
         }
-        doings
+        effects
     }
 
     /// Has the group begin a later epoch, and tries again until it has.
-    fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, doings: &mut Doings) {
+    fn advance(&mut self, view: View<'_>, map: &ShardMap, now: Time, effects: &mut MoveEffects) {
         let present = view.slots.epoch();
         let tried = self.advanced.filter(|&(epoch, _)| epoch == present);
         let again = tried.map(|(_, at)| at + RETRY_AFTER);
         if let Some(again) = again.filter(|&again| now < again) {
-            return doings.wake(again);
+            return effects.wake(again);
         }
-        doings.wake(now + RETRY_AFTER);
+        effects.wake(now + RETRY_AFTER);
         // Pieces may be in flight all the time, and an adoption need not wait for them.
         if view.in_flight && (again.is_some() || !view.skips_epochs()) {
             return;
         }
         self.advanced = Some((present, now));
         if !view.skips_epochs() {
-            view.begin_next_epoch(map, again.is_some(), doings);
+            view.begin_next_epoch(map, again.is_some(), effects);
         } else if let Some(order) = view.adoption(map) {
-            doings.order(&order);
+            effects.order(&order);
         }
     }
 }
@@ -128,15 +128,15 @@ impl Moves {
 impl View<'_> {
     /// Begins the first epoch if its map is known here. Otherwise asks the shard master which slots
     /// the next epoch moves.
-    fn begin_next_epoch(self, map: &ShardMap, again: bool, doings: &mut Doings) {
+    fn begin_next_epoch(self, map: &ShardMap, again: bool, effects: &mut MoveEffects) {
         let Some(info) = map.group(self.group) else { return };
         let (group, born) = (self.group, self.slots.is_born());
         let epoch = if born { self.slots.epoch() + 1 } else { info.born };
         if !born && (epoch, map.epoch) == (FIRST_EPOCH, FIRST_EPOCH) {
             let (gained, lost) = (first_slots(map, group), Vec::new());
-            doings.order(&Order::BeginEpoch { epoch, gained, lost });
+            effects.order(&Order::BeginEpoch { epoch, gained, lost });
         } else {
-            doings.say_again(META, &Message::TransitionWanted { group, epoch }, again);
+            effects.send_or_resend(META, &Message::TransitionWanted { group, epoch }, again);
         }
     }
 }

@@ -21,7 +21,7 @@ use sunstar_kv::{Arrival, PiecePlace, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::pace::SmallPieces;
 use super::pull::{Pull, Step};
 use super::room::Room;
@@ -62,15 +62,15 @@ impl View<'_> {
 
 impl Gaining {
     /// Asks for missing pieces, and tells the old owners which slots have arrived.
-    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
-        self.tell_taken(view, doings);
+    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+        self.tell_taken(view, effects);
         self.fill_up(view);
         let crowded = view.slots.arriving().len() > self.pulls.len();
-        let mut room = view.means.room;
+        let mut room = view.resources.room;
         let mut yielding = Vec::new();
         for (&slot, pull) in &mut self.pulls {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
-            go_on(pull, view, (slot, arrival), &mut room, now, doings);
+            go_on(pull, view, (slot, arrival), &mut room, now, effects);
             if pull.is_overdue() {
                 self.small_pieces.forget();
             }
@@ -96,7 +96,13 @@ impl Gaining {
 
     /// Takes a piece of a slot, sent for a handover of `epoch`, and proposes it if it is the one
     /// that was asked for.
-    pub(super) fn piece(&mut self, view: View<'_>, epoch: u64, bytes: &[u8], doings: &mut Doings) {
+    pub(super) fn piece(
+        &mut self,
+        view: View<'_>,
+        epoch: u64,
+        bytes: &[u8],
+        effects: &mut MoveEffects,
+    ) {
         let Ok(PiecePlace { slot, arrival, number, completes, is_final }) = PiecePlace::of(bytes)
         else {
             tracing::warn!(group = %view.group, "what came is no piece of a slot");
@@ -111,9 +117,9 @@ impl Gaining {
         }
         pull.frozen |= is_final;
         pull.number = Some(epoch);
-        doings.order_if(&Order::Piece { epoch, bytes }, is_final);
+        effects.order_if(&Order::Piece { epoch, bytes }, is_final);
         if completes {
-            doings.order_if(&Order::Serve { epoch, slot, arrival }, true);
+            effects.order_if(&Order::Serve { epoch, slot, arrival }, true);
         }
     }
 
@@ -124,13 +130,13 @@ impl Gaining {
         view: View<'_>,
         (slot, arrival, bytes): (Slot, Index, u64),
         now: Time,
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) {
         let SlotState::Arriving(present) = view.machine.slot_state(slot) else { return };
         let Some(pull) = self.pulls.get_mut(&slot) else { return };
-        let mut room = view.means.room;
+        let mut room = view.resources.room;
         if present.since == arrival && pull.is_promised_more(bytes, &mut room) {
-            go_on(pull, view, (slot, present), &mut room, now, doings);
+            go_on(pull, view, (slot, present), &mut room, now, effects);
         }
     }
 
@@ -139,7 +145,7 @@ impl Gaining {
         &self,
         view: View<'_>,
         (slot, arrival): (Slot, Index),
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) {
         let present = match view.machine.slot_state(slot) {
             SlotState::Arriving(present) if present.since == arrival => present,
@@ -147,7 +153,7 @@ impl Gaining {
         };
         if let Some(pull) = self.pulls.get(&slot).filter(|_| present.next > 0 && !view.in_flight) {
             let epoch = view.slots.epoch();
-            doings.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
+            effects.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
         }
     }
 
@@ -158,7 +164,7 @@ impl Gaining {
         view: View<'_>,
         slots: &[SlotRun],
         now: Time,
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) {
         for slot in slots_of(slots) {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
@@ -167,12 +173,12 @@ impl Gaining {
             let pull = self.pulls.entry(slot).or_insert_with(|| Pull::new(from));
             pull.frozen = true;
             if is_new {
-                go_on(pull, view, (slot, arrival), &mut Room::default(), now, doings);
+                go_on(pull, view, (slot, arrival), &mut Room::default(), now, effects);
             }
         }
     }
 
-    fn tell_taken(&mut self, view: View<'_>, doings: &mut Doings) {
+    fn tell_taken(&mut self, view: View<'_>, effects: &mut MoveEffects) {
         let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         self.pulls.retain(|&slot, pull| {
             let arrives = view.slots.arriving().contains(&slot);
@@ -182,7 +188,7 @@ impl Gaining {
             arrives && view.slots.source_of(slot) == Some(pull.from)
         });
         for (freeze, slots) in ended {
-            tell_verdicts(view, freeze, &runs_of(slots), doings);
+            tell_verdicts(view, freeze, &runs_of(slots), effects);
         }
     }
 
@@ -206,7 +212,7 @@ impl Gaining {
     /// Begins to fetch further slots, round robin, up to the limit.
     fn fill_up(&mut self, view: View<'_>) {
         let with_room = self.pulls.values().filter(|pull| pull.promised() > 0).count()
-            + view.means.room.spare_slots();
+            + view.resources.room.spare_slots();
         let slots_max = self.small_pieces.slots_max(SLOTS_MAX).min(with_room).max(SLOTS_MAX.0);
         let arriving = view.slots.arriving();
         let behind =
@@ -236,15 +242,15 @@ pub(super) fn tell_verdicts(
     view: View<'_>,
     (giver, epoch): (GroupId, u64),
     slots: &[SlotRun],
-    doings: &mut Doings,
+    effects: &mut MoveEffects,
 ) {
     let [taken, refused] =
         [Verdict::Taken, Verdict::Refused].map(|it| view.judged(slots, epoch, it));
     if !taken.is_empty() {
-        doings.say(giver, &Message::Taken { epoch, slots: taken });
+        effects.send(giver, &Message::Taken { epoch, slots: taken });
     }
     if !refused.is_empty() {
-        doings.say(giver, &Message::Refused { epoch, slots: refused });
+        effects.send(giver, &Message::Refused { epoch, slots: refused });
     }
 }
 
@@ -255,23 +261,23 @@ fn go_on(
     (slot, arrival): (Slot, Arrival),
     room: &mut Room,
     now: Time,
-    doings: &mut Doings,
+    effects: &mut MoveEffects,
 ) {
     let (epoch, group, next) = (view.slots.epoch(), view.group, arrival.next);
-    match pull.step(view, arrival, room, now, doings) {
+    match pull.step(view, arrival, room, now, effects) {
         Step::Wait => {}
         Step::Ask { again, room } => {
             let arrival = arrival.since;
             let message = Message::Pull { epoch, group, slot, arrival, next, room };
-            doings.say_again(pull.from, &message, again);
+            effects.send_or_resend(pull.from, &message, again);
         }
         Step::Restart => {
             tracing::warn!(%group, %slot, "what comes of a slot does not fit what is here: once more");
             let arrival = arrival.since;
-            doings.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
+            effects.order_if(&Order::RestartArrival { epoch, slot, arrival }, pull.frozen);
         }
         Step::Serve => {
-            doings.order_if(&Order::Serve { epoch, slot, arrival: arrival.since }, true);
+            effects.order_if(&Order::Serve { epoch, slot, arrival: arrival.since }, true);
         }
     }
 }

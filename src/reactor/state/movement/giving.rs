@@ -27,13 +27,13 @@ use sunstar_kv::{Machine, SlotExport, SlotPieces, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::legs::Leg;
 use super::pace::{Pace, SmallPieces};
 use super::pull::RETRY_AFTER;
 use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
-use super::view::{Means, View};
+use super::view::{Resources, View};
 use crate::planted::{Mistake, makes};
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
@@ -86,7 +86,7 @@ struct Export {
     /// Bytes that the new owner has room for; without bound if it does not say.
     room: u64,
     /// The room that the new owner was last told to make, until the next round begins.
-    wish: Option<Wish>,
+    needed: Option<RoomNeeded>,
     /// When the order to freeze the slot was last proposed.
     freeze_asked_at: Option<Time>,
     /// When a piece was last requested.
@@ -99,7 +99,7 @@ struct Export {
 
 /// The room that the next round needs at the new owner.
 #[derive(Clone, Copy)]
-struct Wish {
+struct RoomNeeded {
     bytes: u64,
     /// Whether the next round is to be the last, with the slot frozen.
     is_to_freeze: bool,
@@ -135,19 +135,19 @@ enum Answer {
 impl Giving {
     /// Sends the pieces that had to wait, drops exports that are no longer requested, and asks the
     /// new owners about frozen slots.
-    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
+    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         self.exports.retain(|slot, export| {
             export.is_current(view, *slot) && now < export.used_at + KEPT_FOR
         });
         self.pace.retain(|slot| self.exports.contains_key(slot));
         let waiting = self.exports.iter().filter(|(_, export)| export.wanted.is_some());
         for slot in waiting.map(|(slot, _)| *slot).collect::<Vec<_>>() {
-            self.answer(view, slot, now, doings);
+            self.answer(view, slot, now, effects);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.used_at).min() {
-            doings.wake(oldest + KEPT_FOR);
+            effects.wake(oldest + KEPT_FOR);
         }
-        self.ask(view, now, doings);
+        self.ask(view, now, effects);
     }
 
     /// Handles a request of the new owner's leader for a piece.
@@ -157,7 +157,7 @@ impl Giving {
         taker: Leg,
         (slot, arrival, next, room): (Slot, Index, u64, u64),
         now: Time,
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) {
         let Some(handover) = handover_of(view, slot) else { return };
         let is_served = view.machine.slot_state(slot) == SlotState::Served;
@@ -186,7 +186,7 @@ impl Giving {
                 }
                 (export.wanted, export.room, export.used_at) = (Some(next), room, now);
             }
-            None if next > 0 => return Self::say_unknown(view, (slot, arrival), doings),
+            None if next > 0 => return Self::say_unknown(view, (slot, arrival), effects),
             None if full => return,
             None => {
                 let export = Export {
@@ -196,7 +196,7 @@ impl Giving {
                     round: None,
                     wanted: Some(next),
                     room,
-                    wish: None,
+                    needed: None,
                     freeze_asked_at: None,
                     used_at: now,
                     sent_at: now,
@@ -205,8 +205,8 @@ impl Giving {
                 self.exports.insert(slot, export);
             }
         }
-        doings.wake(now + KEPT_FOR);
-        self.answer(view, slot, now, doings);
+        effects.wake(now + KEPT_FOR);
+        self.answer(view, slot, now, effects);
     }
 
     pub(crate) fn has_exports(&self) -> bool {
@@ -231,7 +231,7 @@ impl Giving {
     }
 
     /// Drops an export that holds too much memory.
-    pub(crate) fn drop_dear(&mut self, slot: Slot) {
+    pub(crate) fn drop_costly(&mut self, slot: Slot) {
         self.exports.remove(&slot);
         self.dropped.insert(slot);
     }
@@ -243,34 +243,39 @@ impl Giving {
         epoch: u64,
         slots: &[SlotRun],
         now: Time,
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) {
         for (slot, freeze) in frozen_for(view, epoch, slots) {
             if let Some(export) = self.exports.get(&slot) {
                 self.pace.acknowledged(now, slot, export.taker);
             }
-            doings.order(&Order::Drop { epoch, slot, freeze });
+            effects.order(&Order::Drop { epoch, slot, freeze });
         }
     }
 
     /// Proposes to thaw frozen slots that their new owner has refused for good.
-    pub(super) fn refused(view: View<'_>, epoch: u64, slots: &[SlotRun], doings: &mut Doings) {
+    pub(super) fn refused(
+        view: View<'_>,
+        epoch: u64,
+        slots: &[SlotRun],
+        effects: &mut MoveEffects,
+    ) {
         if view.skips_epochs() && !makes(Mistake::NeverThaws) {
             for (slot, freeze) in frozen_for(view, epoch, slots) {
-                doings.order_if(&Order::Thaw { slot, freeze }, true);
+                effects.order_if(&Order::Thaw { slot, freeze }, true);
             }
         }
     }
 
-    fn answer(&mut self, view: View<'_>, slot: Slot, now: Time, doings: &mut Doings) {
+    fn answer(&mut self, view: View<'_>, slot: Slot, now: Time, effects: &mut MoveEffects) {
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
         let Leg { group, epoch } = handover_of(view, slot).expect("its export is current");
         export.freeze = freeze_of(view, slot);
         let (arrival, is_served) = (export.arrival, export.freeze.is_none());
-        if view.means.is_hurried {
+        if view.resources.is_hurried {
             self.pace.hurry(now);
         } else if is_served && let Some(until) = self.pace.blocked_until(now) {
-            return doings.wake(until);
+            return effects.wake(until);
         }
         let is_new = export.round.as_ref().is_none_or(|it| export.wanted == Some(it.next.number()));
         match export.next(view, slot) {
@@ -278,28 +283,28 @@ impl Giving {
                 if is_new {
                     export.sent_at = now;
                 }
-                view.machine.stamp_piece(slot, &mut bytes, view.means.time);
+                view.machine.stamp_piece(slot, &mut bytes, view.resources.time);
                 self.pace.sent(now, slot, bytes.len() as u64);
                 self.small_pieces.note(bytes.len());
                 let bytes = &bytes[..];
-                doings.say(group, &Message::PieceSent { epoch, slot, arrival, bytes });
+                effects.send(group, &Message::PieceSent { epoch, slot, arrival, bytes });
             }
             Answer::Freeze(bytes) => {
-                self.pace.reserve(now, slot, bytes.min(view.means.piece_bytes as u64));
+                self.pace.reserve(now, slot, bytes.min(view.resources.piece_bytes as u64));
                 let again = export.freeze_asked_at.map(|asked_at| asked_at + RETRY_AFTER);
                 if again.is_none_or(|again| now >= again && !view.in_flight) {
                     export.freeze_asked_at = Some(now);
-                    doings.order(&Order::Freeze { epoch, slot });
+                    effects.order(&Order::Freeze { epoch, slot });
                 }
-                return doings.wake(now + RETRY_AFTER);
+                return effects.wake(now + RETRY_AFTER);
             }
             Answer::Room(bytes) => {
-                doings.say(group, &Message::RoomWanted { epoch, slot, arrival, bytes });
+                effects.send(group, &Message::RoomWanted { epoch, slot, arrival, bytes });
             }
             Answer::Nothing => {}
             Answer::Unknown => {
                 self.exports.remove(&slot);
-                return Self::say_unknown(view, (slot, arrival), doings);
+                return Self::say_unknown(view, (slot, arrival), effects);
             }
         }
         export.wanted = None;
@@ -307,7 +312,7 @@ impl Giving {
 
     /// Asks the new owners what became of the frozen slots. That a slot is being fetched proves
     /// nothing, since its pieces may be refused.
-    fn ask(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
+    fn ask(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let moving = view.machine.moving_slots();
         let frozen = moving.filter(|(_, state)| matches!(state, SlotState::Frozen { .. }));
         let mut frozen = frozen.map(|(slot, _)| slot).peekable();
@@ -318,15 +323,15 @@ impl Giving {
         if makes(Mistake::DropsBeforeTaken) {
             let frozen: Vec<(Slot, GroupId)> =
                 frozen.filter_map(|slot| Some((slot, view.slots.target_of(slot)?))).collect();
-            return self.taken(view, view.slots.epoch(), &runs_of(frozen), now, doings);
+            return self.taken(view, view.slots.epoch(), &runs_of(frozen), now, effects);
         }
         let asked_at = *self.asked_at.get_or_insert(now);
         if now < asked_at + ASK_EVERY {
-            return doings.wake(asked_at + ASK_EVERY);
+            return effects.wake(asked_at + ASK_EVERY);
         }
         self.asked_at = Some(now);
         self.asked = self.asked.saturating_add(1);
-        doings.wake(now + ASK_EVERY);
+        effects.wake(now + ASK_EVERY);
         let mut by_freeze: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         for slot in frozen {
             let Leg { group: to, epoch } =
@@ -336,16 +341,16 @@ impl Giving {
         for ((to, epoch), slots) in by_freeze {
             let (group, slots) = (view.group, runs_of(slots));
             let message = Message::TakenAsked { epoch, group, slots };
-            doings.say_again(to, &message, self.asked > 1);
+            effects.send_or_resend(to, &message, self.asked > 1);
             if self.asked.is_multiple_of(ASKS_TO_INQUIRE) {
-                doings.inquire(to);
+                effects.inquire(to);
             }
         }
     }
 
-    fn say_unknown(view: View<'_>, (slot, arrival): (Slot, Index), doings: &mut Doings) {
+    fn say_unknown(view: View<'_>, (slot, arrival): (Slot, Index), effects: &mut MoveEffects) {
         if let Some(Leg { group, epoch }) = handover_of(view, slot) {
-            doings.say(group, &Message::ArrivalUnknown { epoch, slot, arrival });
+            effects.send(group, &Message::ArrivalUnknown { epoch, slot, arrival });
         }
     }
 }
@@ -389,7 +394,7 @@ impl Export {
     /// Returns the requested piece, or what must happen before it can be sent.
     fn next(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Some(wanted) = self.wanted else { return Answer::Nothing };
-        let Means { piece_bytes, .. } = view.means;
+        let Resources { piece_bytes, .. } = view.resources;
         if let Some(round) = &mut self.round {
             match wanted {
                 _ if wanted == round.before.number() => {
@@ -412,14 +417,14 @@ impl Export {
     /// Begins the next round, once all pieces of the last one are sent.
     fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Ok(latest) = view.machine.export(slot) else { return Answer::Nothing };
-        let Means { piece_bytes, .. } = view.means;
+        let Resources { piece_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
         if !latest.is_final()
             && let Some(first) = self.room_or_freeze(latest.bytes(), number, piece_bytes)
         {
             return first;
         }
-        self.wish = None;
+        self.needed = None;
         let pieces = match &self.round {
             None => latest.contents(self.arrival),
             Some(round) if makes(Mistake::SkipsLastRound) => {
@@ -442,15 +447,15 @@ impl Export {
         let is_last = length <= piece_bytes as u64 || number > ROUNDS_MAX;
         // The room that was asked for will do: a slot that keeps growing would always need a little
         // more.
-        if let Some(met) = self.wish.filter(|wish| wish.bytes <= self.room) {
+        if let Some(met) = self.needed.filter(|needed| needed.bytes <= self.room) {
             return (met.is_to_freeze && is_last).then_some(Answer::Freeze(length));
         }
         // Without room for a long last round the rounds go on: a later one may be short.
-        let is_to_freeze = is_last && (self.wish.is_none() || length <= FIRST_MAX);
+        let is_to_freeze = is_last && (self.needed.is_none() || length <= FIRST_MAX);
         let growth = size.saturating_sub(arrived);
         let bytes = if is_to_freeze { growth.max(length) } else { growth };
         if bytes > self.room {
-            self.wish = Some(Wish { bytes, is_to_freeze });
+            self.needed = Some(RoomNeeded { bytes, is_to_freeze });
             return Some(Answer::Room(bytes));
         }
         is_to_freeze.then_some(Answer::Freeze(length))

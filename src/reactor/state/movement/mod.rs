@@ -3,15 +3,15 @@
 //! Decisions (`deciding`) read a `view` and return `effects`, which `movement::turn` carries out.
 
 pub(crate) mod deciding;
-pub(crate) mod doings;
+pub(crate) mod effects;
 mod gaining;
 mod giving;
 mod halt;
+mod halt_reporter;
 mod legs;
 mod offers;
 pub(crate) mod orders;
 mod pace;
-mod pleading;
 mod pull;
 pub(crate) mod report;
 pub(crate) mod room;
@@ -23,8 +23,8 @@ use sunstar_base::{NodeId, Term, Time};
 
 use self::gaining::Gaining;
 use self::giving::Giving;
+use self::halt_reporter::HaltReporter;
 use self::offers::Offers;
-use self::pleading::Pleading;
 use self::report::Report;
 
 /// A leader's state of moving its group's slots. It ends with the leadership.
@@ -41,7 +41,7 @@ pub(crate) struct Moves {
     pub gaining: Gaining,
     pub giving: Giving,
     offers: Offers,
-    pleading: Pleading,
+    halt_reporter: HaltReporter,
     /// Members whose disks are full, and when they said so first and last.
     pub full: VecMap<NodeId, (Time, Time)>,
     /// The group's epoch when the leader last tried to begin a later one, and the time of that

@@ -10,7 +10,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
 use super::view::View;
@@ -32,7 +32,13 @@ pub(super) struct Offers {
 
 impl Offers {
     /// Tells the owners by `map` which of their slots are served here.
-    pub(super) fn go_on(&mut self, view: View<'_>, map: &ShardMap, now: Time, doings: &mut Doings) {
+    pub(super) fn go_on(
+        &mut self,
+        view: View<'_>,
+        map: &ShardMap,
+        now: Time,
+        effects: &mut MoveEffects,
+    ) {
         let is_rid = map.epoch == view.slots.epoch() && view.slots.leaving().is_empty();
         if is_rid || map.epoch < view.slots.epoch() || makes(Mistake::NothingOffered) {
             return;
@@ -51,12 +57,16 @@ impl Offers {
             }
             for (owner, slots) in by_owner {
                 let (epoch, group, slots) = (map.epoch, view.group, runs_of(slots));
-                doings.say_again(owner, &Message::Offer { epoch, group, slots }, self.count > 0);
+                effects.send_or_resend(
+                    owner,
+                    &Message::Offer { epoch, group, slots },
+                    self.count > 0,
+                );
             }
             self.next_at = now + Micros(RETRY_AFTER.0 << self.count.min(DOUBLINGS_MAX));
             self.count = self.count.saturating_add(1);
         }
-        doings.wake(self.next_at);
+        effects.wake(self.next_at);
     }
 }
 
@@ -86,7 +96,7 @@ impl View<'_> {
         self,
         (holder, epoch): (GroupId, u64),
         slots: &[SlotRun],
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) {
         let is_news = |slot: &Slot| {
             self.slots.awaits_since(*slot).is_some_and(|since| since <= epoch)
@@ -95,7 +105,7 @@ impl View<'_> {
         let slots = runs_of(slots_of(slots).filter(is_news).map(|slot| (slot, holder)));
         if !slots.is_empty() && self.skips_epochs() {
             // Logged even on a full disk, because clients are redirected by it.
-            doings.order_if(&Order::Expect { slots }, true);
+            effects.order_if(&Order::Expect { slots }, true);
         }
     }
 }

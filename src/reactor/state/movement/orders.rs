@@ -76,7 +76,7 @@ impl Hosted<'_> {
             Order::Recovered { .. }
             | Order::Halt { .. }
             | Order::Settle(_)
-            | Order::Reconcile { .. } => self.apply_to_census(order),
+            | Order::Reconcile { .. } => self.apply_reconciliation(order),
             _ if self.slots.halt().is_some() && moves_slots(&order) => Err(Unfit::Halted),
             Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, &gained, &lost),
             Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
@@ -176,7 +176,7 @@ impl Hosted<'_> {
         }
     }
 
-    fn apply_to_census(&mut self, order: Order<'_>) -> Result<(), Unfit> {
+    fn apply_reconciliation(&mut self, order: Order<'_>) -> Result<(), Unfit> {
         let (since, is_meta) = (self.machine.applied().0, self.group == META);
         let is_known = self.machine.rules().reconciles();
         match order {

@@ -4,7 +4,7 @@
 use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::Arrival;
 
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::room::{FIRST_MAX, Room};
 use super::view::View;
 use crate::planted::{Mistake, makes};
@@ -153,7 +153,7 @@ impl Pull {
         arrival: Arrival,
         room: &mut Room,
         now: Time,
-        doings: &mut Doings,
+        effects: &mut MoveEffects,
     ) -> Step {
         let was_denied = self.promised < self.wanted && !self.came;
         if self.is_promised(room) && was_denied {
@@ -162,9 +162,9 @@ impl Pull {
         }
         let has_room = self.promised > 0;
         let is_urgent = self.frozen && !makes(Mistake::FrozenAwaitsMemory);
-        if !is_urgent && (!has_room || view.means.disk_full) {
+        if !is_urgent && (!has_room || view.resources.disk_full) {
             // The slot is also reviewed whenever a piece has come.
-            doings.wake(now + RETRY_AFTER);
+            effects.wake(now + RETRY_AFTER);
             return Step::Wait;
         }
         let place = (arrival.since, arrival.next);
@@ -173,10 +173,10 @@ impl Pull {
             (self.place, self.tries, self.misfits, self.came) = (Some(place), 0, 0, false);
             self.landing = 0;
         } else if now < due {
-            doings.wake(due);
+            effects.wake(due);
             return Step::Wait;
         } else if self.came && view.in_flight {
-            doings.wake(now + RETRY_AFTER);
+            effects.wake(now + RETRY_AFTER);
             return Step::Wait;
         } else if self.came {
             self.misfits += 1;
@@ -184,12 +184,12 @@ impl Pull {
         let again = self.tries > 0 && !self.came;
         (self.asked_at, self.came) = (now, false);
         self.tries += 1;
-        doings.wake(now + RETRY_AFTER);
+        effects.wake(now + RETRY_AFTER);
         if self.tries.is_multiple_of(TRIES_TO_INQUIRE) {
-            doings.inquire(self.from);
+            effects.inquire(self.from);
             // This announces our own leader to all nodes: answers may have gone to the previous
             // one.
-            doings.inquire(view.group);
+            effects.inquire(view.group);
         }
         if self.misfits >= MISFITS_MAX {
             Step::Restart

@@ -4,7 +4,7 @@ use sunstar_base::{Micros, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::state::GroupState;
 use super::view::View;
 
@@ -12,7 +12,7 @@ use super::view::View;
 const REPORT_EVERY: Micros = Micros::from_millis(500);
 
 /// How often an unchanged report is sent, because it might be lost.
-pub(crate) const LAST_WORDS: u32 = 3;
+pub(crate) const REPORT_REPEATS: u32 = 3;
 
 /// A group's progress: its epoch, the epoch of its members, and how many slots arrive and leave.
 type Progress = (u64, u64, usize, usize);
@@ -30,11 +30,11 @@ impl Report {
     /// Reports the group's progress: at intervals while it changes, and a few more times
     /// afterwards. The end of all moves is reported at once, because an operator may be waiting for
     /// it.
-    pub(super) fn tell(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
+    pub(super) fn tell(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let present = progress_of(view.slots);
         let news = self.said.is_none_or(|(said, _)| said != present);
         if news {
-            self.left = LAST_WORDS;
+            self.left = REPORT_REPEATS;
         }
         let is_at_rest = news && !view.slots.is_pending();
         let due = self.said.filter(|_| !is_at_rest).map_or(now, |(_, at)| at + REPORT_EVERY);
@@ -42,18 +42,18 @@ impl Report {
             return;
         }
         if now < due {
-            return doings.wake(due);
+            return effects.wake(due);
         }
         let count = |slots: usize| u32::try_from(slots).expect("there are SLOT_COUNT slots");
         let (epoch, members_epoch, arriving, leaving) = present;
         let (arriving, leaving) = (count(arriving), count(leaving));
         let group = view.group;
         let message = Message::Progress { group, epoch, members_epoch, arriving, leaving };
-        doings.say(META, &message);
+        effects.send(META, &message);
         self.said = Some((present, now));
         self.left -= 1;
         if self.left > 0 {
-            doings.wake(now + REPORT_EVERY);
+            effects.wake(now + REPORT_EVERY);
         }
     }
 }

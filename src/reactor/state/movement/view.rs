@@ -15,12 +15,12 @@ pub(crate) struct View<'a> {
     /// Whether orders are on their way through the log, so that the state is about to change.
     pub in_flight: bool,
     /// What the core lets the group's moves use.
-    pub means: Means,
+    pub resources: Resources,
 }
 
 /// The room and settings that a core gives to one group's moves.
 #[derive(Clone, Copy)]
-pub(crate) struct Means {
+pub(crate) struct Resources {
     /// The room that may still be promised to arriving slots.
     pub room: Room,
     /// Whether the disk is full, so that only frozen slots are fetched.

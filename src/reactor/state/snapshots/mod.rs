@@ -111,7 +111,7 @@ impl Snapshots {
     }
 
     /// Whether a snapshot of `group` is being written, or queued for that.
-    pub(crate) fn is_under_way(&self, group: GroupId) -> bool {
+    pub(crate) fn is_writing(&self, group: GroupId) -> bool {
         self.making.as_ref().is_some_and(|making| making.group == group)
             || self.installs.iter().any(|install| install.0 == group)
     }

@@ -98,20 +98,20 @@ impl Sending {
     }
 
     /// Bytes that were taken out of the stream and that the follower is not known to have.
-    fn on_their_way(&self) -> u64 {
+    fn unacknowledged(&self) -> u64 {
         self.produced - self.acknowledged()
     }
 
     /// Whether there is a piece to send now, while `unacknowledged` bytes are in flight to the node
     /// in all.
-    fn has_piece(&self, on_their_way: u64) -> bool {
-        let may = on_their_way < WINDOW_BYTES || self.pieces.is_empty();
+    fn has_piece(&self, unacknowledged: u64) -> bool {
+        let may = unacknowledged < WINDOW_BYTES || self.pieces.is_empty();
         self.sent < self.pieces.len() || !self.ended && may
     }
 
     /// The next piece to send, if there is one.
-    fn next_piece(&mut self, on_their_way: u64) -> Option<&Piece> {
-        if !self.has_piece(on_their_way) {
+    fn next_piece(&mut self, unacknowledged: u64) -> Option<&Piece> {
+        if !self.has_piece(unacknowledged) {
             return None;
         }
         if self.sent == self.pieces.len() {
@@ -158,7 +158,7 @@ impl Sending {
 #[derive(Default)]
 pub(crate) struct Sendings {
     /// The transfers by group and follower; at most `SENDINGS_MAX`.
-    under_way: VecMap<(GroupId, NodeId), Sending>,
+    in_flight: VecMap<(GroupId, NodeId), Sending>,
     /// When silent followers are looked for next; set while there are transfers.
     check_at: Option<Time>,
     /// The transfer that sent the last piece. The others have their turn before it.
@@ -177,18 +177,18 @@ pub(crate) struct FrozenMax(pub u64);
 
 impl Sendings {
     pub(super) fn is_empty(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_flight.is_empty()
     }
 
     /// Whether the limits forbid another transfer, of a state of `bytes` bytes.
     pub(crate) fn is_full(&self, bytes: u64, FrozenMax(max): FrozenMax) -> bool {
         let too_much = !self.is_empty() && self.frozen_bytes() + bytes > max;
-        too_much || self.under_way.len() >= SENDINGS_MAX
+        too_much || self.in_flight.len() >= SENDINGS_MAX
     }
 
     /// Bytes of state that the transfers hold on to, at most.
     pub(super) fn frozen_bytes(&self) -> u64 {
-        self.under_way.values().map(|sending| sending.stream.frozen_bytes()).sum()
+        self.in_flight.values().map(|sending| sending.stream.frozen_bytes()).sum()
     }
 
     /// Measures these `pages` of the transfers' states, and adds what each costs to `costs`.
@@ -198,7 +198,7 @@ impl Sendings {
         (state, pages): (&impl Fn(GroupId) -> Option<&'a Machine>, &Range<usize>),
         costs: &mut Vec<Cost>,
     ) {
-        for (key @ &(group, to), Sending { stream, heard_at, .. }) in &mut self.under_way {
+        for (key @ &(group, to), Sending { stream, heard_at, .. }) in &mut self.in_flight {
             let (bytes, bytes_max) = (stream.measure(state(group), pages), stream.frozen_bytes());
             let is_kept = self.dropped.contains(key) && now.since(*heard_at) < READ_WITHIN;
             costs.push(Cost { group, holder: Holder::Member(to), bytes, bytes_max, is_kept });
@@ -206,13 +206,13 @@ impl Sendings {
     }
 
     /// Ends a transfer that holds too much memory.
-    pub(crate) fn drop_dear(&mut self, key: (GroupId, NodeId)) {
+    pub(crate) fn drop_costly(&mut self, key: (GroupId, NodeId)) {
         self.end(|its, _| *its == key);
         self.dropped.insert(key);
     }
 
     pub(crate) fn contains(&self, group: GroupId, to: NodeId) -> bool {
-        self.under_way.contains_key(&(group, to))
+        self.in_flight.contains_key(&(group, to))
     }
 
     /// Begins a transfer; its pieces leave with `send`.
@@ -223,7 +223,7 @@ impl Sendings {
         (transfer, term): (u64, Term),
         stream: SnapshotStream,
     ) {
-        let free = self.under_way.len() < SENDINGS_MAX;
+        let free = self.in_flight.len() < SENDINGS_MAX;
         assert!(free && !self.contains(group, to), "{group} to {to}: not to begin");
         let sending = Sending {
             transfer,
@@ -236,7 +236,7 @@ impl Sendings {
             lacking: None,
             heard_at: now,
         };
-        self.under_way.insert((group, to), sending);
+        self.in_flight.insert((group, to), sending);
         self.check_at.get_or_insert(now + RESEND_AFTER);
     }
 
@@ -257,26 +257,26 @@ impl Sendings {
     /// The next transfer, round robin, that has a piece to send.
     fn next_to_send(&self, peers: &Peers) -> Option<(GroupId, NodeId)> {
         let may = |(key, sending): (&(GroupId, NodeId), &Sending)| {
-            let goes = peers.is_up(key.1) && sending.has_piece(self.on_their_way_to(key.1));
+            let goes = peers.is_up(key.1) && sending.has_piece(self.unacknowledged_by(key.1));
             goes.then_some(*key)
         };
-        let mut later = self.under_way.iter().skip_while(|&(&key, _)| Some(key) <= self.served);
-        later.find_map(may).or_else(|| self.under_way.iter().find_map(may))
+        let mut later = self.in_flight.iter().skip_while(|&(&key, _)| Some(key) <= self.served);
+        later.find_map(may).or_else(|| self.in_flight.iter().find_map(may))
     }
 
     /// Bytes of snapshots that were produced for `node` and that it has not acknowledged.
-    fn on_their_way_to(&self, node: NodeId) -> u64 {
-        let to_it = self.under_way.iter().filter(|((_, to), _)| *to == node);
-        to_it.map(|(_, sending)| sending.on_their_way()).sum()
+    fn unacknowledged_by(&self, node: NodeId) -> u64 {
+        let to_it = self.in_flight.iter().filter(|((_, to), _)| *to == node);
+        to_it.map(|(_, sending)| sending.unacknowledged()).sum()
     }
 
     /// Sends the next piece of a transfer. Returns how long it was.
     fn send_piece(&mut self, key: (GroupId, NodeId), peers: &mut Peers) -> usize {
-        let (on_their_way, (group, to)) = (self.on_their_way_to(key.1), key);
-        let Some(sending) = self.under_way.get_mut(&key) else { return 0 };
+        let (unacknowledged, (group, to)) = (self.unacknowledged_by(key.1), key);
+        let Some(sending) = self.in_flight.get_mut(&key) else { return 0 };
         let (transfer, term) = (sending.transfer, sending.term);
         let (index, covered) = (sending.stream.meta.index, sending.stream.meta.term);
-        let Some(Piece { offset, bytes, last }) = sending.next_piece(on_their_way) else {
+        let Some(Piece { offset, bytes, last }) = sending.next_piece(unacknowledged) else {
             return 0;
         };
         let (offset, last, data) = (*offset, *last, &bytes[..]);
@@ -292,7 +292,7 @@ impl Sendings {
         (group, from): (GroupId, NodeId),
         ack: ChunkAck,
     ) -> Progress {
-        let Some(sending) = self.under_way.get_mut(&(group, from)) else {
+        let Some(sending) = self.in_flight.get_mut(&(group, from)) else {
             return Progress::Continues;
         };
         if sending.transfer != ack.transfer {
@@ -311,7 +311,7 @@ impl Sendings {
 
     /// Has the pieces in flight to `node` sent again, after its link was reset.
     pub(super) fn reset(&mut self, node: NodeId) {
-        for (_, sending) in self.under_way.iter_mut().filter(|((_, to), _)| *to == node) {
+        for (_, sending) in self.in_flight.iter_mut().filter(|((_, to), _)| *to == node) {
             sending.sent = 0;
         }
     }
@@ -329,7 +329,7 @@ impl Sendings {
         &mut self,
         ends: impl Fn(&(GroupId, NodeId), &Sending) -> bool,
     ) -> Vec<(GroupId, NodeId)> {
-        let ended = self.under_way.take_if(|key, sending| ends(key, sending)).into_iter();
+        let ended = self.in_flight.take_if(|key, sending| ends(key, sending)).into_iter();
         let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
         self.ended.extend(streams);
         keys
@@ -348,7 +348,7 @@ impl Sendings {
         }
         let silent = |sending: &Sending| now.since(sending.heard_at);
         let lost = self.end(|_, sending| silent(sending) >= SILENCE_MAX);
-        for sending in self.under_way.values_mut() {
+        for sending in self.in_flight.values_mut() {
             if silent(sending) >= RESEND_AFTER {
                 sending.sent = 0;
             }

@@ -17,12 +17,12 @@ pub(crate) struct GroupTime {
     /// The group's log time.
     pub log_clock: LogClock,
     /// The last pause of the node's clients.
-    pub standstill: Standstill,
+    pub client_pause: ClientPause,
 }
 
 /// A pause of the node's clients, during which a leader removes no keys by itself.
 #[derive(Debug, Default)]
-pub(crate) struct Standstill {
+pub(crate) struct ClientPause {
     pub until: Time,
     /// The bytes of data that the group had when the pause began.
     pub data: u64,
@@ -46,7 +46,7 @@ impl GroupTime {
 
     /// During a pause, the bytes of data that eviction has to leave. Clients of other nodes may still write, and get room.
     pub(crate) fn kept_data(&self, now: Time) -> Option<u64> {
-        (now < self.standstill.until).then_some(self.standstill.data)
+        (now < self.client_pause.until).then_some(self.client_pause.data)
     }
 
     /// Notes that a read has met a key that is due, and waits for the log to expire it.

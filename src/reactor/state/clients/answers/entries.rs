@@ -14,7 +14,7 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::movement::Order;
 
-use super::{Answers, Context, Signpost, whom_to_ask};
+use super::{Answers, Context, SlotLocator, whom_to_ask};
 use crate::convert;
 use crate::messages::requests::{Origin, Waiting};
 use crate::state::clients::replies::Replies;
@@ -72,7 +72,7 @@ struct Executed {
 struct Recipient<'a> {
     origin: Origin,
     group: GroupId,
-    signpost: Signpost<'a>,
+    locator: SlotLocator<'a>,
     time: WallTime,
 }
 
@@ -220,7 +220,7 @@ impl Answers {
         let origin = waiting.get(at.ordinal as usize).map(|waiting| waiting.origin);
         let recipient = |machine: &Machine| {
             let (group, time) = (*group, machine.applied().2);
-            origin.map(|origin| Recipient { origin, group, signpost: (slots, map), time })
+            origin.map(|origin| Recipient { origin, group, locator: (slots, map), time })
         };
         let first = Place { index: entry.index, position: at.position };
         let skipped = || self.skips.within(id_of(*group, entry));
@@ -268,13 +268,13 @@ impl Answers {
         command: Option<kv::Command<'_>>,
         answer: &kv::Answer,
     ) {
-        let &Recipient { origin, group, signpost, time } = recipient;
+        let &Recipient { origin, group, locator, time } = recipient;
         let (mut row, reply) = (convert::row_of(answer), answer.reply.as_deref());
         match answer.status {
             // The slot is here, and a key is locked.
             kv::Status::WrongSlot if answer.number == 1 => row.number = group.0.into(),
             kv::Status::WrongSlot => {
-                row.number = whom_to_ask(signpost, group, command.map(|it| it.operation.slot()));
+                row.number = whom_to_ask(locator, group, command.map(|it| it.operation.slot()));
             }
             kv::Status::MemoryFull => self.newly_refused += usize::from(!answer.repeated),
             _ => {

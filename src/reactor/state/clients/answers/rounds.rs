@@ -11,7 +11,7 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{self, Frame};
 
-use super::{Answers, Context, Signpost, whom_to_ask};
+use super::{Answers, Context, SlotLocator, whom_to_ask};
 use crate::convert;
 use crate::state::clients::reads::Round;
 use crate::state::clients::replies::Replies;
@@ -53,7 +53,7 @@ impl Answers {
     /// applied. With `rest`, goes on with the suspended frame, and begins no other.
     pub(crate) fn read(
         &mut self,
-        (machine, signpost): (&mut Machine, Signpost<'_>),
+        (machine, locator): (&mut Machine, SlotLocator<'_>),
         now: WallTime,
         (round, mut rest): (&mut Round, Option<ReadRest>),
         context: Context,
@@ -81,7 +81,7 @@ impl Answers {
                     Some(slot) if machine.slot_state(slot) == kv::SlotState::Served => {
                         context.group.0.into()
                     }
-                    slot => whom_to_ask(signpost, context.group, slot),
+                    slot => whom_to_ask(locator, context.group, slot),
                 }
             });
             let head = context.head(waiting.request, Outcome::Ok);

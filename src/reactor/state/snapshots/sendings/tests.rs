@@ -34,10 +34,10 @@ fn begun(keys: u64) -> Sendings {
 
 /// What leaves now: (offset, end, last) of each piece.
 fn sent(sendings: &mut Sendings) -> Vec<(u64, u64, bool)> {
-    let sending = sendings.under_way.get_mut(&FOLLOWER).expect("under way");
+    let sending = sendings.in_flight.get_mut(&FOLLOWER).expect("under way");
     let next = || {
-        let on_their_way = sending.on_their_way();
-        let piece = sending.next_piece(on_their_way)?;
+        let unacknowledged = sending.unacknowledged();
+        let piece = sending.next_piece(unacknowledged)?;
         Some((piece.offset, piece.end(), piece.last))
     };
     std::iter::from_fn(next).collect()
@@ -58,7 +58,7 @@ fn pieces_follow_each_other_within_the_window_to_the_end() {
             assert_eq!(offset, next);
             (next, ended) = (end, last);
         }
-        let sending = &sendings.under_way[&FOLLOWER];
+        let sending = &sendings.in_flight[&FOLLOWER];
         let in_flight = next - sending.acknowledged();
         assert!(in_flight < WINDOW_BYTES + 2 * PIECE_BYTES as u64, "{in_flight}");
         if answer(&mut sendings, next, Time(1)) == Progress::Finished {
@@ -94,7 +94,7 @@ fn what_the_follower_lacks_goes_again_once() {
     // A late answer of before takes nothing back.
     answer(&mut sendings, first[1].1, Time(3));
     assert_eq!(answer(&mut sendings, first[0].1, Time(3)), Progress::Continues);
-    assert_eq!(sendings.under_way[&FOLLOWER].acknowledged(), first[1].1);
+    assert_eq!(sendings.in_flight[&FOLLOWER].acknowledged(), first[1].1);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn answers_to_other_sendings_say_nothing() {
     let more_than_there_is = ChunkAck { transfer: 1, next_offset: u64::MAX, failed: false };
     assert_eq!(sendings.acknowledged(Time(1), FOLLOWER, more_than_there_is), Progress::Continues);
     assert!(sendings.contains(GROUP, NodeId(2)));
-    assert_eq!(sendings.under_way[&FOLLOWER].heard_at, Time(0));
+    assert_eq!(sendings.in_flight[&FOLLOWER].heard_at, Time(0));
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn a_turn_sends_a_piece_or_two_of_whichever_is_next_until_a_window_is_full() {
     let window = usize::try_from(WINDOW_BYTES).expect("a moderate number");
     let most = window + (groups.len() + 1) * PIECE_BYTES;
     assert!(bytes > window && bytes < most, "{bytes} bytes on their way");
-    let has_some = |group: &GroupId| sendings.under_way[&(*group, NodeId(2))].produced > 0;
+    let has_some = |group: &GroupId| sendings.in_flight[&(*group, NodeId(2))].produced > 0;
     assert!(groups.iter().all(has_some), "all have their turn");
 }
 

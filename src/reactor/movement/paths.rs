@@ -45,7 +45,7 @@ pub(crate) enum By {
 
 /// The paths by which one group's leader was last heard.
 #[derive(Clone, Copy, Debug, Default)]
-struct Way {
+struct Path {
     /// The leader's own node, and when it was last heard directly.
     directly: Option<(NodeId, Time)>,
     /// The last relay through which the leader was heard, and when.
@@ -54,32 +54,32 @@ struct Way {
 
 /// What a core knows of paths to the leaders of other groups.
 #[derive(Debug)]
-pub(super) struct Ways {
+pub(super) struct Paths {
     /// The paths to the groups whose leaders have sent messages to this core.
-    heard: VecMap<GroupId, Way>,
+    heard: VecMap<GroupId, Path>,
     /// Chooses the nodes that are asked to relay a message.
     random: fastrand::Rng,
 }
 
-impl Ways {
+impl Paths {
     pub(super) fn new(seed: u64) -> Self {
         Self { heard: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
     }
 
     /// Records that the leader of `origin.sender` was heard. `passed`: its message was relayed.
     pub(super) fn heard(&mut self, now: Time, origin: Origin, passed: bool) {
-        let way = self.heard.entry(origin.sender).or_default();
+        let path = self.heard.entry(origin.sender).or_default();
         if !passed {
-            *way = Way { directly: Some((origin.node, now)), through: None };
-        } else if way.directly.is_none_or(|(_, at)| now >= at + OPEN_FOR) {
-            way.through = Some((origin.node, now));
+            *path = Path { directly: Some((origin.node, now)), through: None };
+        } else if path.directly.is_none_or(|(_, at)| now >= at + OPEN_FOR) {
+            path.through = Some((origin.node, now));
         }
     }
 
     /// The node through which the leader of `group` was lately heard: its own, or a relay.
     pub(super) fn to(&self, now: Time, group: GroupId) -> Option<NodeId> {
-        let way = self.heard.get(&group)?;
-        let (node, at) = way.through.or(way.directly)?;
+        let path = self.heard.get(&group)?;
+        let (node, at) = path.through.or(path.directly)?;
         (now < at + OPEN_FOR).then_some(node)
     }
 
@@ -99,16 +99,16 @@ mod tests {
     fn a_way_is_open_for_a_while_and_the_direct_one_is_preferred() {
         let (group, second) = (GroupId(3), Micros::from_secs(1));
         let by = |node| Origin { sender: group, node: NodeId(node) };
-        let mut ways = Ways::new(1);
+        let mut paths = Paths::new(1);
         let begin = Time(5_000_000);
-        assert_eq!(ways.to(begin, group), None);
-        ways.heard(begin, by(2), true);
-        assert_eq!(ways.to(begin, group), Some(NodeId(2)));
-        assert_eq!(ways.to(begin + second, group), None, "silent since");
-        ways.heard(begin + second, by(1), false);
-        ways.heard(begin + second, by(2), true);
-        assert_eq!(ways.to(begin + second, group), Some(NodeId(1)), "heard by itself just now");
-        ways.heard(begin + second + second, by(4), true);
-        assert_eq!(ways.to(begin + second + second, group), Some(NodeId(4)));
+        assert_eq!(paths.to(begin, group), None);
+        paths.heard(begin, by(2), true);
+        assert_eq!(paths.to(begin, group), Some(NodeId(2)));
+        assert_eq!(paths.to(begin + second, group), None, "silent since");
+        paths.heard(begin + second, by(1), false);
+        paths.heard(begin + second, by(2), true);
+        assert_eq!(paths.to(begin + second, group), Some(NodeId(1)), "heard by itself just now");
+        paths.heard(begin + second + second, by(4), true);
+        assert_eq!(paths.to(begin + second + second, group), Some(NodeId(4)));
     }
 }

@@ -5,9 +5,9 @@ use sunstar_wire::peer::{RoomAsk, Verdict};
 
 /// The sizes that a replica has reserved for its state.
 #[derive(Debug, Default)]
-pub(crate) struct Claims {
+pub(crate) struct Reservations {
     /// One reservation for each node that proposes commands, or did.
-    pub by_node: Vec<Claim>,
+    pub by_node: Vec<Reservation>,
     /// The former sizes of lowered reservations, which entries in flight may still use.
     pub fading: Vec<Fading>,
     /// The largest size in `by_node` and `fading`.
@@ -15,7 +15,7 @@ pub(crate) struct Claims {
 }
 
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct Reservation {
     pub node: NodeId,
     /// The term in which the proposer asked.
     pub term: Term,
@@ -29,7 +29,7 @@ pub(crate) struct Claim {
     /// Until when the request waits for other groups to give memory back, and when that deadline is
     /// forgotten. It outlasts the request, so that the same memory is not waited for again and
     /// again.
-    pub patience: Option<(Time, Time)>,
+    pub wait: Option<(Time, Time)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,14 +46,15 @@ pub(crate) enum Until {
     Time(Time),
 }
 
-impl Claims {
+impl Reservations {
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Whether applying an entry may end a reservation.
     pub(crate) fn may_lapse(&self, term: Term) -> bool {
-        !self.fading.is_empty() || self.by_node.iter().any(|claim| claim.has_lapsed(term))
+        !self.fading.is_empty()
+            || self.by_node.iter().any(|reservation| reservation.has_lapsed(term))
     }
 
     /// Notes that `node` has restarted, and numbers its requests anew.
@@ -71,7 +72,7 @@ impl Claims {
     }
 }
 
-impl Claim {
+impl Reservation {
     /// Whether all entries of the leader that asked are applied. `applied`: the term of the last
     /// applied entry.
     pub(crate) fn has_lapsed(&self, applied: Term) -> bool {

@@ -29,13 +29,13 @@ use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap};
 use sunstar_wire::movement::{Message, Order, Return};
 
 use super::Placement;
-use super::returns::{Census, LINE_INTERVAL, Outcome, Stage, runs_of};
+use super::inventories::{LINE_INTERVAL, Outcome, Reconciler, Stage, runs_of};
 use super::torn::Torn;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
 use crate::movement::Movement;
-use crate::movement::ways::By;
+use crate::movement::paths::By;
 use crate::state::master::Decision;
 
 /// How often the groups that have not answered are asked again.
@@ -47,7 +47,7 @@ const EPOCHS_SKIPPED: u64 = 1_000;
 impl Placement {
     /// Takes a group's inventory. A halted group also sends one unasked, which begins a
     /// reconciliation.
-    pub(super) fn census_answered(
+    pub(super) fn inventory_received(
         &mut self,
         host: &mut Host,
         movement: &mut Movement,
@@ -57,33 +57,33 @@ impl Placement {
     ) {
         let group = answer.group;
         if self
-            .census_master(host, i)
+            .reconciling_master(host, i)
             .is_none_or(|it| newest_of(&host.core, it).group(group).is_none())
         {
             return;
         }
-        let is_counted = |census: &Census| {
-            let known = census.returns.get(&group);
+        let is_counted = |reconciler: &Reconciler| {
+            let known = reconciler.inventories.get(&group);
             known.is_some_and(|it| (it.round, it.halt) == (answer.round, answer.halt))
         };
-        match &self.leader.census {
-            Some(census) if census.is_open() => {}
-            Some(census) if is_counted(census) => {
+        match &self.leader.reconciler {
+            Some(reconciler) if reconciler.is_open() => {}
+            Some(reconciler) if is_counted(reconciler) => {
                 return self.send_award(host, movement, now, group);
             }
             // The group asks again once the proposed outcome is applied.
-            Some(Census { stage: Stage::Proposed(..), .. }) => return,
+            Some(Reconciler { stage: Stage::Proposed(..), .. }) => return,
             _ if answer.halt == Index::ZERO => return,
-            _ => self.begin_census(host, now, i),
+            _ => self.begin_reconciliation(host, now, i),
         }
         let leader = &mut self.leader;
-        leader.census.as_mut().expect("it is open").returns.insert(group, answer.clone());
-        leader.census_at = Some(now);
+        leader.reconciler.as_mut().expect("it is open").inventories.insert(group, answer.clone());
+        leader.reconcile_at = Some(now);
     }
 
     /// After a turn's entries of group 0 were applied: has the awards sent, or begins a
     /// reconciliation if the shard master needs one.
-    pub(super) fn note_census(
+    pub(super) fn note_reconciliation(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -92,8 +92,8 @@ impl Placement {
     ) {
         let applied = host.replicas[i].applied_index();
         let leader = &mut self.leader;
-        if let Some(census) = &mut leader.census
-            && let Stage::Proposed(index, outcome) = &census.stage
+        if let Some(reconciler) = &mut leader.reconciler
+            && let Stage::Proposed(index, outcome) = &reconciler.stage
             && *index <= applied
         {
             if decisions.iter().any(|it| it.index == *index && it.result.is_ok()) {
@@ -105,35 +105,40 @@ impl Placement {
                 for torn in &outcome.torn {
                     tracing::warn!(epoch = outcome.epoch + 1, "{torn}");
                 }
-                census.stage = Stage::Decided(outcome.clone());
-                leader.census_at = Some(now);
+                reconciler.stage = Stage::Decided(outcome.clone());
+                leader.reconcile_at = Some(now);
             } else {
-                leader.census = None;
+                leader.reconciler = None;
             }
         }
-        let is_over = |it: &Census| matches!(it.stage, Stage::Decided(_));
-        let is_idle = leader.census_at.is_none() && leader.census.as_ref().is_none_or(is_over);
+        let is_over = |it: &Reconciler| matches!(it.stage, Stage::Decided(_));
+        let is_idle =
+            leader.reconcile_at.is_none() && leader.reconciler.as_ref().is_none_or(is_over);
         if is_idle
-            && self.census_master(host, i).is_some_and(|master| needs_census(host, i, master))
+            && self
+                .reconciling_master(host, i)
+                .is_some_and(|master| needs_reconciliation(host, i, master))
         {
-            self.begin_census(host, now, i);
+            self.begin_reconciliation(host, now, i);
         }
     }
 
     /// Takes the reconciliation a step further, if that is due.
-    pub(crate) fn take_census(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
-        if self.leader.census_at.take_if(|at| *at <= now).is_none() {
+    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+        if self.leader.reconcile_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         let Some(i) = host.position(META) else { return };
-        let Some(mut census) = self.leader.census.take() else { return };
-        let Some(master) = self.census_master(host, i).cloned() else { return };
-        if census.is_open() && !self.advance_census(host, movement, now, i, &master, &mut census) {
+        let Some(mut reconciler) = self.leader.reconciler.take() else { return };
+        let Some(master) = self.reconciling_master(host, i).cloned() else { return };
+        if reconciler.is_open()
+            && !self.advance_reconciliation(host, movement, now, i, &master, &mut reconciler)
+        {
             return;
         }
-        let groups: Vec<GroupId> = census.returns.keys().copied().collect();
-        self.leader.census_at = census.is_open().then_some(census.ask_at);
-        self.leader.census = Some(census);
+        let groups: Vec<GroupId> = reconciler.inventories.keys().copied().collect();
+        self.leader.reconcile_at = reconciler.is_open().then_some(reconciler.ask_at);
+        self.leader.reconciler = Some(reconciler);
         for group in groups {
             self.send_award(host, movement, now, group);
         }
@@ -141,7 +146,7 @@ impl Placement {
 
     /// The shard master, if this replica leads it, has applied all entries of earlier terms, and
     /// goes by rules that know reconciliation.
-    fn census_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
+    fn reconciling_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
         let leads = self.leader.leads == Some(replica.raft.term()) && replica.governs();
         let is_current = replica.has_applied_own_term();
@@ -149,51 +154,51 @@ impl Placement {
         master.filter(|_| leads && is_current && replica.machine.rules().reconciles())
     }
 
-    fn begin_census(&mut self, host: &mut Host, now: Time, i: usize) {
+    fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: usize) {
         // The term alone would not do: a recovered group 0 may reach the same term twice.
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
         let round = fastrand::Rng::with_seed(seed ^ host.core.config.wall(now).0).u64(..);
         let round = round.wrapping_add(host.core.next_number());
-        self.leader.census = Some(Census::new(now, round));
-        self.leader.census_at = Some(now);
+        self.leader.reconciler = Some(Reconciler::new(now, round));
+        self.leader.reconcile_at = Some(now);
     }
 
     /// Asks the groups, and goes on to the next stage when all have answered. Returns whether the
     /// reconciliation is needed at all.
-    fn advance_census(
+    fn advance_reconciliation(
         &self,
         host: &mut Host,
         movement: &mut Movement,
         now: Time,
         i: usize,
         master: &Master,
-        census: &mut Census,
+        reconciler: &mut Reconciler,
     ) -> bool {
         let map = newest_of(&host.core, master).clone();
-        census.returns.retain(|&group, _| map.group(group).is_some());
-        let abandoned = census.abandoned(master, now);
-        let mut groups = census.unheard(&map);
+        reconciler.inventories.retain(|&group, _| map.group(group).is_some());
+        let abandoned = reconciler.abandoned(master, now);
+        let mut groups = reconciler.unheard(&map);
         groups.retain(|group| !abandoned.contains(group));
-        let is_suspect = needs_census(host, i, master);
+        let is_suspect = needs_reconciliation(host, i, master);
         let nodes =
-            if is_suspect { self.nodes_unheard(&host.core, census, &map) } else { Vec::new() };
+            if is_suspect { self.nodes_unheard(&host.core, reconciler, &map) } else { Vec::new() };
         let early = host.replicas[i].slots.early_recovery().map(<[_]>::to_vec);
         let is_complete = groups.is_empty()
             && early.is_none()
-            && (nodes.is_empty() || !census.is_patient(now))
-            && census.returns.values().all(|it| it.map_epoch <= map.epoch);
-        if is_complete && matches!(census.stage, Stage::RollCall) {
-            (census.stage, census.ask_at) = (Stage::Count, now);
+            && (nodes.is_empty() || !reconciler.is_within_timeout(now))
+            && reconciler.inventories.values().all(|it| it.map_epoch <= map.epoch);
+        if is_complete && matches!(reconciler.stage, Stage::RollCall) {
+            (reconciler.stage, reconciler.ask_at) = (Stage::Count, now);
             // Otherwise a late message began it, and no group is halted.
-            return is_suspect || census.returns.values().any(|it| it.halt > Index::ZERO);
+            return is_suspect || reconciler.inventories.values().any(|it| it.halt > Index::ZERO);
         }
         if is_complete {
             let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED };
-            propose_outcome(host, now, (i, master), census, (&map, skipped), abandoned);
+            propose_outcome(host, now, (i, master), reconciler, (&map, skipped), abandoned);
         }
-        if now >= census.ask_at {
-            census.ask_at = now + ASK_EVERY;
-            let round = if matches!(census.stage, Stage::Count) { census.round } else { 0 };
+        if now >= reconciler.ask_at {
+            reconciler.ask_at = now + ASK_EVERY;
+            let round = if matches!(reconciler.stage, Stage::Count) { reconciler.round } else { 0 };
             for &group in &groups {
                 tell_group(host, movement, now, group, By::Any, &Message::Census { round });
             }
@@ -201,8 +206,8 @@ impl Placement {
                 host.order(i, &Order::Recovered { abandoned });
             }
         }
-        if now >= census.line_at && !groups.is_empty() {
-            census.line_at = now + LINE_INTERVAL;
+        if now >= reconciler.line_at && !groups.is_empty() {
+            reconciler.line_at = now + LINE_INTERVAL;
             for &group in &groups {
                 host.core.inquire(group);
             }
@@ -212,8 +217,8 @@ impl Placement {
     }
 
     /// The nodes that may have a newer map than `map`. Those that a recovery left out of a group are taken as lost.
-    fn nodes_unheard(&self, core: &Core, census: &Census, map: &ShardMap) -> Vec<NodeId> {
-        let recovered = census.returns.values().filter(|it| it.inventory.is_recovered);
+    fn nodes_unheard(&self, core: &Core, reconciler: &Reconciler, map: &ShardMap) -> Vec<NodeId> {
+        let recovered = reconciler.inventories.values().filter(|it| it.inventory.is_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
         let leaves_out = |group: GroupId, node: NodeId| {
             let known = core.directory.find(group).filter(|known| known.is_led());
@@ -230,14 +235,14 @@ impl Placement {
     }
 
     fn send_award(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
-        if let Some(award) = self.leader.census.as_ref().and_then(|it| it.award(group)) {
+        if let Some(award) = self.leader.reconciler.as_ref().and_then(|it| it.award(group)) {
             tell_group(host, movement, now, group, By::Usual, &Message::Award(award));
         }
     }
 }
 
 /// Whether the shard master has or may have lost epochs.
-fn needs_census(host: &Host, i: usize, master: &Master) -> bool {
+fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
     master.recovered().is_some()
         || host.replicas[i].slots.early_recovery().is_some()
         || master.latest().epoch < host.core.map_for_slots().epoch
@@ -252,19 +257,20 @@ fn propose_outcome(
     host: &mut Host,
     now: Time,
     (i, master): (usize, &Master),
-    census: &mut Census,
+    reconciler: &mut Reconciler,
     (newest, skipped): (&ShardMap, u64),
     abandoned: Vec<GroupId>,
 ) {
-    let epoch = census.returns.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
+    let epoch =
+        reconciler.inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
     let mut next = master.clone();
     let target = (newest.clone(), epoch + 1);
     if next.reconcile(target, &abandoned, Losses::default(), WallTime(0)).is_err() {
         return;
     }
-    let inventories = census.returns.iter().map(|(&group, it)| (group, &it.inventory));
+    let inventories = reconciler.inventories.iter().map(|(&group, it)| (group, &it.inventory));
     let mut reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
-    let traces = census.returns.iter().map(|(&group, it)| (group, &it.traces[..]));
+    let traces = reconciler.inventories.iter().map(|(&group, it)| (group, &it.traces[..]));
     let torn = Torn::find(traces, &reconciliation);
     reconciliation.set_torn(&torn.iter().flat_map(Torn::slots).collect());
     let order = Order::Reconcile {
@@ -276,7 +282,7 @@ fn propose_outcome(
         torn: runs_of(&reconciliation.losses.torn),
     };
     if let Ok((_, index)) = host.propose_order(now, i, &order) {
-        census.stage = Stage::Proposed(index, Outcome { epoch, reconciliation, torn });
+        reconciler.stage = Stage::Proposed(index, Outcome { epoch, reconciliation, torn });
     }
 }
 

@@ -5,7 +5,7 @@ use sunstar_kv::SlotState;
 use sunstar_placement::{Held, Holding, Inventory, META};
 use sunstar_wire::movement::{Award, Message, Order, Return};
 
-use super::doings::Doings;
+use super::effects::MoveEffects;
 use super::halt::Halt;
 use super::view::View;
 
@@ -14,22 +14,24 @@ const REPORT_EVERY: Micros = Micros::from_millis(200);
 
 /// The halt that a group's leader last reported, and when.
 #[derive(Debug, Default)]
-pub(super) struct Pleading(Option<(Index, Time)>);
+pub(super) struct HaltReporter(Option<(Index, Time)>);
 
-impl Pleading {
+impl HaltReporter {
     /// Reports a new halt at once, and an old one now and then.
-    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, doings: &mut Doings) {
+    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let name = view.slots.halt().map_or(Index::ZERO, |halt| halt.since);
         let last = self.0.filter(|&(told, _)| told == name);
         if let Some(due) = last.map(|(_, at)| at + REPORT_EVERY).filter(|&due| now < due) {
-            return doings.wake(due);
+            return effects.wake(due);
         }
         self.0 = Some((name, now));
-        doings.wake(now + REPORT_EVERY);
+        effects.wake(now + REPORT_EVERY);
         match view.slots.early_recovery() {
             Some(_) if view.in_flight || !view.machine.rules().reconciles() => {}
-            Some(groups) => doings.order_if(&Order::Recovered { abandoned: groups.to_vec() }, true),
-            None => doings.say_again(META, &view.census_return(), last.is_some()),
+            Some(groups) => {
+                effects.order_if(&Order::Recovered { abandoned: groups.to_vec() }, true);
+            }
+            None => effects.send_or_resend(META, &view.inventory_message(), last.is_some()),
         }
     }
 }
@@ -37,25 +39,25 @@ impl Pleading {
 impl View<'_> {
     /// Answers the leader of group 0, which asks for the group's inventory. The group halts first,
     /// unless `round` is 0.
-    pub(super) fn counted(self, round: u64, doings: &mut Doings) {
+    pub(super) fn inventory_requested(self, round: u64, effects: &mut MoveEffects) {
         if !self.machine.rules().reconciles() || self.slots.early_recovery().is_some() {
             return;
         }
         if round == 0 || self.slots.halt().is_some_and(|halt| halt.round == round) {
-            doings.say(META, &self.census_return());
+            effects.send(META, &self.inventory_message());
         } else {
-            doings.order_if(&Order::Halt { round }, true);
+            effects.order_if(&Order::Halt { round }, true);
         }
     }
 
     /// Proposes to settle the halt by the `award` that the leader of group 0 has decided.
-    pub(super) fn awarded(self, award: Award, doings: &mut Doings) {
+    pub(super) fn awarded(self, award: Award, effects: &mut MoveEffects) {
         if self.slots.is_halted_for(&award) {
-            doings.order_if(&Order::Settle(award), true);
+            effects.order_if(&Order::Settle(award), true);
         }
     }
 
-    fn census_return(self) -> Message<'static> {
+    fn inventory_message(self) -> Message<'static> {
         let Halt { round, since, is_recovered, abandoned } =
             self.slots.halt().cloned().unwrap_or_default();
         let (holdings, traces) =
@@ -63,7 +65,7 @@ impl View<'_> {
         Message::Inventory(Return {
             group: self.group,
             epoch: self.slots.epoch(),
-            map_epoch: self.means.map_epoch,
+            map_epoch: self.resources.map_epoch,
             round,
             halt: since,
             abandoned,

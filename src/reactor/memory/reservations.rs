@@ -12,15 +12,15 @@ use sunstar_wire::peer::{RoomAsk, RoomMessage, RoomOffer, Verdict};
 use crate::core::Core;
 use crate::messages::memory::Lack;
 use crate::replica::Replica;
-use crate::state::memory::claims::{Claim, Claims, Fading, Until};
+use crate::state::memory::reservations::{Fading, Reservation, Reservations, Until};
 
 /// With less than one part in `NEARLY_FULL_PART` of its memory free, a node takes nothing back for
 /// a group whose command it refuses anyway.
-const CRUMBS_PART: u64 = 64;
+const NEARLY_FULL_PART: u64 = 64;
 
 /// The shortest wait for other groups to give memory back. It is longer than they keep memory for a
 /// command that is not sent again.
-const PATIENCE_MIN: Micros = Micros::from_secs(1);
+const RECLAIM_TIMEOUT_MIN: Micros = Micros::from_secs(1);
 
 /// The sizes of the state that a member tries to reserve for a request.
 struct Aim {
@@ -40,7 +40,10 @@ impl Replica {
                 self.room.expects_allowances = true;
                 if !self.lanes.is_stateless() && entry.index > self.log_applied().0 {
                     let until = Until::Applied(entry.term, entry.index);
-                    self.room.claims.fading.push(Fading { bytes: allowance.bytes_max, until });
+                    self.room
+                        .reservations
+                        .fading
+                        .push(Fading { bytes: allowance.bytes_max, until });
                 }
                 break;
             }
@@ -49,7 +52,7 @@ impl Replica {
                 break;
             }
         }
-        self.room.claims.add_up();
+        self.room.reservations.add_up();
     }
 
     /// Handles a proposer's request for memory. The proposer may be this node.
@@ -60,31 +63,34 @@ impl Replica {
         (node, term): (NodeId, Term),
         ask: RoomAsk,
     ) {
-        let Claims { by_node: claims, fading, .. } = &mut self.room.claims;
-        let at = claims.iter().position(|claim| claim.node == node).unwrap_or_else(|| {
-            let (ask, verdict, round, patience) = Default::default();
-            claims.push(Claim { node, term, ask, bytes: 0, verdict, round, patience });
-            claims.len() - 1
-        });
-        let claim = &mut claims[at];
-        if (term, ask.number) < (claim.term, claim.ask.number) {
+        let Reservations { by_node: reservations, fading, .. } = &mut self.room.reservations;
+        let at = reservations
+            .iter()
+            .position(|reservation| reservation.node == node)
+            .unwrap_or_else(|| {
+                let (ask, verdict, round, wait) = Default::default();
+                reservations.push(Reservation { node, term, ask, bytes: 0, verdict, round, wait });
+                reservations.len() - 1
+            });
+        let reservation = &mut reservations[at];
+        if (term, ask.number) < (reservation.term, reservation.ask.number) {
             return;
         }
         let ceiling = ask.wanted.max(ask.needed);
-        if claim.bytes > ceiling {
+        if reservation.bytes > ceiling {
             let later = Until::Time(now + core.config.heartbeat_interval);
             let until = ask.fence.map_or(later, |fence| Until::Applied(term, fence));
-            fading.push(Fading { bytes: claim.bytes, until });
-            claim.bytes = ceiling;
+            fading.push(Fading { bytes: reservation.bytes, until });
+            reservation.bytes = ceiling;
         }
-        if (term, ask.number) > (claim.term, claim.ask.number) {
-            claim.round = None;
+        if (term, ask.number) > (reservation.term, reservation.ask.number) {
+            reservation.round = None;
         }
-        (claim.term, claim.ask, claim.verdict) = (term, ask, None);
-        self.let_claims_lapse(core, now);
+        (reservation.term, reservation.ask, reservation.verdict) = (term, ask, None);
+        self.let_reservations_lapse(core, now);
         let is_first = core.memory.waiting.first().is_none_or(|&first| first == self.group);
         let mut lack = core.memory.share.lack;
-        if self.answer_claims(core, now, is_first, &mut lack) {
+        if self.answer_requests(core, now, is_first, &mut lack) {
             core.memory.share.lack = lack;
             if !core.memory.waiting.contains(&self.group) {
                 core.memory.waiting.push(self.group);
@@ -96,7 +102,7 @@ impl Replica {
 
     /// Reserves what can be had for the open requests, and answers them. Returns whether some still
     /// wait, and adds what they lack to `lack`. `is_first`: no other group has waited longer.
-    pub(super) fn answer_claims(
+    pub(super) fn answer_requests(
         &mut self,
         core: &mut Core,
         now: Time,
@@ -104,12 +110,12 @@ impl Replica {
         lack: &mut Lack,
     ) -> bool {
         let mut offers = Vec::new();
-        for at in 0..self.room.claims.by_node.len() {
-            if self.room.claims.by_node[at].is_open() {
-                offers.extend(self.answer_claim(core, now, (at, is_first), lack));
+        for at in 0..self.room.reservations.by_node.len() {
+            if self.room.reservations.by_node[at].is_open() {
+                offers.extend(self.answer_request(core, now, (at, is_first), lack));
             }
         }
-        let waits = self.room.claims.by_node.iter().any(Claim::is_open);
+        let waits = self.room.reservations.by_node.iter().any(Reservation::is_open);
         for (node, offer) in offers {
             self.say_of_room(core, now, node, RoomMessage::Offer(offer));
         }
@@ -117,7 +123,7 @@ impl Replica {
     }
 
     /// Reserves what can be had for one request. Returns the offer to send, if its verdict is new.
-    fn answer_claim(
+    fn answer_request(
         &mut self,
         core: &mut Core,
         now: Time,
@@ -125,31 +131,35 @@ impl Replica {
         lack: &mut Lack,
     ) -> Option<(NodeId, RoomOffer)> {
         self.count(core);
-        let (ask, state) = (self.room.claims.by_node[at].ask, self.machine.bytes());
+        let (ask, state) = (self.room.reservations.by_node[at].ask, self.machine.bytes());
         // The size that the state could reach if no other group had a reservation.
         let limit = core.config.memory_max.saturating_sub(core.node_state() - state);
         let Aim { must, may } = aim(&ask, limit, core);
         // Memory that was given back for waiting groups is not taken again before they have had it.
-        let claims = &self.room.claims;
-        let held = state.max(if core.is_squeezed() { claims.standing() } else { claims.bytes });
+        let reservations = &self.room.reservations;
+        let held = state.max(if core.is_squeezed() {
+            reservations.standing()
+        } else {
+            reservations.bytes
+        });
         let free = if is_first || !core.is_squeezed() { core.free() } else { 0 };
         let sure = must.min(held + free).max(held);
         // Half of the free memory stays for other groups, and all of it while some wait.
         let ahead = if core.is_squeezed() { 0 } else { (held + free - sure) / 2 };
         let bytes = may.min(sure + ahead);
-        let claim = &mut self.room.claims.by_node[at];
-        claim.bytes = claim.bytes.max(bytes);
+        let reservation = &mut self.room.reservations.by_node[at];
+        reservation.bytes = reservation.bytes.max(bytes);
 
         // A new round checks what the other cores hold before anything is denied.
         let is_short = bytes < ask.wanted.max(ask.needed);
-        let round = is_short.then(|| *claim.round.get_or_insert_with(|| core.want_round()));
+        let round = is_short.then(|| *reservation.round.get_or_insert_with(|| core.want_round()));
         let is_known = round.is_none_or(|round| core.memory.share.has_settled(round));
-        let timeout = core.config.election_timeout.max(PATIENCE_MIN);
-        let patience = claim.patience.filter(|&(_, lapses)| now < lapses);
-        let until = patience.map_or(now + timeout, |(until, _)| until);
+        let timeout = core.config.election_timeout.max(RECLAIM_TIMEOUT_MIN);
+        let wait = reservation.wait.filter(|&(_, lapses)| now < lapses);
+        let until = wait.map_or(now + timeout, |(until, _)| until);
         let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
-            claim.verdict
+            reservation.verdict
         } else if bytes < must && bytes >= ask.least && now + timeout >= until + brief {
             // Other groups are using their reservations, and this much may well do.
             Some(Verdict::Enough)
@@ -160,20 +170,20 @@ impl Replica {
         } else {
             Some(Verdict::Enough)
         };
-        claim.patience = if ask.needed == 0 {
+        reservation.wait = if ask.needed == 0 {
             // A group that gives way asks for nothing for a moment. If that renewed its timeout,
             // two could take turns for ever.
-            patience.map(|(until, lapses)| (until, lapses.min(now + brief)))
+            wait.map(|(until, lapses)| (until, lapses.min(now + brief)))
         } else {
             (bytes < must && verdict != Some(Verdict::Enough)).then_some((until, now + timeout))
         };
-        let is_news = std::mem::replace(&mut claim.verdict, verdict) != verdict;
-        if claim.is_open() {
+        let is_news = std::mem::replace(&mut reservation.verdict, verdict) != verdict;
+        if reservation.is_open() {
             lack.needed = lack.needed.saturating_add(must.saturating_sub(bytes));
             lack.wanted = lack.wanted.saturating_add(2 * (may - must.max(bytes).min(may)));
         }
-        let (node, memory) = (claim.node, core.config.memory_max);
-        self.room.claims.add_up();
+        let (node, memory) = (reservation.node, core.config.memory_max);
+        self.room.reservations.add_up();
         self.count(core);
         if verdict == Some(Verdict::Pending) {
             let again = now + core.config.heartbeat_interval;
@@ -184,10 +194,10 @@ impl Replica {
     }
 
     /// Ends the reservations that no entry can use any more.
-    pub(super) fn let_claims_lapse(&mut self, core: &mut Core, now: Time) {
+    pub(super) fn let_reservations_lapse(&mut self, core: &mut Core, now: Time) {
         let (applied, term) = self.log_applied();
-        let Claims { by_node: claims, fading, .. } = &mut self.room.claims;
-        claims.retain(|claim| !claim.has_lapsed(term));
+        let Reservations { by_node: reservations, fading, .. } = &mut self.room.reservations;
+        reservations.retain(|reservation| !reservation.has_lapsed(term));
         let mut next = None;
         fading.retain(|fading| match fading.until {
             Until::Applied(its, index) => applied < index && term <= its,
@@ -199,7 +209,7 @@ impl Replica {
         if let Some(at) = next {
             self.room.wake(&mut core.memory, self.group, at);
         }
-        self.room.claims.add_up();
+        self.room.reservations.add_up();
         self.count(core);
     }
 
@@ -207,10 +217,10 @@ impl Replica {
     pub(super) fn reclaim_room(&mut self, core: &mut Core, now: Time) {
         let (own, state) = (core.config.node, self.machine.bytes());
         let configuration = self.raft.configuration();
-        let Claims { by_node: claims, fading, .. } = &mut self.room.claims;
+        let Reservations { by_node: reservations, fading, .. } = &mut self.room.reservations;
         let is_there =
             |node| node == own || core.peers.is_up(node) && configuration.is_member(node);
-        for gone in claims.extract_if(.., |it| it.ask.fence.is_none() && !is_there(it.node)) {
+        for gone in reservations.extract_if(.., |it| it.ask.fence.is_none() && !is_there(it.node)) {
             let until = Until::Time(now + core.config.heartbeat_interval);
             fading.push(Fading { bytes: gone.bytes, until });
         }
@@ -218,11 +228,11 @@ impl Replica {
         // them need.
         let memory = &core.memory;
         let is_first = memory.waiting.first() == Some(&self.group) && !memory.share.is_outranked();
-        let idle = claims.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
-        for node in idle.map(|claim| claim.node).collect::<Vec<_>>() {
+        let idle = reservations.iter().filter(|it| it.bytes > state && !(is_first && it.is_open()));
+        for node in idle.map(|reservation| reservation.node).collect::<Vec<_>>() {
             self.say_of_room(core, now, node, RoomMessage::Reclaim);
         }
-        self.let_claims_lapse(core, now);
+        self.let_reservations_lapse(core, now);
     }
 }
 
@@ -242,7 +252,7 @@ fn aim(ask: &RoomAsk, limit: u64, core: &Core) -> Aim {
     let free = limit.saturating_sub(ask.size);
     let must = if ask.least <= limit {
         ask.needed.min(limit)
-    } else if free < core.config.memory_max / CRUMBS_PART {
+    } else if free < core.config.memory_max / NEARLY_FULL_PART {
         0
     } else {
         // The command is refused, but the group's smaller ones must not be refused with it.

@@ -6,9 +6,9 @@ use sunstar_wire::movement::{Message, Order};
 
 /// The effects of one decision of a group's leader about its slots.
 #[derive(Debug, Default)]
-pub(crate) struct Doings {
+pub(crate) struct MoveEffects {
     /// Messages for other groups' leaders.
-    pub messages: Vec<Saying>,
+    pub messages: Vec<LeaderMessage>,
     /// Orders for the group's own log, as frames, each with whether it may be logged although the
     /// disk is full.
     pub orders: Vec<(AlignedBuf, bool)>,
@@ -20,7 +20,7 @@ pub(crate) struct Doings {
 
 /// A message for the leader of another group.
 #[derive(Debug)]
-pub(crate) struct Saying {
+pub(crate) struct LeaderMessage {
     /// The group whose leader gets the message.
     pub to: GroupId,
     /// The encoded message.
@@ -29,18 +29,18 @@ pub(crate) struct Saying {
     pub again: bool,
 }
 
-impl Doings {
+impl MoveEffects {
     /// Sends a message to the leader of `group`.
-    pub(super) fn say(&mut self, group: GroupId, message: &Message<'_>) {
-        self.say_again(group, message, false);
+    pub(super) fn send(&mut self, group: GroupId, message: &Message<'_>) {
+        self.send_or_resend(group, message, false);
     }
 
     /// Sends a message to the leader of `to`, by all paths if it is sent `again` for want of an
     /// answer.
-    pub(super) fn say_again(&mut self, to: GroupId, message: &Message<'_>, again: bool) {
+    pub(super) fn send_or_resend(&mut self, to: GroupId, message: &Message<'_>, again: bool) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        self.messages.push(Saying { to, frame: AlignedBuf::copy_of(&frame), again });
+        self.messages.push(LeaderMessage { to, frame: AlignedBuf::copy_of(&frame), again });
     }
 
     /// Proposes an order for the group's log.

@@ -10,14 +10,14 @@ use super::torn::Torn;
 
 /// How long a reconciliation waits for nodes that may have a newer map, and for groups that were
 /// declared lost.
-const PATIENCE: Micros = Micros::from_secs(5);
+const ANSWER_TIMEOUT: Micros = Micros::from_secs(5);
 
 /// How often the groups that have not answered are named in the node's log.
 pub(super) const LINE_INTERVAL: Micros = Micros::from_secs(5);
 
 /// One attempt at reconciling all groups.
 #[derive(Debug)]
-pub(super) struct Census {
+pub(super) struct Reconciler {
     pub(super) stage: Stage,
     /// Tells this attempt's answers from those to any other; never 0.
     pub(super) round: u64,
@@ -26,7 +26,7 @@ pub(super) struct Census {
     pub(super) ask_at: Time,
     pub(super) line_at: Time,
     /// The last answer of each group.
-    pub(super) returns: VecMap<GroupId, Return>,
+    pub(super) inventories: VecMap<GroupId, Return>,
 }
 
 #[derive(Debug)]
@@ -48,10 +48,10 @@ pub(super) struct Outcome {
     pub(super) torn: Vec<Torn>,
 }
 
-impl Census {
+impl Reconciler {
     pub(super) fn new(now: Time, round: u64) -> Self {
-        let (stage, returns, line_at) = (Stage::RollCall, VecMap::new(), now + LINE_INTERVAL);
-        Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, returns }
+        let (stage, inventories, line_at) = (Stage::RollCall, VecMap::new(), now + LINE_INTERVAL);
+        Self { stage, round: round.max(1), begun_at: now, ask_at: now, line_at, inventories }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -62,19 +62,20 @@ impl Census {
     pub(super) fn unheard(&self, map: &ShardMap) -> Vec<GroupId> {
         let counts = |it: &Return| matches!(self.stage, Stage::RollCall) || it.round == self.round;
         let groups = map.groups.iter().map(|info| info.id);
-        groups.filter(|group| !self.returns.get(group).is_some_and(counts)).collect()
+        groups.filter(|group| !self.inventories.get(group).is_some_and(counts)).collect()
     }
 
     /// The groups that the operator declared lost and that have not answered for long.
     pub(super) fn abandoned(&self, master: &Master, now: Time) -> Vec<GroupId> {
-        let named = self.returns.values().flat_map(|it| &it.abandoned);
+        let named = self.inventories.values().flat_map(|it| &it.abandoned);
         let named: VecSet<_> = named.chain(master.recovered().unwrap_or_default()).collect();
-        let is_lost = |it: &GroupId| !self.returns.contains_key(it) && !self.is_patient(now);
+        let is_lost =
+            |it: &GroupId| !self.inventories.contains_key(it) && !self.is_within_timeout(now);
         named.into_iter().copied().filter(is_lost).collect()
     }
 
-    pub(super) fn is_patient(&self, now: Time) -> bool {
-        now < self.begun_at + PATIENCE
+    pub(super) fn is_within_timeout(&self, now: Time) -> bool {
+        now < self.begun_at + ANSWER_TIMEOUT
     }
 
     /// The slots that are left to `group`, once the outcome is decided.
@@ -87,7 +88,7 @@ impl Census {
         Some(Award {
             epoch: *epoch,
             round: self.round,
-            halt: self.returns.get(&group)?.halt,
+            halt: self.inventories.get(&group)?.halt,
             slots,
         })
     }
