@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
-use sunstar_placement::{Command, META, Master, Objection, Refusal, Seat, Verdict};
+use sunstar_placement::{Command, META, Master, Objection, Refusal, Verdict};
 use sunstar_wire::movement::Order;
 
 use super::Placement;
 use super::checks::Checks;
-use super::leader::{Request, Waiting};
+use super::leader::{Request, Waiting, seat_of};
 use crate::admin::Administration;
 use crate::convert::map::encode_command_by;
 use crate::core::Core;
@@ -155,13 +155,13 @@ impl Placement {
             is_forced: waiting.is_forced,
             memory,
         };
-        let (version, settled) = (replica.machine.version(), &self.leader.settled(map));
-        let seat = Seat { master, version, own: host.core.config.node, settled };
+        let settled = &self.leader.settled(map);
+        let seat = seat_of(host, i, master, settled);
         match self.leader.supervisor.admit(now, seat, &down, &request) {
             Verdict::Admitted(command) => {
                 Ok(Turn::Admitted(Some(command).filter(|_| !is_question)))
             }
-            Verdict::Refused(objection) => Err(objected(&objection, version)),
+            Verdict::Refused(objection) => Err(objected(&objection, seat.version)),
             Verdict::Waits => {
                 waiting.awaits_reports = true;
                 Ok(Turn::Waits)

@@ -5,10 +5,11 @@
 //! such note, and stays as it is.
 
 use sunstar_base::{ClusterVersion, NodeId, Time};
-use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, Seat, ShardMap};
+use sunstar_placement::{Command, FIRST_EPOCH, Forecast, Layout, META, NodeLoad, ShardMap};
 use sunstar_wire::movement::Order;
 
 use super::Placement;
+use super::leader::seat_of;
 use super::versions::known_by_all;
 use crate::convert::map::encode_command;
 use crate::core::Core;
@@ -84,8 +85,8 @@ impl Placement {
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| may_propose(host, i)) else { return false };
-        let (version, settled) = (replica.machine.version(), &self.leader.settled(master.latest()));
-        let seat = Seat { master, version, own: host.core.config.node, settled };
+        let settled = &self.leader.settled(master.latest());
+        let seat = seat_of(host, i, master, settled);
         match self.leader.supervisor.arrange(now, seat, layout) {
             Ok(command) => maybe_propose(host, now, i, &command),
             Err(objection) => {

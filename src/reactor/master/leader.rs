@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
-use sunstar_placement::{FIRST_EPOCH, META, Planner, ShardMap, Supervisor};
+use sunstar_placement::{FIRST_EPOCH, META, Master, Planner, Seat, ShardMap, Supervisor};
 
 use super::inventories::Reconciler;
 use crate::admin::Asker;
+use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
 use crate::state::clients::proposed::Proposed;
@@ -169,4 +170,16 @@ impl Leader {
             self.known.insert(node, epoch);
         }
     }
+}
+
+/// What the supervisor needs to know of the shard master, whose leader is the replica at `i`.
+/// `settled`: the result of [`Leader::settled`] for the newest map.
+pub(super) fn seat_of<'a>(
+    host: &Host,
+    i: usize,
+    master: &'a Master,
+    settled: &'a BTreeSet<GroupId>,
+) -> Seat<'a> {
+    let version = host.replicas[i].machine.version();
+    Seat { master, version, own: host.core.config.node, settled }
 }

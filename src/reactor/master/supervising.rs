@@ -1,12 +1,12 @@
 //! Gives the nodes' states to the supervisor, and logs the steps that it wants.
 
 use sunstar_base::{NodeId, Time, WallTime};
-use sunstar_placement::{Command, META, NodeState, Outlook, PolicyChange, Seat, Step, Supervisor};
+use sunstar_placement::{Command, META, NodeState, Outlook, PolicyChange, Step, Supervisor};
 
 use super::Placement;
 use super::arranging::maybe_propose;
 use super::checks::incarnations;
-use super::leader::Leader;
+use super::leader::{Leader, seat_of};
 use crate::host::Host;
 
 impl Placement {
@@ -42,8 +42,8 @@ impl Placement {
         let (time, replica) =
             ((now, host.replicas[i].log_time(&host.core, now)), &host.replicas[i]);
         let master = replica.shard_master.master.as_deref().expect("checked above");
-        let (version, settled) = (replica.machine.version(), &self.leader.settled(master.latest()));
-        let seat = Seat { master, version, own: host.core.config.node, settled };
+        let settled = &self.leader.settled(master.latest());
+        let seat = seat_of(host, i, master, settled);
         let Some(mut command) = self.leader.supervisor.review(time, seat) else { return };
         command.name_founders(&incarnations(master.latest(), &host.core.config, &host.core.peers));
         if maybe_propose(host, now, i, &command)
@@ -60,11 +60,8 @@ impl Leader {
         let replica = &host.replicas[i];
         let has_policy = replica.machine.rules().has_policy();
         let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
-        let (version, settled) = (replica.machine.version(), &self.settled(master.latest()));
-        Some(
-            self.supervisor
-                .look(time, Seat { master, version, own: host.core.config.node, settled }),
-        )
+        let settled = &self.settled(master.latest());
+        Some(self.supervisor.look(time, seat_of(host, i, master, settled)))
     }
 }
 
