@@ -21,12 +21,12 @@ use crate::data_dir::Progress;
 use crate::system::{Clock, cpus, process, threads};
 
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
-/// How often the end of the recovery is looked for.
+/// How often the sampler checks whether the node has recovered.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a sample waits for an answer of the shard master. The next sample asks again.
 const ANSWER_TIME: Duration = Duration::from_millis(250);
 
-/// Samples until it is dropped.
+/// The handle of the sampling thread, which runs until this is dropped.
 pub(crate) struct Sampler {
     _running: Sender<()>,
 }
@@ -40,7 +40,7 @@ struct Sampling {
     reports_load: bool,
     clock: Clock,
     inbox: Inbox,
-    /// Takes the nodes that are refused.
+    /// Passes the refused nodes to the thread that readmits them.
     readmission: Sender<Vec<(NodeId, bool)>>,
     archiving: Archiving,
     /// What the node's settings add to its state.
@@ -126,7 +126,7 @@ impl Sampling {
         let digest = self.monitor.observe(now, wall, sample);
         let chores = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
         if !refused.is_empty() {
-            // If it is busy, the next sample names them again.
+            // If that thread is busy, the next sample names the refused nodes again.
             _ = self.readmission.try_send(
                 refused.into_iter().map(|it| (it, chores.readmit.contains(&it))).collect(),
             );
@@ -142,7 +142,8 @@ impl Sampling {
         self.inbox.post(Query::Publish { observation: Arc::new(observation), encoded });
     }
 
-    /// Without an answer the last outlook stays: the policy seldom changes.
+    /// Reports this node's state to the shard master. Without an answer the last outlook stays: the
+    /// policy seldom changes.
     fn report_state(&mut self, now: Time) -> Option<Chores> {
         let (NodeState { zone, flags, .. }, backup) =
             (self.settings.clone(), self.archiving.work(now));

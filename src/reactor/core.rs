@@ -42,7 +42,7 @@ pub(crate) struct Core {
     pub forwards: Vec<CoreSend>,
     /// Bytes of messages about slots that wait for the end of the turn.
     pub inbox_bytes: usize,
-    /// What all replicas hold together: the sum of their `counted`.
+    /// The bytes that all replicas hold together: the sum of their `counted`.
     pub held: Holdings,
     /// Discarded states whose memory is not freed yet.
     pub remains: Remains,

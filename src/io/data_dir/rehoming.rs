@@ -17,7 +17,7 @@
 //!   also for groups that it no longer mentions.
 //! - One core after the other, on one thread: it is done once in a while, and mostly waits for the disk.
 //!
-//! Other nodes learn of it with the next handshake: each tells how many cores it runs.
+//! Other nodes learn of the change with the next handshake: each tells how many cores it runs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

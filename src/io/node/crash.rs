@@ -7,7 +7,8 @@ use sunstar_reactor::CurrentEntry;
 
 use crate::system::fatal_signals::on_fatal_signal;
 
-/// Has a panic anywhere logged and end the process: a dead core would leave its groups in doubt.
+/// Installs hooks that log any panic and end the process: a dead core would leave its groups in
+/// doubt.
 pub(super) fn report_crashes() {
     on_fatal_signal(report_entry);
     let before = panic::take_hook();

@@ -421,8 +421,8 @@ fn try_disk(path: &Path) -> Result<(), Refused> {
     if is_cached(path) == Some(false) {
         return Ok(());
     }
-    // Where the cache cannot be asked, an unaligned write tells: no disk takes one. Btrfs does, but
-    // it has answered above.
+    // Where the page cache cannot be asked, an unaligned write decides, since direct I/O refuses
+    // one. Btrfs accepts such a write, but has passed the check of the cache above.
     if file.write(&aligned[..1]).is_ok() { Err(Refused::Ignored) } else { Ok(()) }
 }
 

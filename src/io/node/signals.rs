@@ -53,8 +53,8 @@ pub(super) fn exit_at_once() -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Has `read_anew` called at every SIGHUP from now on. Otherwise that signal would end the process,
-/// and waiting clients would lose their answers.
+/// Calls `read_anew` at every SIGHUP from now on. Otherwise that signal would end the process, and
+/// waiting clients would lose their answers.
 ///
 /// # Errors
 /// If the system refuses a thread or a handler.

@@ -26,7 +26,7 @@ const TOO_MANY: &str = "max number of clients reached";
 impl Core {
     /// Accepts the connections that wait at any port.
     pub(super) fn accept(&mut self) {
-        // Until every core can be asked, `Starting` answers there.
+        // Until every core can be asked, `Starting` answers at the administration port.
         let not_yet = (!self.node.starting.progress.is_loaded()).then_some(Port::Admin);
         let keep = |port, mut stream: &TcpStream| {
             let refusal = match port {

@@ -21,8 +21,8 @@ use crate::system::{Interest, Ring, calls};
 const SMALL_BYTES: usize = 32 << 10;
 /// A socket with more unsent bytes than this is not read until it has less.
 pub(super) const PAUSE_BYTES: usize = 1 << 20;
-/// The bytes at once from which a Redis client *floods*: the ring would give it all receive buffers
-/// in every turn.
+/// A Redis client that sends this many bytes at once *floods*: the ring would give it all receive
+/// buffers in every turn.
 pub(super) const FLOOD_BYTES: usize = 1 << 20;
 /// The bytes that a turn reads of a flooding client, until `FLOOD_READS` reads in a row have found
 /// less.

@@ -12,7 +12,8 @@ use sunstar_wire::resp::{Limits, RequestParser, Step};
 
 use crate::data_dir::Progress;
 
-/// A longer command is answered before it is complete, and ends its connection.
+/// The most bytes of a command. A longer one is answered before it is complete, and ends its
+/// connection.
 const REQUEST_MAX: usize = 1 << 20;
 const LIMITS: Limits = Limits { argument_max: REQUEST_MAX, arguments_max: REQUEST_MAX };
 
@@ -49,7 +50,8 @@ pub(super) fn answer(mut stream: impl Stream, progress: &Arc<Progress>) -> io::R
     Ok(())
 }
 
-/// Some libraries wait for `loading:0` in `INFO` before they send anything else.
+/// The reply to a command while the node loads. Some libraries wait for `loading:0` in `INFO`
+/// before they send anything else.
 fn reply(name: &[u8], loading: Loading) -> String {
     if !name.eq_ignore_ascii_case(b"info") {
         return format!("-{}\r\n", loading.error());

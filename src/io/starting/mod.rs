@@ -25,17 +25,17 @@ use crate::system::{Clock, service_manager, threads};
 /// The name by which log filters know this file's events.
 const LOG_TARGET: &str = "sunstar_io::admin::starting";
 
-/// How often the port is looked at.
+/// How often the ports are polled.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// How often the log is told.
+/// How often the progress is logged.
 const LINE_INTERVAL: Micros = Micros::from_secs(1);
-/// And while nothing is applied, for want of a majority or of memory.
+/// How often the progress is logged while nothing is applied, for want of a majority or of memory.
 const STILL_LINE_INTERVAL: Micros = Micros::from_secs(10);
-/// After a start that is shorter, Redis clients have only waited.
+/// How long a start lasts before Redis clients get `LOADING`. Until then they only wait.
 const LOADING_AFTER: Micros = Micros::from_secs(1);
 /// Redis clients that are answered at once, at most. The others wait.
 const CLIENTS_MAX: usize = 128;
-/// How long somebody may take to say what he wants to know.
+/// How long a client may take to send its request.
 const REQUEST_TIME: Duration = Duration::from_millis(200);
 /// Bytes of a request, at most.
 const REQUEST_MAX: usize = 4096;
@@ -47,27 +47,28 @@ pub(crate) struct Ports {
     pub(crate) security: Security,
 }
 
-/// Tells how far a start is until all cores have recovered, or this is dropped.
+/// Reports the progress of a start, until all cores have recovered or this is dropped.
 pub(crate) struct Starting {
     pub(crate) progress: Arc<Progress>,
-    /// Since when.
+    /// When the start began.
     began: Time,
     clock: Clock,
-    /// Its loss ends the thread.
+    /// Tells the thread of each new phase. Dropping the sender ends the thread.
     phases: Sender<Phase>,
 }
 
 /// What a node does before its cores are loaded.
 #[derive(PartialEq)]
 enum Phase {
-    /// It does not know its cluster yet. With what it waits for, unless it only listens for former peers.
+    /// The node does not know its cluster yet. The text says what it waits for, unless it only
+    /// listens for former peers.
     Seeking(Option<String>),
-    /// It reads its data directory. `is_alone`: it is the whole cluster.
+    /// The node reads its data directory. `is_alone`: it is the whole cluster.
     Loading { is_alone: bool },
 }
 
 impl Starting {
-    /// Begins to tell.
+    /// Starts the thread that reports the progress and answers at the ports.
     ///
     /// # Errors
     /// If the system refuses a thread.
@@ -102,7 +103,7 @@ impl Starting {
         _ = self.phases.send(Phase::Loading { is_alone: nodes == 1 });
     }
 
-    /// A core has applied its log. The last one says what all of it came to.
+    /// Notes that a core has applied its log. The last core logs a summary of the recovery.
     pub(crate) fn core_recovered(&self, node: NodeId) {
         if self.progress.core_recovered() {
             let since = self.clock.now().since(self.began);
@@ -118,7 +119,7 @@ impl Starting {
     }
 }
 
-/// What the thread has.
+/// The state of the thread that reports the progress of a start.
 struct Teller {
     node: NodeId,
     phase: Phase,
@@ -168,7 +169,8 @@ impl Teller {
         true
     }
 
-    /// Only a node that needs no other lets systemd wait for its log to be applied, and only while that goes on.
+    /// Reports the progress of applying the log. Only a node that needs no other lets systemd wait
+    /// for its log to be applied, and only while that goes on.
     fn tell_replay(&self, mut told_at: Time, goes_on: impl Fn() -> bool) {
         let (mut told_left, mut is_awaited) =
             (u64::MAX, self.phase == Phase::Loading { is_alone: true });
@@ -206,7 +208,7 @@ impl Teller {
         is_due
     }
 
-    /// Programs know a node that has not started yet by the first word.
+    /// The progress of the start in one line. Programs recognize a starting node by its first word.
     fn standing(&self) -> String {
         match &self.phase {
             Phase::Seeking(Some(obstacle)) => format!("recovering: {obstacle}"),
@@ -297,7 +299,7 @@ fn open(
     })
 }
 
-/// What is asked, as far as it is told.
+/// Reads an HTTP request, or as much of it as arrives in time.
 fn request(stream: &mut impl Read) -> io::Result<String> {
     let mut request = String::new();
     while !is_whole(&request) && request.len() < REQUEST_MAX {
@@ -310,7 +312,8 @@ fn request(stream: &mut impl Read) -> io::Result<String> {
     Ok(request)
 }
 
-/// The body counts, because closing with unread bytes would reset the connection before the answer is read.
+/// Whether an HTTP request is complete. The body counts, because closing with unread bytes would
+/// reset the connection before the answer is read.
 fn is_whole(request: &str) -> bool {
     let Some((head, body)) = request.split_once("\r\n\r\n") else { return false };
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));

@@ -237,7 +237,7 @@ impl Ring {
 
     /// Submits what is queued, and waits. Returns whether any event came; it may return early without one.
     pub(crate) fn wait(&mut self, wait: Wait) -> bool {
-        // A full queue was submitted before, and may have brought events.
+        // `push` submits a full queue early, which may already have brought events.
         let has_events = self.completions.iter().any(|it| !matches!(it, Completion::Sent(..)));
         let events = self.enter(if has_events { Wait::NOT } else { wait });
         if self.features.deferred && events >= DEFERRED_AT_ONCE {

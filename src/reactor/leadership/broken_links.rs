@@ -5,8 +5,9 @@
 //! another says so to the rest, and hands its lanes to one that misses nobody. When a node is really down all the others
 //! miss it, and leaders stay where they are.
 //!
-//! A replica of any group says the same while it applies its log after a start. Its leader sees only that its log is
-//! complete, and would hand over to one that cannot answer for a long time.
+//! A replica of any group also reports itself unfit to lead while it applies its log after a start.
+//! Its leader sees only that its log is complete, and would hand over to one that cannot answer for
+//! a long time.
 
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::META;

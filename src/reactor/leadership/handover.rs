@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::leadership::review_interval;
 
-/// The election timeouts for which the leader and the preferred node must have been steady before
+/// For how many election timeouts the leader and the preferred node must have been steady before
 /// leadership goes back there. A node that comes and goes is not followed.
 const STEADY_TIMEOUTS: u64 = 5;
 

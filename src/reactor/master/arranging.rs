@@ -16,7 +16,8 @@ use crate::core::Core;
 use crate::host::Host;
 
 impl Placement {
-    /// Has the slots gathered if this node founds the shard master (`Input::GatherAtFirstStart`).
+    /// Asks for the slots to be gathered if this node founds the shard master
+    /// (`Input::GatherAtFirstStart`).
     pub(crate) const fn gather_at_first_start(&mut self) {
         self.gathers = true;
     }

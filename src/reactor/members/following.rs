@@ -191,7 +191,7 @@ impl View<'_> {
 }
 
 impl Reviews {
-    /// Has members compared with the map's no later than `at`.
+    /// Schedules a comparison of the groups' members with the map's, no later than `at`.
     pub(crate) fn look_at_members_at(&mut self, at: Time) {
         self.members_at = Some(self.members_at.map_or(at, |known| known.min(at)));
     }

@@ -57,7 +57,8 @@ impl Replica {
             || self.room.expects_allowances
     }
 
-    /// Has room reserved for the commands that wait. Returns whether they are to be proposed now.
+    /// Asks the members to reserve memory for the queued commands, if needed. Returns whether they
+    /// are to be proposed now.
     #[inline]
     pub(crate) fn prepare_allowance(&mut self, core: &mut Core, now: Time) -> bool {
         if !self.requests.has_commands() || !self.writes_allowances(core) {

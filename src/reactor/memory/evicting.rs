@@ -38,7 +38,8 @@ const RETRY_AFTER: Micros = Micros::from_millis(1);
 /// A node with less than one part in `NEARLY_FULL_PART` of `maxmemory` free counts as full.
 const NEARLY_FULL_PART: u64 = 1_024;
 
-/// Has keys evicted if the node holds too much. Runs before anything is proposed. `is_paused`: a backup wants no entries.
+/// Begins or continues eviction if the node holds too much. Runs before anything is proposed.
+/// `is_paused`: a backup wants no entries.
 #[inline]
 pub(crate) fn evict(host: &mut Host, now: Time, is_paused: bool) {
     if host.core.memory.pressure.review_at.is_some_and(|at| at <= now) {
@@ -172,7 +173,7 @@ impl Core {
         self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)
     }
 
-    /// Has keys evicted for a command or slot that `needs` bytes and `lacks` some of them, if that
+    /// Requests eviction for a command or slot that `needs` bytes and `lacks` some of them, if that
     /// helps. Returns the verdict for the proposer if so.
     pub(super) fn evict_for(&mut self, now: Time, [needs, lacks]: [u64; 2]) -> Option<Verdict> {
         if !self.can_free(now, [needs, lacks]) {

@@ -18,7 +18,7 @@ use super::admin::{GroupReason, GroupRefusal, refusal};
 pub enum MasterRequest {
     /// An administrator's operation.
     Govern {
-        /// Who asks, for the history of epochs.
+        /// The operation's author, for the history of epochs.
         author: Option<String>,
         /// The operation.
         operation: PlacementOperation,
@@ -98,9 +98,9 @@ pub enum PlacementOperation {
     AddNode {
         /// The node.
         node: NodeId,
-        /// Where clients reach it, `host:port`.
+        /// Where clients reach the node, `host:port`.
         client_address: String,
-        /// Where other nodes reach it, `host:port`.
+        /// Where other nodes reach the node, `host:port`.
         peer_address: String,
         /// The zone of a new node.
         #[serde(default, skip_serializing_if = "Option::is_none")]

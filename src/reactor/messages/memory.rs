@@ -122,7 +122,7 @@ pub(crate) struct Portion {
     pub shown: u64,
     /// The size that the core's states may reach through entries for which it has reserved nothing.
     pub state_max: u64,
-    /// What the other cores hold.
+    /// The memory that the other cores hold.
     pub others: Usage,
     /// Some core needs more than is free: unused reservations are to be given back.
     pub is_squeezed: bool,

@@ -1,4 +1,4 @@
-//! Who awaits a client's request, on whichever core it is.
+//! Clients' requests that await an answer, and the connections that they came from.
 
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 

@@ -15,7 +15,8 @@ impl Replica {
     pub(super) fn leads_movement(&self) -> bool {
         let leads = self.governs() && self.is_here();
         let has_slots = self.group != META && self.group.lane() == 0;
-        // Until then its log may hold orders of earlier leaders that its state lacks.
+        // Before it has applied an entry of its own term, its log may hold orders of earlier
+        // leaders that its state lacks.
         leads && has_slots && self.has_applied_own_term()
     }
 

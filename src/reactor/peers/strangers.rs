@@ -35,12 +35,12 @@ impl Peers {
         self.review_strangers_soon();
     }
 
-    /// Has the strangers computed again, because the map or a group of this core has changed.
+    /// Marks the list of strangers as stale, because the map or a group of this core has changed.
     pub(crate) const fn review_strangers_soon(&mut self) {
         self.strangers.is_stale = true;
     }
 
-    /// Has the strangers computed again if one of them is in a replica's group: a quiet group
+    /// Marks the list of strangers as stale if one of them is in a replica's group: a quiet group
     /// relies on the failure detector.
     pub(crate) fn note_partners(&mut self, group: GroupId, raft: &Raft) {
         let Strangers { nodes, is_stale, .. } = &mut self.strangers;

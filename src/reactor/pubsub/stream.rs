@@ -15,7 +15,7 @@ use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Request};
 pub(super) const QUEUED_MAX: usize = 32 << 20;
 /// Bytes of long messages that may be queued. They are counted apart from other requests.
 const LONG_QUEUED_MAX: usize = LONG_VALUE_MAX + QUEUED_MAX;
-/// What a queued parcel costs besides its bytes, about.
+/// The memory that a queued parcel takes besides its contents, about.
 const PARCEL_OVERHEAD: usize = 128;
 
 /// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].

@@ -94,7 +94,7 @@ impl Offline {
     /// If the node could not start from this data either.
     pub fn recover(config: ReactorConfig, recovered: Recovered) -> Result<Self, RecoverError> {
         let (core, mut replicas) = recovery::recover(NOW, config, recovered)?;
-        // Of a group that has left this node, only a vote survives here.
+        // A group that has left this node keeps only its term and vote here.
         replicas.retain(Replica::is_here);
         Ok(Self { core, replicas })
     }

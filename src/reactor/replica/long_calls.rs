@@ -47,7 +47,8 @@ impl Replica {
         }
     }
 
-    /// Has `answer` answer reads before the next entry, if the last suspended work was an entry.
+    /// Calls `answer` to answer reads before the next entry, if the last suspended work was an
+    /// entry.
     pub(crate) fn answer_reads_first(
         &mut self,
         core: &mut Core,

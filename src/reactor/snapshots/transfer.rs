@@ -31,7 +31,8 @@ use crate::state::snapshots::stream::PIECE_BYTES;
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVED_SLACK: u64 = 64 << 20;
 
-/// The bytes of old and received states together below which the old ones are always kept.
+/// While a node's states and incoming snapshots together are smaller than this, no state is
+/// discarded to make room for a snapshot.
 const KEPT_ANYWAY: u64 = 4 << 20;
 
 /// Bytes of snapshots that one turn of a core restores, about: a millisecond or two, where keys are small.
@@ -78,7 +79,7 @@ impl Replica {
         now: Time,
     ) {
         match core.snapshots.sendings.acknowledged(now, (self.group, from), ack) {
-            // Whether it is installed, the follower's Raft says.
+            // The follower's Raft reports when the snapshot is installed.
             Progress::Continues | Progress::Finished => {}
             Progress::Failed => self.step(now, raft::Input::SnapshotFailed { to: from }),
         }

@@ -116,7 +116,7 @@ fn weight(host: &Host, holder: &Holder) -> Option<(usize, usize)> {
     frees.then_some((holder.bytes, i))
 }
 
-/// What a snapshot of a replica's state costs, as bytes of entries written again.
+/// The cost of a snapshot of a replica's state, as bytes of entries written again.
 fn snapshot_cost(host: &Host, i: usize) -> u64 {
     host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_PART
 }

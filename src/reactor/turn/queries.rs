@@ -171,8 +171,8 @@ impl Reactor {
         self.host.core.outbox.answers.limits = limits;
     }
 
-    /// Has these commands refused instead of executed. Every reactor of a cluster must be given the
-    /// same ones before its first turn.
+    /// Makes the reactor refuse these commands instead of executing them. Every reactor of a
+    /// cluster must be given the same ones before its first turn.
     pub fn skip(&mut self, commands: &[CommandId]) {
         self.host.core.outbox.answers.skips = Skips::new(commands);
     }

@@ -146,8 +146,8 @@ impl Users {
         })
     }
 
-    /// Has a new table stored, and announces this node's progress. The table is enforced before it
-    /// is stored: a full disk must not keep a revoked password alive.
+    /// Stores a new table, and announces this node's progress. The table is enforced before it is
+    /// stored: a full disk must not keep a revoked password alive.
     fn store_and_announce(&mut self, core: &mut Core, effects: &mut Effects) {
         let own = self.own(core.config.smp);
         if std::mem::replace(&mut self.writing, own.held) < own.held {

@@ -59,7 +59,7 @@ impl Users {
         self.ask_at
     }
 
-    /// Has the users reviewed at the end of the turn.
+    /// Schedules a review of the table of users for the end of the turn.
     pub(crate) const fn review_soon(&mut self) {
         self.is_stale = true;
     }

@@ -25,8 +25,8 @@
 //! **Cost.** Asked at most once in an election timeout, and only where there are new entries; a group in
 //! which all has been compared says nothing.
 //!
-//! Who is right is for a majority of the voters to say. Where there is none, as between two, nobody is
-//! chosen, and all say so. What becomes of a replica that is wrong: see `quarantine`.
+//! A majority of the voters decides which hash is right. Without one, as between two voters, no
+//! replica is quarantined and all log an error. `quarantine` says what becomes of a wrong replica.
 
 use std::fmt;
 

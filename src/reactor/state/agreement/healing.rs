@@ -15,7 +15,7 @@ const PAUSE_TIMEOUTS: u64 = 1;
 /// How often the pause doubles, at most.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// The attempts that healing may normally take. Further ones are logged as errors.
+/// How many attempts healing may normally take. Further ones are logged as errors.
 const ATTEMPTS_EXPECTED: u32 = 3;
 
 /// One replica's attempts to take over its leader's state.

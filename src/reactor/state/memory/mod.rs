@@ -100,7 +100,7 @@ impl Room {
         self.reservations.bytes()
     }
 
-    /// Has this replica, which belongs to `group`, reviewed no later than `at`.
+    /// Schedules a review of this replica's memory no later than `at`. `group` is the replica's.
     pub(crate) fn wake(&mut self, memory: &mut Memory, group: GroupId, at: Time) {
         if self.alarm.is_none_or(|alarm| at < alarm) {
             if let Some(later) = self.alarm.replace(at) {
@@ -122,7 +122,7 @@ pub(crate) struct Holdings {
     pub evictable: u64,
     /// The part of the other data that prepared transactions are going to remove.
     pub leaving: u64,
-    /// What is reserved beyond `state`.
+    /// Bytes that are reserved beyond `state`.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
     pub entries: u64,

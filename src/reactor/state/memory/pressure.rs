@@ -66,7 +66,7 @@ impl Pressure {
         Evictable::under(self.rule.map(|rule| rule.policy))
     }
 
-    /// Has eviction reviewed no later than `at`.
+    /// Schedules a review of eviction no later than `at`.
     pub(crate) fn wake(&mut self, at: Time) {
         self.review_at = Some(self.review_at.map_or(at, |earlier| earlier.min(at)));
     }

@@ -64,7 +64,7 @@ impl Share {
         if self.is_news { Some(Time(0)) } else { self.bank.deadline() }
     }
 
-    /// What the other cores held in the last round.
+    /// The memory that the other cores held in the last round.
     pub(crate) const fn others(&self) -> Usage {
         self.portion.others
     }

@@ -124,7 +124,7 @@ impl Merges {
         self.telling.insert(i);
     }
 
-    /// Has `group` merged again, after a change that its lanes do not report.
+    /// Schedules a merge of `group`, after a change that its lanes do not report.
     pub(crate) fn look_at(&mut self, group: GroupId) {
         if self.inlets.contains_key(&group) {
             self.due.insert(group);
@@ -243,8 +243,8 @@ pub(crate) fn entry_of(entry: &raft::Entry) -> Entry {
 /// The lane that an entry adds to the merge, if its payload is an `AddLane` order.
 pub(crate) fn lane_added(payload: &[u8]) -> Option<GroupId> {
     let frame = scan_trusted(payload)?;
-    // That order is alone in its entry. This is checked first, because other orders are long to
-    // parse.
+    // An `AddLane` order is alone in its entry. This is checked first, because other orders are
+    // long to parse.
     if frame.kind != FrameKind::Order || frame.bytes.len() < payload.len() {
         return None;
     }

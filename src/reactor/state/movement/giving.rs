@@ -37,8 +37,8 @@ use super::view::{Resources, View};
 use crate::planted::{Mistake, makes};
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
-/// The rounds after which a slot is frozen however much is left to send. It is then written to
-/// faster than it is sent, and the rounds would never end.
+/// How many rounds an export may take before its slot is frozen, however much is left to send. It
+/// is then written to faster than it is sent, and the rounds would never end.
 const ROUNDS_MAX: u32 = 8;
 
 /// How many slots are exported at a time: if they are large, and if they are small. Frozen slots
@@ -51,7 +51,8 @@ const KEPT_FOR: Micros = Micros::from_secs(5);
 /// How often the new owners are asked whether they serve the slots that are frozen here.
 const ASK_EVERY: Micros = Micros::from_millis(200);
 
-/// The unanswered questions after which other nodes are asked who leads the new owner.
+/// How many questions about frozen slots may go unanswered before other nodes are asked who leads
+/// the new owner.
 const ASKS_TO_INQUIRE: u32 = 5;
 
 /// What a leader knows of the slots on their way out.

@@ -13,10 +13,11 @@ use crate::planted::{Mistake, makes};
 /// again.
 pub(super) const RETRY_AFTER: Micros = Micros::from_millis(100);
 
-/// The unanswered requests after which other nodes are asked who leads the two groups.
+/// How many requests for a piece may go unanswered before other nodes are asked who leads the old
+/// and the new owner.
 const TRIES_TO_INQUIRE: u32 = 5;
 
-/// The unanswered requests after which a slot yields its turn to others.
+/// How many requests for a piece may go unanswered before its slot yields its turn to others.
 const TRIES_TO_YIELD: u32 = 10;
 
 /// How often a logged piece may fail to fit the state before the arrival begins anew.

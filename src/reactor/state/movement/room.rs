@@ -27,9 +27,9 @@ const FIRST_MIN: u64 = 256;
 pub(crate) struct Room {
     memory: u64,
     log: u64,
-    /// What one slot takes of `log` at most.
+    /// The most bytes of `log` that one slot may take.
     log_each: u64,
-    /// What every slot is promised to begin with.
+    /// The bytes that every arriving slot is promised at first.
     first: u64,
 }
 
@@ -44,7 +44,7 @@ impl Room {
         Self { memory, log, log_each: log / SLOT_PART, first }
     }
 
-    /// What every slot is promised to begin with.
+    /// The bytes that every arriving slot is promised at first.
     pub(super) const fn first(&self) -> u64 {
         self.first
     }

@@ -74,7 +74,7 @@ impl Snapshots {
         self.sendings.send(peers);
     }
 
-    /// Has the pieces in flight to `node` sent again, because they may be lost.
+    /// Marks the pieces in flight to `node` for resending, because they may be lost.
     pub(crate) fn link_reset(&mut self, node: NodeId) {
         self.sendings.reset(node);
     }
@@ -91,7 +91,7 @@ impl Snapshots {
         }
     }
 
-    /// Has the snapshot files of these groups deleted.
+    /// Queues the removal of the snapshot files of `groups`.
     pub(crate) fn remove(&mut self, groups: &[GroupId]) {
         self.removals.extend_from_slice(groups);
     }

@@ -34,7 +34,7 @@ const SENDINGS_MAX: usize = 8;
 /// Bytes that one turn sends, about. Making and sending them takes a fraction of a millisecond.
 const TURN_BYTES: usize = PIECE_BYTES;
 
-/// The unacknowledged bytes to one node after which it is sent no more, except one piece of each
+/// How many bytes one node may leave unacknowledged. Beyond that it is sent only one piece of each
 /// transfer.
 const WINDOW_BYTES: u64 = 4 * PIECE_BYTES as u64;
 
@@ -309,7 +309,7 @@ impl Sendings {
         progress
     }
 
-    /// Has the pieces in flight to `node` sent again, after its link was reset.
+    /// Marks the pieces in flight to `node` for resending, after its link was reset.
     pub(super) fn reset(&mut self, node: NodeId) {
         for (_, sending) in self.in_flight.iter_mut().filter(|((_, to), _)| *to == node) {
             sending.sent = 0;

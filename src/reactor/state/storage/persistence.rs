@@ -30,7 +30,8 @@ const SEGMENT_RETRY_AFTER: Micros = Micros::from_secs(1);
 /// follower delays a commit.
 const FOLLOWING_FOR: Micros = Micros::from_millis(1);
 
-/// The bytes of a leader's own copies that are written without waiting for a follower's entries.
+/// How many bytes of leaders' own copies are worth a write, without waiting for a follower's
+/// entries.
 const OWN_BYTES_MAX: usize = 64 << 10;
 
 /// The role of the replica that stages entries.
