@@ -42,8 +42,8 @@ pub(crate) struct Gaining {
     cursor: Slot,
     /// Groups that did not answer for some slot: they are down, or have not got all that they are thought to have.
     silent: VecSet<GroupId>,
-    /// The slots that silent groups have offered since. Their other slots are not fetched, so that
-    /// they take no slot's turn.
+    /// The slots that the groups in `silent` have offered after failing to answer. Their other
+    /// slots are not fetched, so that they take no slot's turn.
     offered: BTreeSet<Slot>,
 }
 
