@@ -45,6 +45,8 @@ pub(crate) fn cargo_for_lints(context: &Context) -> Cmd<'_> {
     cmd!(context.shell, "cargo")
         .env("CARGO_TARGET_DIR", context.target.join("lints"))
         .env("CARGO_PROFILE_DEV_OPT_LEVEL", "0")
+        // Build scripts compile their C even here, where it never runs. These flags follow the profile's and `CFLAGS`.
+        .env("HOST_CFLAGS", "-O0 -DZSTD_NO_INLINE")
 }
 
 /// The server of a release, from the history. It carries little load, so it is not optimised.
