@@ -22,8 +22,8 @@
 //! **Snapshots** pause nothing: pages, tables and sessions are reference-counted, [`Snapshot`] holds
 //! references, and whoever writes to a shared one copies that one first.
 //!
-//! **Slots move** between groups by entries of both groups' logs: `machine/movement` has the calls, [`SlotExport`] the
-//! way of the content. What decides when a slot moves, and brings pieces from one group to the other, is
+//! **Slots move** between groups by entries of both groups' logs: `machine/movement` has the calls, and [`SlotExport`]
+//! carries the content. What decides when a slot moves, and brings pieces from one group to the other, is
 //! not here.
 //!
 //! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`Allowance`] of memory is undone
@@ -36,15 +36,18 @@
 //! **Transactions across groups** (`commands/cross`) lock keys, for which others then wait in a queue: `locks`.
 //! A gateway runs those whose commands depend on each other with these same handlers: `commands/rehearsal`.
 //!
-//! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry:
-//! nothing that is due is seen by a command or a read, and entries remove it little by little.
+//! **Keys that expire** are gone as soon as an entry's time says so, on every replica at the same entry.
+//! An expired key that is still in memory is *due*: none is seen by a command or a read, and entries remove them little by little.
 //! No clock but the log's decides.
 //!
-//! **Versions** say whether a key has changed, wherever its slot has been; a key that is not there has a mark for it
-//! if somebody watches it.
+//! **Versions** say whether a key has changed, wherever its slot has been; a watched key that does not exist
+//! has a *mark* instead.
 //!
-//! **Redis' commands** come as calls, each on the keys of one slot: `commands`. What they are told is
-//! remembered by sessions like any result, and `ONCE`'s in the slot itself.
+//! **Redis' commands** come as calls, each on the keys of one slot: `commands`. Sessions remember their replies
+//! like any result. The replies to `ONCE` are kept in the slot itself.
+//!
+//! **Code for old cluster versions** stands in modules named `legacy`, each beside its only callers: `calls`, `commands`,
+//! `commands/cross`, `commands/keyspace`, `commands/scripts` and `commands/streams`. Each says which versions need it.
 
 mod api;
 mod calls;

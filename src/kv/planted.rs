@@ -9,23 +9,23 @@ sunstar_base::planted_bugs! {
     RepeatedElsewhere,
     /// What a session has forgotten is executed.
     ForgottenExecuted,
-    /// Of an atomic batch, what comes before the command that fails is done.
+    /// In an atomic batch, the commands before the one that fails take effect.
     HalfBatch,
-    /// What is read out of a slot passes for the last of it, though it is served.
+    /// An export of a slot counts as final although the slot is still served.
     FinalBeforeFrozen,
     /// A frozen slot is read.
     FrozenRead,
     /// An arrival that begins anew goes on with what came before.
     RestartKeepsContent,
-    /// Keys that are due go some hundreds an entry, and no entry is made sooner for them.
+    /// Only entries remove expired keys, some hundreds each, and no entry is made sooner for them.
     DueKeysPileUp,
     /// A slot that comes from a group with a later log time brings that time to all slots.
     SlotSetsClock,
-    /// What clients were told of their `ONCE`s is gone once a slot has moved.
+    /// The remembered replies of `ONCE` are lost when a slot moves.
     OnceLeftBehind,
     /// A transaction is carried out although what it watches has changed.
     WatchIgnored,
-    /// What changes has the index of its entry for a version, whoever's log that is.
+    /// A key's version is only the index of its entry, so different groups give the same versions.
     VersionsOfOneLog,
     /// A new waiter goes to the head of the line.
     NewestWaiterFirst,
@@ -37,37 +37,37 @@ sunstar_base::planted_bugs! {
     AllowanceIgnored,
     /// A long call runs to its end without a pause.
     LongCallHoldsCore,
-    /// Of a staged call only the first piece is kept, and zeros for the others.
+    /// Only the first piece of a staged call is kept, and zeros for the others.
     PieceDropped,
-    /// A transaction commits although somebody was told that it never would.
+    /// A transaction commits although a resolver was told that it never would.
     FenceIgnored,
-    /// A held slot's requests run at another time, and with other random numbers, than their replies had.
+    /// A prepared slot's requests run at another time, and with other random numbers, than their replies had.
     HeldRunsLater,
-    /// A command runs although its claim has lapsed.
+    /// A command runs although its pipeline's lock has lapsed.
     LapsedClaimEntered,
-    /// A held slot's requests are refused for want of memory, although their transaction has committed.
+    /// A prepared slot's requests are refused for lack of memory, although their transaction has committed.
     RunNeedsRoom,
-    /// A held slot's requests draw other random numbers than their replies had, at the right time.
+    /// A prepared slot's requests draw other random numbers than their replies had, at the right time.
     RunDrawsAnew,
-    /// A read of one slot does not wait for its hold.
+    /// A read of one slot does not wait for its locks.
     HeldSlotRead,
-    /// A write that is no call does not wait for the hold of its slot.
+    /// A native write does not wait for the locks of its slot.
     HeldSlotWritten,
     /// A call on several slots of one group looks only at the locks of the first.
     HeldNeighbourUsed,
-    /// A home whose hold was abandoned tells everybody who asks that its transaction is alive.
+    /// A primary slot whose transaction was abandoned tells every resolver that it is alive.
     AskingRenewsHold,
     /// The stamp of a key that is not there stays the same although it has come and gone.
     StampMissesRemovals,
-    /// A command on all keys of one group does not wait for held slots.
+    /// A command on all keys of one group does not wait for locks.
     KeyspaceIgnoresHolds,
-    /// A run of slots gets its receipt while others hold some of them.
+    /// A range of slots gets its receipt while others have locks in it.
     RunOverHeldSlots,
-    /// A slot of a held run moves away.
+    /// A slot of a locked range moves away.
     HeldRunFrozen,
-    /// A backup keeps a held slot as it is, although its transaction has committed.
+    /// A backup keeps a prepared slot as it is, although its transaction has committed.
     BackupIgnoresDecisions,
-    /// A blocking command that meets a hold on a later key is taken to wait, although it has no deadline.
+    /// A blocking command that meets a lock on a later key is taken to wait, although it has no deadline.
     HeldPopWaits,
     /// The writes of a committed transaction meet a limit, and nobody learns of it.
     CommitMeetsLimit,

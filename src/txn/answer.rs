@@ -8,45 +8,45 @@ use crate::dating::Timing;
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
 use crate::locks::ANY_OWNER;
 
-/// Stands for the first byte of [`Answer::Committed`] where `LOCAL` has used another slot than its own.
+/// Replaces the first byte of [`Answer::Committed`] if a `LOCAL` call has used keys of another slot than its own.
 pub const STRAYED: u8 = 13;
 
 /// The encoding of [`Answer::Foreign`]. No reply of a command is the same.
 pub const FOREIGN: &[u8] = &[1];
 
-/// What a step is answered. No reply of RESP begins like one of these, so no script can feign one.
+/// A slot's answer to a step. No RESP reply begins like one of these, so a script cannot forge one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// Nothing was executed, because a key is in another group or held.
+    /// Nothing was executed, because a key is in another group or is locked.
     Foreign,
-    /// The stamp, and the reply unless only that was asked for.
+    /// A stamp of the keys that were read, and the reply unless only the stamp was asked for.
     Stamped(u64, &'a [u8]),
     /// Nothing was executed. The primary's fence, and the requests of each slot whose receipt does not fit.
     Needs(u64, Vec<(Slot, &'a [u8])>),
-    /// The slot is held.
+    /// The slot is prepared. The receipt holds the replies to its requests.
     Receipt(&'a [u8]),
-    /// A key is locked; whether by somebody for whom the transaction must not wait while it has locks itself.
+    /// A key is locked. `true`: by an older transaction, so this one must release its own locks before it waits.
     Busy(bool),
-    /// The slots that are to run, and the call's reply.
+    /// The transaction has committed. Holds the slots that must now execute their writes, and the call's reply.
     Committed(Vec<Slot>, &'a [u8]),
-    /// It has not committed, and never will.
+    /// The transaction has not committed, and never will.
     Aborted,
-    /// Its coordinator is still at work on it.
+    /// The transaction's coordinator is still at work on it.
     Alive,
-    /// Nothing was executed. The call uses the whole keyspace, so it is to hold ranges of slots instead of single ones.
+    /// Nothing was executed. The call uses the whole keyspace, so it must lock ranges of slots instead of single slots.
     NeedsRuns,
-    /// The range takes no new holds, but still has some.
+    /// The range takes no new locks, but earlier locks in it have yet to be released.
     Draining,
-    /// The range is not held, because the group lacks this slot of it.
+    /// The range was not locked, because the group lacks this slot of it.
     Lacks(Slot),
-    /// The keys are locked, except these.
+    /// Cluster version 4 has locked a pipeline's keys, except these.
     Claimed(Vec<LockedKey>),
-    /// Nothing was read. The nonces of the claims that are to end first.
+    /// Nothing was read. Holds the nonces of the pipeline locks that must end first.
     Claims(&'a [u8]),
 }
 
 impl<'a> Answer<'a> {
-    /// Its encoding. The last bytes of `Stamped`, `Receipt` and `Committed` may as well be written behind it.
+    /// Encodes the answer. The caller may instead append the last field of `Stamped`, `Receipt` and `Committed` itself.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::Foreign => FOREIGN.to_vec(),
@@ -77,7 +77,7 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// What a coordinator is to wait for, which follows `Busy` or `Draining` in a group that has a queue.
+    /// The keys that a coordinator must wait for. They follow `Busy` or `Draining` in a group that has a lock queue.
     pub fn wanted(bytes: &[u8]) -> Option<&[u8]> {
         let ([5, _, wanted @ ..] | [10, wanted @ ..]) = bytes else { return None };
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
@@ -88,7 +88,7 @@ impl<'a> Answer<'a> {
         take_word(&mut bytes.strip_prefix(&[7])?)
     }
 
-    /// `None` if the bytes are something else, such as a reply.
+    /// Decodes an answer. `None` if the bytes are something else, such as a RESP reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (&(mut sign), mut rest) = bytes.split_first()?;
         if Timing::of(bytes).is_some() {

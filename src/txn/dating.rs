@@ -6,47 +6,47 @@
 
 use crate::encoding::{take, take_word};
 
-/// A group whose clock is further from the proposed date uses its own, or keys would get wrong lifetimes.
+/// A group whose clock is further than this from the proposed date uses its own date, or keys would get wrong lifetimes.
 pub const SKEW_MAX_MS: u64 = 250;
 
-/// How replies depend on the date.
+/// The dates at which the replies of a transaction's commands are true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     /// When the last key was locked.
     pub locked_at: u64,
-    /// When the first key that was seen expires.
+    /// When the first of the keys that were seen expires.
     pub expiry: u64,
     /// A command has used the date itself.
     pub is_dated: bool,
 }
 
-/// What a slot adds to its answer.
+/// The dates that a slot appends to its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// By the group's clock.
+    /// The present date by the group's clock.
     pub now: u64,
-    /// At which the commands ran.
+    /// The date at which the commands ran.
     pub date: u64,
-    /// Of their replies.
+    /// The dates at which the commands' replies are true.
     pub validity: Validity,
 }
 
-/// What a coordinator adds to its transaction in `TRY` and `HOLD`. Groups before cluster version 5 pass over it.
+/// What a coordinator appends to its [`Transaction`](crate::Transaction) in a step. Groups before cluster version 5 ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
-    /// Names its places in queues. All its attempts have the same.
+    /// Names the transaction's places in lock queues. All its attempts have the same ticket.
     pub ticket: u64,
-    /// It is the command of a blocked client for which a key is reserved.
+    /// The transaction is the command of a blocked client for which a key is reserved.
     pub is_woken: bool,
-    /// Several calls share it, and none may use a key that an earlier one has filled for a blocked client.
+    /// Several calls share the transaction, and none may use a key that an earlier one has filled for a blocked client.
     pub is_shared: bool,
-    /// 0 if the coordinator knows no group's clock.
+    /// The proposed date, or 0 if the coordinator knows no group's clock.
     pub date: u64,
-    /// The milliseconds that have passed since then.
+    /// The milliseconds that have passed since `date`.
     pub age: u64,
-    /// The primary has told the date.
+    /// The primary slot has confirmed the date.
     pub is_confirmed: bool,
-    /// Of all receipts.
+    /// The dates at which all receipts so far are true.
     pub validity: Validity,
 }
 
@@ -57,7 +57,7 @@ impl Default for Validity {
 }
 
 impl Validity {
-    /// That of both together.
+    /// The dates at which both sets of replies are true.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -67,25 +67,25 @@ impl Validity {
         }
     }
 
-    /// That of a slot which goes by another date. Its dates say nothing to the others.
+    /// The validity of a slot that runs at another date than the transaction. Its own dates mean nothing to the other slots.
     #[must_use]
     pub fn apart(self) -> Self {
         Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
     }
 
-    /// Whether a key had expired by the time that all were locked.
+    /// Whether a key had expired by the time that all keys were locked.
     pub const fn has_lapsed(self) -> bool {
         self.expiry <= self.locked_at
     }
 
-    /// Appends its encoding.
+    /// Appends the encoding.
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend(self.locked_at.to_le_bytes());
         out.extend(self.expiry.to_le_bytes());
         out.push(self.is_dated.into());
     }
 
-    /// Takes one from the front of `bytes`.
+    /// Decodes a validity from the front of `bytes`.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (locked_at, expiry, [is_dated]) = (take_word(bytes)?, take_word(bytes)?, take(bytes)?);
         Some(Self { locked_at, expiry, is_dated: is_dated != 0 })
@@ -93,13 +93,13 @@ impl Validity {
 }
 
 impl Timing {
-    /// Bytes of its encoding.
+    /// The length of the encoding.
     pub const BYTES: usize = 33;
 
-    /// Is set in the first byte of an answer that ends with one.
+    /// The bit that is set in the first byte of an answer which ends with a timing.
     pub const MARK: u8 = 16;
 
-    /// Its encoding.
+    /// Encodes the timing.
     pub fn to_bytes(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(Self::BYTES);
         bytes.extend([self.now, self.date].into_iter().flat_map(u64::to_le_bytes));
@@ -107,7 +107,7 @@ impl Timing {
         bytes
     }
 
-    /// The one that an answer ends with, if any.
+    /// The timing that an answer ends with, if any.
     pub fn of(answer: &[u8]) -> Option<Self> {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
@@ -120,7 +120,7 @@ impl Timing {
 }
 
 impl Terms {
-    /// Whether a group whose clock shows `now` goes by the date.
+    /// Whether a group whose clock shows `now` accepts the proposed date.
     pub const fn suits(&self, now: u64) -> bool {
         self.date != 0 && now.abs_diff(self.date.saturating_add(self.age)) <= SKEW_MAX_MS
     }
@@ -130,7 +130,7 @@ impl Terms {
         date == self.date || !self.validity.is_dated && date < self.validity.expiry
     }
 
-    /// Appends its encoding.
+    /// Appends the encoding.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend([self.ticket, self.date, self.age].into_iter().flat_map(u64::to_le_bytes));
         out.push(
@@ -141,7 +141,7 @@ impl Terms {
         self.validity.write(out);
     }
 
-    /// Takes them from the front of `bytes`.
+    /// Decodes terms from the front of `bytes`.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (ticket, date, age, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);

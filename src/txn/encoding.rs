@@ -2,17 +2,17 @@
 
 use sunstar_base::Slot;
 
-/// Slots, two bytes each.
+/// Encodes slots in two bytes each.
 pub fn bytes_of(slots: &[Slot]) -> Vec<u8> {
     slots.iter().flat_map(|slot| slot.number().to_le_bytes()).collect()
 }
 
-/// The reverse of [`bytes_of`].
+/// Decodes the slots that [`bytes_of`] has encoded.
 pub fn slots_of(bytes: &[u8]) -> Option<Vec<Slot>> {
     bytes.chunks(2).map(|mut bytes| take_slot(&mut bytes)).collect()
 }
 
-/// Takes so many bytes from the front.
+/// Takes `N` bytes from the front.
 pub fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     bytes.split_off(..N)?.try_into().ok()
 }

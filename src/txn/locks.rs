@@ -2,16 +2,16 @@
 
 use sunstar_base::call::call_of;
 
-/// The first argument of each.
+/// The first argument of every call to the lock table.
 pub const LOCKS: &[u8] = b"LOCKS";
 
-/// The answer to somebody whose turn it is.
+/// The answer to a client whose turn in the lock queue has come.
 pub const FREE: &[u8] = b"+FREE\r\n";
 
-/// What the notice for one who waits begins with.
+/// The beginning of the notice for a client that has to wait.
 pub const WAITING: &[u8] = b"+WAITING ";
 
-/// The same if the lock has outlasted its lease, so that waiting may be in vain.
+/// The beginning of that notice if the lock has outlasted its lease, so that waiting may be in vain.
 pub const OVERDUE: &[u8] = b"+WAITING overdue ";
 
 /// What the answer to [`Verb::Take`] begins with. The keys that were refused follow.
@@ -25,15 +25,15 @@ pub const READY: &[u8] = b"+READY ";
 pub enum Verb {
     /// Takes or keeps a place in the queue for commands that have met a lock.
     Queue,
-    /// The same for somebody who wants to lock the keys.
+    /// Takes or keeps a place in the queue for a transaction or pipeline that wants to lock the keys.
     Await,
-    /// Gives the place up.
+    /// Gives up a place in the queue.
     Leave,
     /// Locks the keys of pipelines, as far as they are free.
     Take,
     /// Puts or keeps a blocked client in the lines of its keys.
     Watch,
-    /// Takes it out, and releases what is reserved for it.
+    /// Takes a blocked client out of those lines, and releases the keys that are reserved for it.
     Unwatch,
 }
 
@@ -52,16 +52,16 @@ impl Verb {
         NAMES.iter().find(|(_, own)| *own == name).map(|&(verb, _)| verb)
     }
 
-    /// Its call with these arguments.
+    /// The call of this verb with these arguments.
     pub fn call(self, args: &[&[u8]]) -> Vec<u8> {
         call_of([LOCKS, NAMES[self as usize].1].iter().chain(args))
     }
 }
 
-/// Names the places in queues of somebody who began at this microsecond. Lower tickets go first.
+/// The ticket that names the places in lock queues of a client that began at this microsecond. Lower tickets go first.
 pub const fn ticket_of(since: u64, nonce: u64) -> u64 {
     since << 11 | nonce >> 53
 }
 
-/// What somebody waits for: eight bytes that name the owner of one lock, and keys. With this owner, it is all locks.
+/// A client waits with eight bytes that name the owner of one lock, followed by keys. This owner stands for all locks on those keys.
 pub const ANY_OWNER: [u8; 8] = [0; 8];

@@ -16,7 +16,7 @@
 //! |---|---|
 //! | home | the primary: the slot whose log decides the transaction |
 //! | `HOLD`, `RUN`, `DROP` | prepare, commit and abort at another slot |
-//! | `CLAIM` | a pipeline's short lock on its keys |
+//! | `CLAIM` | a pipeline's lock on whole slots, in cluster version 4 |
 //! | `RUNS` | slot ranges |
 
 mod answer;

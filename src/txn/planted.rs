@@ -3,6 +3,6 @@
 sunstar_base::planted_bugs! {
     /// A gateway that does not know whether its transaction has committed releases the slots.
     DoubtDropsHolds,
-    /// The decision goes although a slot has not run.
+    /// The record of the decision is removed although a slot has not executed its writes.
     DecisionForgottenEarly,
 }

@@ -2,21 +2,21 @@
 
 use sunstar_base::call::{arguments_of, push_argument};
 
-/// What precedes such a call, in `LOCAL` or in a rehearsal.
+/// The word that precedes such a call, in `LOCAL` or in a rehearsal.
 pub const READS: &[u8] = b"READS";
 
-/// Bytes of such keys, about. Beyond them the client is to forget all.
+/// About the most bytes of keys that are reported. Beyond that, the client must drop its whole cache.
 const BYTES_MAX: usize = 1 << 20;
 
-/// `None` if they were too many.
+/// The keys that were read, or `None` if they were too many.
 type Keys<'a> = Option<Vec<&'a [u8]>>;
 
-/// The keys so far, each as an argument.
+/// The keys that a call's scripts have read so far, each encoded as an argument.
 #[derive(Debug, Default)]
 pub struct ReadKeys(Vec<u8>);
 
 impl ReadKeys {
-    /// Adds one, if there is room.
+    /// Adds a key, if there is room.
     pub fn add(&mut self, key: &[u8]) {
         if self.0.len() <= BYTES_MAX {
             push_argument(&mut self.0, key);
@@ -30,7 +30,7 @@ impl ReadKeys {
         bytes
     }
 
-    /// The reply and its keys.
+    /// Splits a group's answer into the reply and the keys that were read.
     pub fn split(told: &[u8]) -> Option<(&[u8], Keys<'_>)> {
         let (rest, length) = told.split_last_chunk()?;
         let (reply, keys) =

@@ -10,40 +10,40 @@
 
 use sunstar_base::Slot;
 
-/// The receipt of a slot whose keys are not as the rehearsal has found them. Otherwise it is empty.
+/// The receipt of a slot whose keys have changed since the rehearsal read them. Otherwise the receipt is empty.
 pub const CHANGED: &[u8] = &[1];
 
-/// A body for each of some slots: of a step, or of its receipt.
+/// One body for each of some slots: the body of a step, or of its receipt.
 pub type Bodies = Vec<(Slot, Vec<u8>)>;
 
 /// What a rehearsal needs next.
 #[derive(Debug)]
 pub enum Cue {
-    /// The receipts of these `ASK`s.
+    /// The rehearsal needs the receipts of these `ASK`s.
     Ask(Bodies),
-    /// A piece of a value is to be stored in this slot, by `PREPARE`.
+    /// A part of a value must be stored in this slot, by `PREPARE`.
     Stage(Slot, Vec<u8>),
-    /// To begin again with all slots locked.
+    /// The rehearsal must begin again with all slots locked.
     Ranges,
-    /// Another slice of its core's time.
+    /// The rehearsal needs another slice of its core's time.
     Pause,
-    /// It has run. It goes on only if a key has changed.
+    /// The rehearsal has run, and its plan must be committed. It is resumed only if a key has changed.
     Commit(Plan),
-    /// Nothing: it has only read, and has its reply.
+    /// The rehearsal needs nothing more: it has only read, and has its reply.
     Done,
 }
 
 /// What a rehearsal has read and written.
 #[derive(Debug)]
 pub struct Plan {
-    /// For `PREPARE`, beginning with the `writers`.
+    /// The body of `PREPARE` for each slot, beginning with the `writers`.
     pub parts: Bodies,
-    /// The slots that it has written.
+    /// The slots that the rehearsal has written.
     pub writers: Vec<Slot>,
     /// What the primary does at the commit, whichever slot that is.
     pub closing: Vec<u8>,
-    /// At which it has run.
+    /// The date at which the rehearsal has run.
     pub date: u64,
-    /// A key has changed, so the others are only to be locked.
+    /// A key has changed, so the slots are only locked for the next run, and nothing commits.
     pub is_stale: bool,
 }

@@ -6,7 +6,7 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// The shortest range that is cut off behind a slot which has turned out to be elsewhere.
+/// The length of the shortest range that is cut off behind a slot which has turned out to be in another group.
 const AHEAD_MIN: u16 = 16;
 
 /// The first slot of each range. Slot 0 is always among them.
@@ -14,18 +14,18 @@ const AHEAD_MIN: u16 = 16;
 pub struct SlotRanges(BTreeSet<Slot>);
 
 impl SlotRanges {
-    /// Ranges that begin at these slots, with `primary` as one of its own.
+    /// Ranges that begin at these slots. `primary` gets a range to itself.
     pub fn new(firsts: impl IntoIterator<Item = Slot>, primary: Slot) -> Self {
         let own = [Some(Slot::default()), Some(primary), Slot::new(primary.number() + 1)];
         Self(firsts.into_iter().chain(own.into_iter().flatten()).collect())
     }
 
-    /// The reverse of [`Self::to_bytes`].
+    /// Decodes the ranges that [`Self::to_bytes`] has encoded.
     pub fn read(bytes: &[u8], primary: Slot) -> Option<Self> {
         Some(Self::new(slots_of(bytes)?, primary))
     }
 
-    /// Its encoding.
+    /// Encodes the first slot of each range.
     pub fn to_bytes(&self) -> Vec<u8> {
         bytes_of(&self.firsts().collect::<Vec<_>>())
     }
@@ -40,7 +40,7 @@ impl SlotRanges {
         self.0.range(..=slot).next_back().copied().unwrap_or_default()
     }
 
-    /// Its last slot.
+    /// The last slot of the range that has `slot`.
     pub fn last_of(&self, slot: Slot) -> Slot {
         let next = self.0.range(slot..).find(|&&first| first != slot);
         Slot::new(next.map_or(SLOT_COUNT, |next| next.number()) - 1).expect("below the count")

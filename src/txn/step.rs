@@ -11,59 +11,59 @@ use crate::transaction::Transaction;
 /// The first argument of every step.
 pub const CROSS: &[u8] = b"CROSS";
 
-/// What precedes a call that may use the whole keyspace. The first slots of its ranges follow, as one argument.
+/// The word that precedes a call which may use the whole keyspace. The first slots of its ranges follow, as one argument.
 pub const RUNS: &[u8] = b"RUNS";
 
-/// What precedes several calls that share one transaction, each as an argument. Their replies are an array.
+/// The word that precedes several calls which share one transaction, each as an argument. Their replies are an array.
 pub const EACH: &[u8] = b"EACH";
 
 /// The name of [`Step::Within`].
 pub const WITHIN: &[u8] = b"IN";
 
-/// Locked keys of a claim, at most.
+/// The most keys that one `CLAIM` of cluster version 4 locks.
 pub const CLAIMED_MAX: usize = 4_096;
 
-/// What a step begins with.
+/// `CROSS`, encoded as the first argument of a call.
 const HEAD: &[u8] = b"\x05\0\0\0CROSS";
 
 /// What a coordinator asks of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Executes the call if this group has all its keys, and none is held.
+    /// Executes the call if this group has all its keys, and none is locked.
     Local,
-    /// Reads, and tells a stamp of the keys.
+    /// Reads, and returns a stamp of the keys with the reply.
     Peek,
-    /// Tells that stamp alone.
+    /// Returns only the stamp that `Peek` would.
     Stamp,
     /// Executes the call at its primary, if the receipts answer all that it asks of other slots.
     Try,
-    /// The same, and holds the primary if they do not.
+    /// Like `Try`, but also locks the keys of the primary slot if receipts are missing.
     TryHolding,
-    /// Prepare: locks a slot, and tells what some requests would be answered there.
+    /// Prepare: locks the keys of some requests in a slot, and returns the replies that they will get.
     Hold,
-    /// Commit: executes those requests, and releases the slot.
+    /// Commit: executes a prepared slot's requests, and releases its locks.
     Run,
-    /// Abort: releases the slot.
+    /// Abort: releases a prepared slot's locks.
     Drop,
-    /// Tells the decision, and aborts the transaction if there is none.
+    /// Returns the transaction's decision, and aborts the transaction if there is none.
     Resolve,
-    /// Removes the decision.
+    /// Removes the record of the decision.
     Forget,
-    /// Keeps slots for the commands of pipelines, as far as nobody else has their keys.
+    /// Locks whole slots for the commands of pipelines, as far as their keys are free. Only in cluster version 4.
     Claim,
-    /// Executes a call on a slot of a claim.
+    /// Executes a call under a pipeline's lock.
     Within,
-    /// Ends a claim.
+    /// Releases a pipeline's lock.
     Release,
-    /// Reads, and tells the last entry that may have changed the keys.
+    /// Reads, and returns the index of the last entry that may have changed the keys.
     Age,
-    /// Reads many slots, once the claims have ended that it has found at first.
+    /// Reads many slots, once the pipeline locks that its first try has met are released.
     Past,
-    /// Reads for a rehearsal: tells of keys, and executes commands on copies of them.
+    /// Reads for a rehearsal: describes keys, and executes commands on scratch copies of them.
     Ask,
-    /// Locks a rehearsal's keys, and tells whether they are as it has found them.
+    /// Locks a rehearsal's keys, and reports whether they have changed since it read them.
     Prepare,
-    /// The same at the primary, where its writes then stand, and decide the transaction.
+    /// Like `Prepare` at the primary slot, but executes the writes and so decides the transaction.
     Commit,
 }
 
@@ -94,7 +94,7 @@ impl Step {
         NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
     }
 
-    /// What its call begins with.
+    /// The beginning of this step's call: `CROSS` and the step's name.
     pub fn head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(160);
         call.extend_from_slice(HEAD);
@@ -102,14 +102,14 @@ impl Step {
         call
     }
 
-    /// The same with the transaction that it is a step of.
+    /// The beginning of this step's call, followed by its transaction.
     pub fn of(self, transaction: &Transaction) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &transaction.to_bytes());
         call
     }
 
-    /// The same with its terms.
+    /// The beginning of this step's call, followed by its transaction with these terms.
     pub fn on_terms(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
         let (mut call, mut named) = (self.head(), Vec::with_capacity(80));
         named.extend(transaction.to_bytes());
@@ -118,14 +118,14 @@ impl Step {
         call
     }
 
-    /// The same with the number of the claim that it is a step of.
+    /// The beginning of this step's call, followed by the nonce of a pipeline's lock.
     pub fn of_claim(self, nonce: u64) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &nonce.to_le_bytes());
         call
     }
 
-    /// Whether a call is one of the steps that a hold does not keep away.
+    /// Whether a call may overtake earlier commands that wait for a lock in its slot. Steps that end locks must.
     pub fn passes_holds(call: &[u8]) -> bool {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
         if take_argument(&mut &*call) == Some(LOCKS) {

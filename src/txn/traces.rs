@@ -1,4 +1,4 @@
-//! What a halted group tells the census of the transactions across groups that are unfinished in it (`schema/across.md`).
+//! The unfinished transactions that a halted group reports when groups are reconciled after a lost majority (`schema/across.md`).
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
@@ -6,29 +6,29 @@ use sunstar_base::call::{arguments_of, push_argument};
 use crate::encoding::{bytes_of, slots_of, take_slot};
 use crate::transaction::Transaction;
 
-/// Bytes of a group's traces, at most. They travel in one message.
+/// The most bytes of a group's traces. They travel in one message.
 const BYTES_MAX: usize = 2 << 20;
 
-/// Beyond so many bytes, holds do not describe their writes, which leaves room for one in every slot.
+/// Beyond this many bytes, traces do not describe their writes. That leaves room for a trace of every slot.
 const DESCRIBED_MAX: usize = 512 << 10;
 
-/// A record of a transaction.
+/// A record of an unfinished transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trace {
-    /// It holds a slot, or the range from `first` to `last`.
+    /// The transaction is prepared in one slot, or in the range from `first` to `last`.
     Hold {
-        /// Where the record is.
+        /// The slot that has the record.
         first: Slot,
-        /// The same unless it holds a range.
+        /// The last slot of the range, or `first` if only one slot is prepared.
         last: Slot,
         /// Commands and keys, for an operator to read.
         writes: String,
     },
-    /// It has committed at its primary, and these slots are to run.
+    /// The transaction has committed at its primary slot, and these slots must execute their writes.
     Decision(Vec<Slot>),
 }
 
-/// Encodes as many as fit.
+/// Encodes as many traces as fit one message.
 pub fn encode(traces: impl Iterator<Item = (Transaction, Trace)>) -> Vec<u8> {
     let mut all = Vec::new();
     for (transaction, trace) in traces {
@@ -46,7 +46,7 @@ pub fn encode(traces: impl Iterator<Item = (Transaction, Trace)>) -> Vec<u8> {
     all
 }
 
-/// The reverse of [`encode`]. What is malformed is left out: no report is worth holding up a recovery.
+/// Decodes what [`encode`] has written. A malformed trace is left out: no report is worth delaying a recovery.
 pub fn decode(bytes: &[u8]) -> impl Iterator<Item = (Transaction, Trace)> {
     arguments_of(bytes).into_iter().flatten().filter_map(|mut bytes| {
         let transaction = Transaction::take(&mut bytes)?;

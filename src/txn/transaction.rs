@@ -10,44 +10,44 @@ pub const NO_FENCE: u64 = u64::MAX;
 /// One attempt at a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// When its first attempt began, in microseconds. The older of two waits for the younger, which gives way.
+    /// When the first attempt began, in microseconds. The older of two transactions waits for the younger, which gives way.
     pub since: u64,
-    /// No other attempt has it.
+    /// A number that no other attempt has.
     pub nonce: u64,
-    /// Its primary: the slot whose log decides it.
+    /// The primary slot, whose log decides the transaction.
     pub home: Slot,
-    /// It can commit only while its primary has this number.
+    /// The attempt can commit only while its primary slot's fence has this value.
     pub fence: u64,
-    /// How long others leave it alone before they end it.
+    /// How long resolvers leave the attempt alone before they abort it.
     pub lease_ms: u32,
-    /// A hold takes its time anew when this changes. Only gateways of cluster version 4 count here.
+    /// A prepared slot reads its clock anew when this changes. Only gateways of cluster version 4 count here.
     pub joins: u8,
 }
 
-/// A hold or a decision that is in a state.
+/// A prepared slot or a decision that a group still has a record of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unfinished {
-    /// Whose it is.
+    /// The transaction that the record belongs to.
     pub transaction: Transaction,
-    /// The slot that is held; `None` of a decision.
+    /// The prepared slot, or `None` if the record is a decision.
     pub held: Option<Slot>,
 }
 
 impl Transaction {
-    /// Bytes of its encoding.
+    /// The length of the encoding.
     pub const BYTES: usize = 31;
 
-    /// Whether it goes before `other` where both want a slot.
+    /// Whether this transaction goes before `other` where both want a key.
     pub fn is_older_than(&self, other: &Self) -> bool {
         (self.since, self.nonce) < (other.since, other.nonce)
     }
 
-    /// Whether it holds ranges of all slots, for which it counts as the oldest.
+    /// Whether the transaction locks ranges of all slots. It then counts as the oldest.
     pub const fn is_wide(&self) -> bool {
         self.since == 0
     }
 
-    /// Its encoding.
+    /// Encodes the transaction.
     pub fn to_bytes(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..8].copy_from_slice(&self.since.to_le_bytes());
@@ -59,7 +59,7 @@ impl Transaction {
         bytes
     }
 
-    /// Takes one from the front of `bytes`.
+    /// Decodes a transaction from the front of `bytes`.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (since, nonce, fence) = (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?);
         let lease_ms = u32::from_le_bytes(take(bytes)?);

@@ -13,16 +13,16 @@ use sunstar_store::slots::{Evictable, SlotTables};
 use super::limits::Limits;
 use crate::planted::{Mistake, makes};
 
-/// A reply of so many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
+/// A reply of up to this many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
 const SMALL_REPLY_MAX: usize = 1 << 10;
 
-/// A call that came in pieces may hold this multiple of their bytes: a transaction across groups copies its data so often.
+/// A call that came in pieces may use this multiple of their bytes, because a transaction across groups copies its data that often.
 const COPIES_MAX: u64 = 5;
 
 /// The size that the commands of one entry may give the state. A command that does not grow it always runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
-    /// Of [`Machine::bytes`](crate::Machine::bytes).
+    /// The bound on [`Machine::bytes`](crate::Machine::bytes).
     pub bytes_max: u64,
     /// Whether the leader has no more to give. A command that needs more is then refused for want of memory.
     /// Otherwise it is put off, with those behind it in its frame, and the client sends them again.
@@ -30,7 +30,7 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// That of an entry that names none.
+    /// The allowance of an entry that names none.
     pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_final: true };
 }
 
@@ -38,9 +38,9 @@ impl Allowance {
 /// the keys that cannot be evicted. So eviction can always bring the node back, and no command evicts itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataLimit {
-    /// What those keys and the command's growth may come to.
+    /// The bound on the keys that cannot be evicted, together with the command's growth.
     pub bytes_max: u64,
-    /// Which keys do not count.
+    /// The keys that can be evicted, and so do not count.
     pub evictable: Evictable,
 }
 
@@ -62,11 +62,11 @@ pub struct Need {
     pub is_bounded: bool,
 }
 
-/// The current entry's allowance, and what came of those before.
+/// The current entry's allowance, and the need of the commands that earlier allowances have stopped.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Grant {
     pub(crate) allowance: Allowance,
-    /// It includes the keys of moving slots, which no command changes.
+    /// The limit on data, raised by the keys of moving slots, which no command changes.
     pub(crate) data_limit: Option<DataLimit>,
     /// The largest need of a command that was stopped. No part of the state.
     pub(crate) need: Option<Need>,
@@ -79,7 +79,7 @@ impl Default for Grant {
 }
 
 impl Grant {
-    /// A command was undone for want of room. Returns whether that is final.
+    /// Notes that a command was undone for lack of memory. Returns whether the refusal is final.
     pub(crate) fn note(&mut self, shortage: Shortage) -> bool {
         let Shortage::Memory(need) = shortage else { return true };
         self.need = self.need.max(Some(need));
@@ -90,25 +90,25 @@ impl Grant {
 /// Why a command has no room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
-    /// It needs a larger allowance.
+    /// The command needs a larger allowance.
     Memory(Need),
-    /// It exceeds the [`DataLimit`].
+    /// The command exceeds the [`DataLimit`].
     Data,
 }
 
-/// What an allowance leaves to the tables in one command. Its methods take what the tables count for by now.
+/// The memory that an allowance leaves to the tables in one command. The methods take the tables' present size in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
-    /// What they counted for when the command began.
+    /// The size of the tables when the command began.
     before: u64,
     /// Bytes of the pieces in which the command came, if it did.
     pieces: u64,
-    /// What sessions and metadata count for.
+    /// The size of sessions and metadata.
     others: u64,
-    /// Of the whole state.
+    /// The bound on the whole state.
     bytes_max: u64,
-    /// What commands that bring no data may add to that. Expiries, marks of `WATCH`, waiting clients, records of `ONCE` and
-    /// the target of an `LMOVE` take a little memory, and programs need them in order to free more.
+    /// What commands that bring no data may add to `bytes_max`. Expiries, marks of `WATCH`, waiting clients, records of `ONCE`
+    /// and the target of an `LMOVE` take a little memory, and programs need them in order to free more.
     reserve: u64,
     journal_max: u64,
     /// The size that a command which brings data may give [`SlotTables::all_data`].
@@ -118,7 +118,7 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// That of work which nothing may refuse.
+    /// The room of work that nothing may refuse.
     pub(crate) const UNLIMITED: Self = Self {
         before: 0,
         pieces: 0,
@@ -130,7 +130,7 @@ impl Room {
         is_last_chance: false,
     };
 
-    /// `before`, `others`: see the fields.
+    /// The room under an allowance. `before`: the size of the tables. `others`: the size of sessions and metadata.
     pub(crate) fn new(allowance: Allowance, limits: &Limits, (before, others): (u64, u64)) -> Self {
         let bytes_max =
             if makes(Mistake::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
@@ -145,19 +145,19 @@ impl Room {
         }
     }
 
-    /// Has it heed a limit too, for the next command on these tables.
+    /// Adds a limit on data, for the next command on these tables.
     #[inline]
     pub(crate) const fn limit_data(&mut self, limit: DataLimit, tables: &SlotTables) {
         self.data_max = tables.all_data().bytes.saturating_add(limit.growth_max(tables));
     }
 
-    /// At the end of a command that brings data.
+    /// Checks the limit on data at the end of a command that brings data.
     #[inline]
     pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
         if tables.all_data().bytes <= self.data_max { Ok(()) } else { Err(Shortage::Data) }
     }
 
-    /// In the middle of a call that brings data, which may yet remove what it has added.
+    /// Checks the limit on data in the middle of a call that brings data, which may yet remove what it has added.
     #[inline]
     pub(crate) const fn check_running_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
         let data_max = self.data_max.saturating_add(self.journal_max);
@@ -169,41 +169,41 @@ impl Room {
         self.is_last_chance.then(|| self.tables_max().saturating_sub(tables))
     }
 
-    /// While the tables count for less than this less twice a command's bytes, a command that is no call surely fits.
+    /// The size of the tables below which a native command surely fits, after twice its own bytes are added.
     pub(crate) const fn safe_bytes(allowance: Allowance, others: u64) -> u64 {
         allowance.bytes_max.saturating_sub(others + 2 * STEP_MAX)
     }
 
-    /// So many of the bytes that were there when the command began were its own pieces.
+    /// Discounts `bytes` of the tables' first size, because they were the command's own staged pieces.
     pub(crate) const fn leave_out(&mut self, bytes: u64) {
         self.before = self.before.saturating_sub(bytes);
         self.pieces = bytes;
     }
 
-    /// What the tables have grown by so far needs no room. That is for the records without which a transaction across
-    /// groups could not remove keys, or not end: a full node would stay full. A slot has one hold and one fence, and a
-    /// decision lasts little longer than its holds.
+    /// Accepts all that the tables have grown by so far. That is for the records without which a transaction across groups could not remove
+    /// keys, or not end: a full node would stay full. A slot has one prepare record and one fence, and a decision lasts little longer than
+    /// its prepares.
     pub(crate) fn exempt(&mut self, tables: u64) {
         self.before = self.before.max(tables);
     }
 
-    /// At the end of a command.
+    /// Checks the allowance at the end of a command.
     pub(crate) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
         self.check_within(tables, if brings_data { 0 } else { self.reserve }, true)
     }
 
-    /// In the middle of a call, which may yet remove what it has added. `held`: with its journal.
+    /// Checks the allowance in the middle of a call, which may yet remove what it has added. `held`: the tables with the call's journal.
     pub(crate) fn check_running(&self, held: u64) -> Result<(), Shortage> {
         let is_bounded = held.saturating_sub(self.before) <= COPIES_MAX * self.pieces;
         self.check_within(held.saturating_sub(self.journal_max), self.reserve, is_bounded)
     }
 
-    /// What a call may hold beyond `held` before [`Self::check_running`] fails.
+    /// The bytes that a call may use beyond `held` before [`Self::check_running`] fails.
     pub(crate) fn left(&self, held: u64) -> u64 {
         self.tables_max().saturating_add(self.journal_max).saturating_sub(held)
     }
 
-    /// That of a call which has used up its room, and cannot tell how much it needs.
+    /// The shortage of a call that has used up its room, and cannot tell how much it needs.
     pub(crate) fn exhausted(&self) -> Shortage {
         let bytes = self.tables_max().saturating_add(self.others + 1);
         Shortage::Memory(Need { bytes, is_bounded: false })
@@ -213,7 +213,7 @@ impl Room {
         self.bytes_max.saturating_add(self.reserve).saturating_sub(self.others).max(self.before)
     }
 
-    /// At the end of a call, whose reply its session is to remember. Reads among a pipeline's writes are such calls, so
+    /// Checks that a call's session has room to remember its reply. Reads among a pipeline's writes are such calls, so
     /// replies are refused only when the sessions hold a journal's worth already.
     pub(crate) fn check_reply(&self, tables: u64, reply: usize) -> Result<(), Shortage> {
         if reply <= SMALL_REPLY_MAX || self.others <= self.journal_max {

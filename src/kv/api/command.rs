@@ -12,10 +12,10 @@ pub enum Operation<'a> {
     Put {
         /// The key.
         key: &'a [u8],
-        /// Its new value.
+        /// The key's new value.
         value: &'a [u8],
     },
-    /// Puts bytes behind the key's value; an absent key counts as an empty value.
+    /// Appends bytes to the key's value; an absent key counts as an empty value.
     Append {
         /// The key.
         key: &'a [u8],
@@ -33,7 +33,7 @@ pub enum Operation<'a> {
         key: &'a [u8],
         /// What the key must hold; `None`: the key must be absent.
         expected: Option<&'a [u8]>,
-        /// Its new value.
+        /// The key's new value.
         value: &'a [u8],
     },
     /// Adds to a decimal integer value; an absent key counts as 0.
@@ -52,15 +52,15 @@ pub enum Operation<'a> {
     },
     /// Carries out one of Redis' commands.
     Call {
-        /// The slot of its keys.
+        /// The slot of the command's keys.
         slot: Slot,
-        /// Its arguments: see [`arguments_of`](sunstar_base::call::arguments_of).
+        /// The command's encoded arguments: see [`arguments_of`](sunstar_base::call::arguments_of).
         call: &'a [u8],
     },
 }
 
 impl<'a> Operation<'a> {
-    /// The slot it concerns.
+    /// The slot that the operation concerns.
     #[inline]
     pub fn slot(&self) -> Slot {
         match *self {
@@ -69,7 +69,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Where its key is; of a call, where one of its keys probably is.
+    /// Where the operation's key is. For a call, where one of its keys probably is.
     #[inline]
     pub(crate) fn locate(&self) -> Located {
         match *self {
@@ -78,7 +78,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Bytes of the key and the value that it may store.
+    /// The bytes of the key and the value that the operation may store.
     #[inline]
     pub(crate) const fn size(&self) -> usize {
         match *self {
@@ -89,7 +89,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The key it concerns; no bytes for a call, which has its own.
+    /// The operation's key; empty for a call, whose keys are among its arguments.
     #[inline]
     pub const fn key(&self) -> &'a [u8] {
         match *self {
@@ -107,7 +107,7 @@ impl<'a> Operation<'a> {
 /// An operation and its number within the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Command<'a> {
-    /// From 1, without gaps; a retry carries the number of the first try.
+    /// The command's number, from 1 and without gaps. A retry carries the number of the first try.
     pub sequence: Sequence,
     /// What to do.
     pub operation: Operation<'a>,
@@ -141,8 +141,7 @@ pub enum Status {
     Overflow = 5,
     /// The value would exceed the limit, and nothing was written; or a read has met a long string.
     ValueTooLarge = 6,
-    /// The sequence lies below what the client still awaits: it was given its result, which is
-    /// forgotten; nothing was done this time.
+    /// The sequence lies below what the client still awaits: the client has had its result, which is forgotten. Nothing was done this time.
     Forgotten = 7,
     /// The sequence lies `SESSION_WINDOW_MAX` or more above the lowest awaited: not executed and not
     /// remembered, so the same sequence may be tried again once the window has moved. Or the
@@ -156,7 +155,7 @@ pub enum Status {
     Aborted = 11,
     /// The command needs a string, and the key holds a collection; nothing was done.
     WrongType = 13,
-    /// It would take the state beyond its entry's allowance, which is final; nothing was done.
+    /// The command would take the state beyond its entry's allowance, which is final; nothing was done.
     MemoryFull = 15,
 }
 
@@ -166,7 +165,7 @@ impl Status {
         matches!(self, Self::Ok | Self::NotFound)
     }
 
-    /// The number that stands for it on the wire and in snapshots.
+    /// The number that stands for the status on the wire and in snapshots.
     pub const fn code(self) -> u8 {
         self as u8
     }
@@ -195,21 +194,21 @@ impl Status {
 /// What became of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Its fate.
+    /// The command's fate.
     pub status: Status,
     /// Append: the new length. Increment: the new value. Delete: 1 if the key existed. Call, the first time:
     /// see [`Lookups::number`](crate::Lookups::number). Otherwise 0.
     pub number: i64,
-    /// Where it was executed first; where it stands now if it was not executed at all.
+    /// Where the command was first executed; where it stands now if it was not executed at all.
     pub place: Place,
     /// Whether this comes from the session's memory, the command having been executed before.
     pub repeated: bool,
-    /// Call: what it was told, in RESP3; nothing unless the status is `Ok`.
+    /// A call's reply, in RESP3; `None` unless the status is `Ok`.
     pub reply: Option<ReplyBytes>,
 }
 
 impl Answer {
-    /// That nothing was done this time.
+    /// The answer to a command for which nothing was done this time.
     pub(crate) const fn refused(status: Status, place: Place) -> Self {
         Self { status, number: 0, place, repeated: false, reply: None }
     }
@@ -218,7 +217,7 @@ impl Answer {
 /// Why nothing can be done for a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// It is not, or no longer, open in this group.
+    /// The session is not, or no longer, open in this group.
     #[error("the session is not, or no longer, open in this group")]
     Expired,
     /// As many sessions are open as may be, and none of them is idle.

@@ -8,15 +8,15 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 /// which belongs to the cluster version. Tests and the simulator choose smaller ones, to reach them cheaply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Instructions of a call in an entry. A read, which is begun anew when its client asks again, has half as many.
+    /// The most instructions of a call in an entry. A read, which is begun anew when its client asks again, has half as many.
     pub work_max: u64,
-    /// Bytes of its reply, if its client takes no long ones. At most [`CALL_REPLY_MAX`].
+    /// The most bytes of a call's reply, if its client takes no long replies. At most [`CALL_REPLY_MAX`].
     pub reply_max: usize,
-    /// The same if it does.
+    /// The most bytes of a call's reply, if its client takes long replies.
     pub long_reply_max: usize,
-    /// Such a client fetches a reply of more bytes in pieces. From 64, which a waiter's notice needs, to `reply_max`.
+    /// A client that takes long replies fetches a longer one than this in pieces. From 64, which a waiter's notice needs, to `reply_max`.
     pub inline_reply_max: usize,
-    /// Bytes that a call may hold beyond its allowance while it runs: new values beside the old ones in its journal.
+    /// The bytes that a call may use beyond its allowance while it runs: new values beside the old ones in its journal.
     pub journal_max: u64,
     /// Bytes beyond its allowance, and beyond a sixteenth of that, which a group may use for calls that bring no data.
     pub reserve_min: u64,
@@ -25,8 +25,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// About two seconds of work, which leaves a Redis client's four seconds of patience room for an answer, in
-    /// slices of two milliseconds.
+    /// About two seconds of work, in slices of two milliseconds. That leaves time for an answer within a Redis client's
+    /// timeout of four seconds.
     pub const STANDARD: Self = Self {
         work_max: 400_000_000,
         reply_max: CALL_REPLY_MAX,

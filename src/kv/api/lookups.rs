@@ -1,16 +1,16 @@
 //! How many keys Redis' commands looked for and found, as `INFO` tells it.
 
-/// Keys that commands wanted to read. One that is only written to does not count.
+/// The hits and misses among the keys that commands wanted to read. A key that is only written does not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lookups {
-    /// Keys that were there.
+    /// Keys that existed.
     pub hits: u32,
-    /// Keys that were not.
+    /// Keys that did not exist.
     pub misses: u32,
 }
 
 impl Lookups {
-    /// With another one.
+    /// These counts with one more hit or miss.
     pub(crate) const fn and(self, found: bool) -> Self {
         let Self { hits, misses } = self;
         if found {
@@ -20,7 +20,7 @@ impl Lookups {
         }
     }
 
-    /// As the number of a call's answer.
+    /// Both counts, packed as the number of a call's answer.
     pub const fn number(self) -> i64 {
         ((self.misses as u64) << 32 | self.hits as u64).cast_signed()
     }

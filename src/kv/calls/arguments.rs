@@ -23,7 +23,7 @@ impl<'a> Args<'a> {
         self.command.id
     }
 
-    /// A script may declare an empty key, which belongs to no slot.
+    /// The command's keys. An empty key that a script declares belongs to no slot, and is left out.
     pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let Self { command, all } = self;
         let positions = command.keys.iter().flat_map(|keys| keys.find(all.len(), |at| all[at]));
@@ -49,7 +49,7 @@ pub(crate) enum End {
 }
 
 impl End {
-    /// `words`: those for the first and the last end.
+    /// Parses an end. The two words name the first and the last end.
     pub(crate) fn read(word: &[u8], [first, last]: [&str; 2]) -> Result<Self, Failure> {
         if is(word, first) || is(word, last) {
             Ok(Self::last_if(is(word, last)))

@@ -10,11 +10,11 @@ use super::failure::{Outcome, unknown_command};
 use super::keyspace::{Handler, Keyspace};
 use super::reply::Reply;
 
-/// A call whose name has been looked up.
+/// A call with its scope and its row in the table of commands.
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) scope: Scope,
-    /// Without the scope.
+    /// The command's name and arguments, without the scope.
     pub(crate) args: &'a [&'a [u8]],
     /// `None` if the rules of the current entry know no such command.
     pub(crate) command: Option<&'static Command>,
@@ -31,13 +31,13 @@ impl<'a> Call<'a> {
         self.command.map(|command| command.id)
     }
 
-    /// Executes it in its scope. One that fails has changed nothing.
+    /// Executes the call in its scope. A call that fails has changed nothing.
     #[inline]
     pub(crate) fn run(self, space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
         self.run_by(space.dispatcher, space, reply)
     }
 
-    /// The same for a caller that can name the dispatcher, which saves the indirect call.
+    /// Like [`Self::run`], for a caller that can name the dispatcher, which saves the indirect call.
     #[inline]
     pub(crate) fn run_by(
         self,
@@ -70,7 +70,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Fails if the group does not serve all its keys.
+    /// Fails unless the group serves all the call's keys.
     pub(crate) fn check_served(self, space: &Keyspace<'_>) -> Outcome {
         let mut keys =
             self.command.into_iter().flat_map(|command| Args { command, all: self.args }.keys());
@@ -91,7 +91,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Ends the reply of such a call.
+    /// Appends the keys that were read to the reply, if the call began with `READS`.
     #[inline]
     pub(crate) fn tell_reads(&mut self, reply: &mut Reply) {
         if let Some(keys) = self.read_keys.take() {

@@ -11,8 +11,8 @@ type Note = (Kind, u8, Rc<[u8]>);
 #[derive(Default)]
 pub(crate) struct Created {
     notes: VecDeque<Note>,
-    /// Each key once: a script may store in two long keys by turns, which the journal records only the first time. `None` in
-    /// most calls, which then have no set to drop.
+    /// The notes' keys, each stored once: a script may store in two long keys by turns, which the journal records only the
+    /// first time. `None` in most calls, which then have no set to drop.
     keys: Option<BTreeSet<Rc<[u8]>>>,
 }
 

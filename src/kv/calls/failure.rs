@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::wait::Wait;
 use crate::api::allowance::Shortage;
 
-/// What became of a command. Its reply is written apart.
+/// Whether a command has succeeded. Its reply is written separately.
 pub(crate) type Outcome = Result<(), Failure>;
 
 /// Why a command did nothing. Decisions go by the variant, never by the text.
@@ -13,7 +13,7 @@ pub(crate) type Outcome = Result<(), Failure>;
 pub(crate) enum Failure {
     /// An error that Redis has too: a code, and words for people.
     Error(Cow<'static, str>),
-    /// The same of a limit of Sunstar's own.
+    /// An error for a limit of Sunstar's own, which Redis does not have.
     Limit(Cow<'static, str>),
     /// The call needs more memory than its entry allows.
     NoRoom(Shortage),
@@ -53,7 +53,7 @@ pub(crate) const fn fixed_limit(text: &'static str) -> Failure {
     Failure::Limit(Cow::Borrowed(text))
 }
 
-/// The same with words made for the case.
+/// A limit of Sunstar's own with a text made for the case.
 pub(crate) const fn limit(text: String) -> Failure {
     Failure::Limit(Cow::Owned(text))
 }
@@ -70,12 +70,12 @@ impl Failure {
         matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_) | Self::Held)
     }
 
-    /// A limit in other words. Want of memory and a hold have none here: clients learn them by a status.
+    /// Turns the failure into a limit with another text. `NoRoom` and `Locked` stay, because clients learn of them by a status.
     pub(crate) fn reworded(self, words: impl FnOnce(&str) -> String) -> Self {
         if matches!(self, Self::NoRoom(_) | Self::Held) { self } else { limit(words(self.text())) }
     }
 
-    /// The words for it.
+    /// The text of the error reply.
     pub(crate) fn text(&self) -> &str {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
@@ -87,19 +87,19 @@ impl Failure {
     }
 }
 
-/// Too many or too few arguments; `name` as clients write it, a subcommand behind a `|`.
+/// The error for too many or too few arguments. `name` is as clients write it, with a subcommand after a `|`.
 pub(crate) fn wrong_arity(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
     worded(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-/// An expiry that cannot be.
+/// The error for an expiry that is out of range.
 pub(crate) fn invalid_expiry(name: &[u8]) -> Failure {
     let name = String::from_utf8_lossy(name).to_lowercase();
     worded(format!("ERR invalid expire time in '{name}' command"))
 }
 
-/// No such command.
+/// The error for a command that does not exist.
 pub(crate) fn unknown_command(arguments: &[&[u8]]) -> Failure {
     let text = |bytes: &[u8], length: usize| {
         String::from_utf8_lossy(&bytes[..bytes.len().min(length)]).into_owned()
@@ -116,12 +116,12 @@ pub(crate) fn unknown_command(arguments: &[&[u8]]) -> Failure {
     worded(format!("ERR unknown command '{name}', with args beginning with: {shown}"))
 }
 
-/// No such subcommand.
+/// The error for a subcommand that does not exist.
 pub(crate) fn unknown_subcommand(arguments: &[&[u8]]) -> Failure {
     let (name, sub) = (arguments[0], &arguments[1][..arguments[1].len().min(SHOWN_MAX)]);
     let (name, sub) = (String::from_utf8_lossy(name), String::from_utf8_lossy(sub));
     worded(format!("ERR unknown subcommand '{sub}'. Try {name} HELP."))
 }
 
-/// Bytes of a name or of arguments that are repeated in an error, about.
+/// About the most bytes of a name or of arguments that an error repeats.
 const SHOWN_MAX: usize = 128;

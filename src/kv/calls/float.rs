@@ -7,7 +7,7 @@ pub(crate) use sunstar_base::float::text;
 
 use super::{number, work};
 
-/// A number as commands take it: no spaces, no NaN, and neither overflow nor underflow.
+/// Parses a double as commands take it: no spaces, no NaN, and neither overflow nor underflow.
 pub(crate) fn read(text: &[u8]) -> Option<f64> {
     work::charge_parsing(text);
     let number = parse(text)?;
@@ -17,7 +17,7 @@ pub(crate) fn read(text: &[u8]) -> Option<f64> {
     (!underflows && !overflows).then_some(number)
 }
 
-/// The end of a range, which Redis checks less: it may be empty, out of range, or begin with spaces.
+/// Parses the end of a range, which Redis checks less: it may be empty, out of range, or begin with spaces.
 pub(crate) fn read_leniently(text: &[u8]) -> Option<f64> {
     work::charge_parsing(text);
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The keys as commands see them: nothing that is due, nothing outside the scope of the call.
+//! The keys as commands see them: none that has expired, and none outside the scope of the call.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -50,21 +50,21 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) origin: Origin,
     pub(crate) limits: &'a Limits,
     pub(crate) room: Room,
-    /// Bytes that the call holds outside the tables and the journal, beside those of `remote` (`memory`).
+    /// The bytes that the call uses outside the tables and the journal, beside those of `remote` (`memory`).
     pub(crate) working_bytes: usize,
-    /// Whether one of its commands stores what the client sent, so that the call may not use the reserve.
+    /// Whether one of the call's commands stores what the client sent, so that the call may not use the reserve of memory.
     pub(crate) brings_data: bool,
     /// Whether a script runs the current command.
     pub(crate) is_scripted: bool,
-    /// Whether its keys count as used (`uses`).
+    /// Whether the call's keys count as used, for eviction (`uses`).
     pub(crate) touches: bool,
-    /// What its scripts have read, if its client wants to know.
+    /// The keys that the call's scripts have read, if its client wants to know.
     pub(crate) read_keys: Option<ReadKeys>,
     /// The sources that the call's scripts name.
     pub(crate) sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// Whether a blocking command may wait.
     pub(crate) attempt: Attempt,
-    /// Those of the waiter whose command runs again; otherwise empty.
+    /// The stream IDs after which a blocked `XREAD` reads when it runs again; otherwise empty.
     pub(crate) positions: Vec<StreamId>,
     /// Set by a command that would block, if time alone will give it something: in how many milliseconds.
     pub(crate) ready_in_ms: Option<u64>,
@@ -72,26 +72,26 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) created: Created,
     /// The keyspace events of a command whose row leaves them to its handler.
     pub(crate) named_events: &'static [Label],
-    /// Whose its pieces are, if its client takes long replies and the rules know them.
+    /// The owner of the call's staged pieces, if its client takes long replies and the rules know them.
     pub(crate) owner: Option<Owner>,
-    /// The `proto-max-bulk-len` of its gateway, if that is lowered.
+    /// The `proto-max-bulk-len` of the call's gateway, if that is lowered.
     pub(crate) string_max: usize,
     /// The value of a staged `SET`, which the next [`Self::put`] or [`Self::put_keeping`] stores instead of its own.
     pub(crate) staged_value: Option<LongString>,
-    /// The call is to be undone at a key that is not at hand, because its client can have it run across groups.
+    /// The call is undone at a key that is in another group or is locked, because its client can then run it across groups.
     pub(crate) diverts: bool,
-    /// While it does so: what it asks of other slots than its own.
+    /// In the primary slot of a transaction across groups: the call's requests to other slots, and their receipts.
     pub(crate) remote: Option<Box<Remote>>,
     /// At a gateway, which has no keys: what its dispatcher needs to get at them (`commands/rehearsal`).
     pub(crate) rehearsal: Option<Box<dyn Any>>,
-    /// The slots that stand for the whole keyspace, while a transaction works on one of its runs.
+    /// The slots that stand for the whole keyspace, while a transaction works on one of its ranges.
     pub(crate) run: Option<RangeInclusive<Slot>>,
-    /// Bytes that such a transaction puts before the call's reply.
+    /// The bytes that a step of a transaction puts before the call's reply.
     pub(crate) reply_head: usize,
     pub(crate) usage: Usage,
-    /// An element was to go back to a key that is locked.
+    /// A popped element was to go back to a key that is locked.
     pub(crate) has_met_hold: bool,
-    /// It has asked for another slot than its own.
+    /// The call has asked for a key of another slot than its own.
     pub(crate) has_strayed: Cell<bool>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
@@ -102,26 +102,26 @@ pub(crate) type Handler = fn(&mut Keyspace<'_>, Args<'_>, &mut Reply) -> Outcome
 
 /// What may be done to the keys.
 enum Access<'a> {
-    /// Between entries: they are read.
+    /// A read between entries, which cannot change the keys.
     Read(&'a State),
-    /// Within an entry: they are changed.
+    /// A call within an entry, which can change the keys.
     Write(&'a mut State),
 }
 
-/// Where a command stands in the order of all.
+/// Where a command stands in the order of all commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Origin {
-    /// Whose log it is.
+    /// The group whose log has the command.
     pub(crate) group: GroupId,
-    /// Its place there; of a read, the last entry applied.
+    /// The command's place in that log. For a read, the last entry applied.
     pub(crate) place: Place,
 }
 
-/// Where a call stands, and what it may take.
+/// A call's place in the log, its limits, and its room in memory.
 pub(crate) type Bounds<'a> = (Origin, &'a Limits, Room);
 
 impl<'a> Keyspace<'a> {
-    /// To be read.
+    /// A keyspace for a read.
     pub(crate) const fn read(
         state: &'a State,
         dispatcher: Handler,
@@ -131,7 +131,7 @@ impl<'a> Keyspace<'a> {
         Self::of(Access::Read(state), dispatcher, slot, (origin, limits, state.read_room))
     }
 
-    /// To be changed.
+    /// A keyspace for a call that may write.
     pub(crate) const fn write(
         state: &'a mut State,
         dispatcher: Handler,
@@ -213,7 +213,7 @@ impl<'a> Keyspace<'a> {
         if self.rules().has_databases() { self.scope.enter(args) } else { (self.scope, args) }
     }
 
-    /// Refuses a key that cannot be, or is out of scope.
+    /// Refuses a key that is too long, or is out of the call's scope.
     pub(crate) fn check_key(&self, key: &[u8]) -> Outcome {
         self.check_key_length(key)?;
         match Slot::of_key(key) {
@@ -240,7 +240,7 @@ impl<'a> Keyspace<'a> {
             _ if self.run.as_ref().is_some_and(|run| !run.contains(&slot)) => {
                 Err(Failure::Elsewhere)
             }
-            // A claim keeps the order of a pipeline on the slots that its commands name, and on no other.
+            // A pipeline's lock keeps its order on the slots that its commands name, and on no other.
             tables if self.diverts && tables.entered_slot().is_some_and(|own| own != slot) => {
                 Err(Failure::Held)
             }
@@ -251,14 +251,14 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// The failure of a call that has met a lock. Its first one is what it waits for.
+    /// Records that the call has met a lock, and returns the failure. The call waits for the first lock that it meets.
     #[cold]
     pub(crate) fn meet(&self, conflict: Conflict) -> Failure {
         self.usage.conflict.update(|first| first.or(Some(conflict)));
         Failure::Held
     }
 
-    /// Whether it has met one, and can wait for it in the queue.
+    /// Whether the call has met a lock for which it can wait in the queue.
     pub(crate) fn may_queue(&self) -> bool {
         self.usage.conflict.get().is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
     }
@@ -269,7 +269,7 @@ impl<'a> Keyspace<'a> {
         self
     }
 
-    /// The record that was just stored is accepted however full the memory is.
+    /// Accepts the record that was just stored, however full the memory is.
     pub(crate) fn exempt_record(&mut self) {
         let tables = self.tables().bytes();
         self.room.exempt(tables);
@@ -283,7 +283,7 @@ impl<'a> Keyspace<'a> {
         self.begin_work();
     }
 
-    /// What is charged from now on counts towards the limits of this call.
+    /// Starts the meter: work from now on counts towards the limits of this call.
     #[inline]
     pub(crate) fn begin_work(&self) {
         work::begin(self.work_max(), work::terms_of(self.rules()));
@@ -295,13 +295,13 @@ impl<'a> Keyspace<'a> {
         self.tables().moment().rules
     }
 
-    /// Refuses a string or an element of so many bytes, if it is too long.
+    /// Refuses a string or an element of `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_length(&self, length: usize) -> Outcome {
         if length > self.tables().moment().value_max() { Err(Failure::TooLarge) } else { Ok(()) }
     }
 
-    /// Refuses to extend a string to so many bytes, if that is too long.
+    /// Refuses to extend a string to `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_extension(&self, length: usize) -> Outcome {
         if length > self.string_max { Err(Failure::TooLarge) } else { self.check_length(length) }
@@ -350,7 +350,7 @@ impl<'a> Keyspace<'a> {
         .expect("below `end`")
     }
 
-    /// The next random number is the one of this ordinal.
+    /// Makes the next random number the one of this ordinal.
     pub(crate) fn draw_from(&self, ordinal: u64) {
         self.draws.set(ordinal);
     }
@@ -361,12 +361,12 @@ impl<'a> Keyspace<'a> {
         self.tables().now_ms(self.slot)
     }
 
-    /// What is to be added to that for the time of day, in milliseconds.
+    /// The offset from the slot's time to the date, in milliseconds.
     pub(crate) fn date_ahead(&self) -> i64 {
         self.tables().date_ahead_ms(self.slot)
     }
 
-    /// The time of day, in milliseconds.
+    /// The date, in milliseconds since the Unix epoch. Unlike the slot's time it means the same in any slot, backup or payload.
     pub(crate) fn date(&self) -> u64 {
         self.now_ms().saturating_add_signed(self.date_ahead())
     }
@@ -376,24 +376,23 @@ impl<'a> Keyspace<'a> {
         self.now_ms().cast_signed()
     }
 
-    /// What a key holds.
+    /// A key's entry, unless the key does not exist or has expired.
     pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
         let (slot, name) = self.place_of(key);
         self.tables().live(slot, name)
     }
 
-    /// A record of ours.
+    /// An internal record of the call's slot.
     pub(crate) fn record(&self, key: &[u8]) -> Option<&Entry> {
         self.tables().live(self.slot, Name::of_record(key))
     }
 
-    /// A key's value.
+    /// A key's string. Fails if the key holds another type.
     pub(crate) fn value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
         string_of(self.entry(key))
     }
 
-    /// What a key holds, for a command that is asked for it: that it looked there is counted. Once for each key
-    /// and command.
+    /// A key's entry, counted as a hit or a miss. A command calls this once for each key that it reads.
     pub(crate) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
         meter::charge_bytes(LOOKUP_WORK, key.len());
         let entry = self.entry(key);
@@ -405,7 +404,7 @@ impl<'a> Keyspace<'a> {
         entry
     }
 
-    /// The same of a key's value.
+    /// A key's string, counted as [`Self::look_up`] does.
     pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
         string_of(self.look_up(key))
     }
@@ -415,7 +414,7 @@ impl<'a> Keyspace<'a> {
         self.collection_of((key, self.entry(key)), kind, None)
     }
 
-    /// The same, counted as [`Self::look_up`] does.
+    /// A key's collection, counted as [`Self::look_up`] does.
     pub(crate) fn look_up_collection(
         &self,
         key: &[u8],
@@ -424,7 +423,7 @@ impl<'a> Keyspace<'a> {
         self.collection_of((key, self.look_up(key)), kind, None)
     }
 
-    /// The same for a command that uses only the elements of these names.
+    /// Like [`Self::look_up_collection`], for a command that uses only the elements of these names.
     pub(crate) fn look_up_elements(
         &self,
         key: &[u8],
@@ -484,18 +483,18 @@ impl<'a> Keyspace<'a> {
         Ok(result)
     }
 
-    /// Sets a key to a collection for good, or removes the key if the collection is empty.
+    /// Sets a key to a collection without an expiry, or removes the key if the collection is empty.
     pub(crate) fn store(&mut self, key: &[u8], collection: Collection<'_>) {
         self.store_until(key, collection, 0);
     }
 
-    /// The same until `expiry`.
+    /// Like [`Self::store`], with an expiry.
     pub(crate) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
         self.note_created(key, collection.kind());
         self.cursor(key).put_collection(collection, expiry);
     }
 
-    /// Sets a key to the value of an entry whose slot's time is so many milliseconds behind.
+    /// Sets a key to the value of an entry from a slot whose time is `behind` milliseconds behind this slot's.
     pub(crate) fn store_copy(&mut self, key: &[u8], (entry, expiry): (&Entry, u64), behind: i64) {
         if let Some(kind) = entry.kind() {
             self.note_created(key, kind);
@@ -511,7 +510,7 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Bytes of a key's value.
+    /// The length of a key's string, or 0 if the key does not exist.
     pub(crate) fn length(&self, key: &[u8]) -> Result<usize, Failure> {
         Ok(self.value(key)?.map_or(0, Text::len))
     }
@@ -521,12 +520,12 @@ impl<'a> Keyspace<'a> {
         self.entry(key).is_some()
     }
 
-    /// When a key is gone; 0 if it stays or is not there.
+    /// When a key expires; 0 if it has no expiry or does not exist.
     pub(crate) fn expiry(&self, key: &[u8]) -> u64 {
         self.entry(key).map_or(0, Entry::expiry)
     }
 
-    /// Sets a key to a value until `expiry`; for good if that is 0.
+    /// Sets a key to a string that expires at `expiry`, or never if that is 0.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
         match self.staged_value.take() {
             Some(string) => self.put_long(key, string, expiry),
@@ -547,25 +546,25 @@ impl<'a> Keyspace<'a> {
         self.cursor(key).put_long(string, expiry);
     }
 
-    /// Sets a record of ours.
+    /// Sets an internal record of the call's slot.
     pub(crate) fn put_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
         self.record_cursor(key).put_until(value, expiry);
     }
 
-    /// A record of ours, to be changed.
+    /// A cursor for changing an internal record of the call's slot.
     pub(crate) fn record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
         let slot = self.slot;
         self.tables_mut().live_cursor(slot, Name::of_record(key))
     }
 
-    /// Gives a key another expiry; 0: it stays.
+    /// Gives a key another expiry, or none if it is 0.
     pub(crate) fn set_expiry(&mut self, key: &[u8], expiry: u64) {
         if self.has(key) {
             self.cursor(key).set_expiry(expiry);
         }
     }
 
-    /// Puts bytes behind a key's value.
+    /// Appends bytes to a key's string.
     pub(crate) fn append(&mut self, key: &[u8], tail: &[u8]) {
         self.cursor(key).append(tail);
     }
@@ -580,7 +579,7 @@ impl<'a> Keyspace<'a> {
         self.cursor(key).write_at(at, bytes);
     }
 
-    /// The same; a value that has these bytes there already has not changed.
+    /// Like [`Self::write_at`], but a string that has these bytes there already does not count as changed.
     pub(crate) fn write_over(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         let held = self.entry(key).and_then(Entry::text);
         if !held.is_some_and(|held| held.has_at(at, bytes)) || !self.has_marks() {
@@ -594,20 +593,20 @@ impl<'a> Keyspace<'a> {
         self.tables().mark_of(slot, name)
     }
 
-    /// Has a key that is not there marked.
+    /// Marks a watched key that does not exist, so that `EXEC` notices if it comes and goes.
     pub(crate) fn mark(&mut self, key: &[u8]) {
         let ((slot, name), position) = (self.place_of(key), self.origin.place.position);
         self.cursor(key);
         self.tables_mut().mark(slot, name, position);
     }
 
-    /// One client less relies on the mark of a key.
+    /// Records that one client fewer relies on the mark of a key.
     pub(crate) fn release(&mut self, key: &[u8]) {
         let (slot, name) = self.place_of(key);
         self.tables_mut().release(slot, name);
     }
 
-    /// A key that is not there was there for a moment.
+    /// Drops the mark of an absent key, because the key has existed for a moment.
     pub(crate) fn unmark(&mut self, key: &[u8]) {
         let (slot, name) = self.place_of(key);
         let hash = self.tables().stored_name(slot, name).hash();
@@ -635,12 +634,12 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Whether a limit ends the whole call. Under earlier rules it is an error of one command like any other.
+    /// Whether a limit undoes the whole call. Under earlier rules it is an error of one command like any other.
     pub(crate) fn is_whole(&self) -> bool {
         self.rules().undoes_calls()
     }
 
-    /// Bytes of the call's reply, at most.
+    /// The most bytes of the call's reply.
     pub(crate) const fn reply_max(&self) -> usize {
         if self.owner.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
     }
@@ -664,7 +663,7 @@ impl<'a> Keyspace<'a> {
         &self.state().tables
     }
 
-    /// The same, to change them. Panics as [`Self::state_mut`] does.
+    /// The keys of all slots, to be changed. Panics as [`Self::state_mut`] does.
     pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
         &mut self.state_mut().tables
     }
@@ -674,7 +673,7 @@ impl<'a> Keyspace<'a> {
         matches!(self.access, Access::Read(_))
     }
 
-    /// All that is held.
+    /// The state that the call runs on.
     pub(crate) fn state(&self) -> &State {
         match &self.access {
             Access::Read(state) => state,
@@ -682,10 +681,10 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// All that is held, to change it.
+    /// The state that the call runs on, to be changed.
     ///
     /// # Panics
-    /// If it is to be read only: a command that changes something passes for one that reads.
+    /// In a read: a command that writes was mistaken for one that only reads.
     pub(crate) fn state_mut(&mut self) -> &mut State {
         match &mut self.access {
             Access::Write(state) => state,

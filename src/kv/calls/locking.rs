@@ -1,4 +1,4 @@
-//! Holds the keys of a call against the lock table. A call that meets a lock is undone, and tells what it waits for.
+//! Checks the keys of a call against the lock table. A call that meets a lock is undone, and reports what it waits for.
 
 use sunstar_commands::Id;
 use sunstar_store::indexes::{KeyLock, LockMode};
@@ -21,7 +21,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Fails if a key of the command is locked. Its keys are in scope.
+    /// Fails if a key of the command is locked. The caller has checked that the keys are in scope.
     #[inline]
     pub(crate) fn use_keys(&self, args: Args<'_>) -> Outcome {
         if self.heeds_locks() { self.use_each_key(args) } else { Ok(()) }
@@ -41,14 +41,14 @@ impl Keyspace<'_> {
             | Id::CALL_SCANSLOTS
             | Id::CALL_SLOTHASH => self.use_all(KeyLock::of_slot(self.slot, mode)),
             Id::CALL_SWAPSLOTS => self.use_all(KeyLock::of_all(mode)),
-            // It goes on behind a lock, so that it waits for all its keys at once.
+            // The check goes on past a lock, so that the command waits for all its keys at once.
             _ => {
                 args.keys().map(|key| self.use_key(key, mode)).reduce(Result::and).unwrap_or(Ok(()))
             }
         }
     }
 
-    /// The same of one key.
+    /// Fails if this key is locked.
     pub(crate) fn use_key(&self, key: &[u8], mode: LockMode) -> Outcome {
         if !self.heeds_locks() {
             return Ok(());
@@ -74,7 +74,7 @@ impl Keyspace<'_> {
         self.use_all(needed(tables, at, name, mode))
     }
 
-    /// The same of all keys that a lock would cover.
+    /// Fails if any key that this lock would cover is locked.
     pub(crate) fn use_all(&self, key: KeyLock) -> Outcome {
         if !self.heeds_locks() {
             return Ok(());
@@ -121,12 +121,12 @@ impl Keyspace<'_> {
         (result, std::mem::replace(&mut self.usage, before))
     }
 
-    /// What the client of a call that has met a lock is to wait for; empty if it can only ask again.
+    /// What the client of a call that has met a lock must wait for; empty if it can only ask again.
     #[cold]
     pub(crate) fn wanted(&self) -> Vec<u8> {
         let Some(conflict) = self.usage.conflict.get() else { return Vec::new() };
         let mut keys = self.usage.keys.take();
-        // With a key reserved it would wait for itself. Without any keys it waits for one lock in particular.
+        // A client with a reserved key would wait for itself. Without any keys it waits for one lock in particular.
         if self.usage.locker.seniority.is_some() {
             keys.clear();
         }

@@ -1,7 +1,7 @@
-//! The memory that a running call holds, and whether its room has that much.
+//! The memory that a running call uses, and whether its room has that much.
 //!
 //! ```text
-//! held = tables + journal + working memory: requests and receipts of other slots, copies of values, a script's data
+//! used = tables + journal + working memory: requests and receipts of other slots, copies of values, a script's data
 //! ```
 //!
 //! Replicas must refuse the same calls, so all of it is counted by content and none is measured. In entries, working memory
@@ -18,7 +18,7 @@ use super::reply::{Bound, Reply};
 use super::work;
 use crate::state::State;
 
-/// So much working memory is never counted, so ordinary calls run however full the node is.
+/// The working memory that is never counted, so ordinary calls run however full the node is.
 const FREE_BYTES: usize = CALL_REPLY_MAX;
 
 impl Keyspace<'_> {
@@ -37,13 +37,13 @@ impl Keyspace<'_> {
         (self.working_bytes + remote).saturating_sub(FREE_BYTES)
     }
 
-    /// All that the group and the call hold.
+    /// The bytes that the group's tables and the call use together.
     #[inline]
     pub(crate) fn held_bytes(&self) -> u64 {
         self.tables().bytes() + self.tables().journal_bytes() + self.working_memory() as u64
     }
 
-    /// Runs `work` while the call has so much more working memory.
+    /// Runs `work` while the call has `bytes` more of working memory.
     pub(crate) fn holding<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> T) -> T {
         self.working_bytes += bytes;
         let result = work(self);
@@ -51,13 +51,13 @@ impl Keyspace<'_> {
         result
     }
 
-    /// Refuses to build a result of so many bytes beside all that is held, if there is no room for it.
+    /// Refuses to build a result of `bytes` beside all that is used, if there is no room for it.
     #[inline]
     pub(crate) fn check_room(&self, bytes: usize) -> Outcome {
         Ok(self.room.check_running(self.held_bytes() + bytes as u64)?)
     }
 
-    /// The same of working memory, where that counts.
+    /// Like [`Self::check_room`], for working memory, where the rules count that.
     pub(crate) fn check_working_memory(&self, bytes: usize) -> Outcome {
         let bytes = bytes.saturating_sub(FREE_BYTES);
         let counts = self.charges_working_memory() && bytes + self.working_memory() > 0;
@@ -70,8 +70,8 @@ impl Keyspace<'_> {
         if self.brings_data { Ok(self.room.check_data(self.tables())?) } else { Ok(()) }
     }
 
-    /// Judges the writes that the transaction with this nonce has just tried out, before they are undone and held.
-    /// `before`: the bytes of all data before them.
+    /// Checks against `maxmemory` the writes that the transaction with this nonce has just tried out, before they are
+    /// undone and stored. `before`: the bytes of all data before them.
     pub(crate) fn weigh_prepared(&mut self, nonce: u64, before: u64) -> Outcome {
         let slot = self.slot;
         let State { tables, removals, .. } = self.state_mut();
@@ -79,7 +79,7 @@ impl Keyspace<'_> {
         self.check_data()
     }
 
-    /// Bytes of a reply that the call can surely keep, if it may choose to reply with less. A full node can then be drained.
+    /// The bytes of a reply that the call can surely keep, if it may choose to reply with less. A full node can then be drained.
     pub(crate) fn drained_bytes_max(&self) -> usize {
         // What is delivered may take thrice its bytes in a group's pending entries.
         self.room.left_at_last(self.tables().bytes()).map_or(usize::MAX, |left| size(left / 4))
@@ -91,7 +91,7 @@ impl Keyspace<'_> {
         size(self.room.left(self.held_bytes()))
     }
 
-    /// Between two elements of a collection that a command is making: whether it may go on.
+    /// Fails if a command that is building this collection has used up its work or its memory.
     pub(crate) fn check_result(&self, result: &Collection<'_>) -> Outcome {
         if !self.rules().meters_calls() {
             return Ok(());
@@ -107,7 +107,7 @@ impl Keyspace<'_> {
         Reply::inner(buffer, self.reply_bound(self.rules().has_long_values(), self.room_left() / 2))
     }
 
-    /// The same for a waiter. What it pops only moves into its record, so that needs no room.
+    /// An empty reply for a blocked client. What it pops only moves into its record, so that needs no room.
     pub(crate) fn waiter_reply(&self, buffer: Vec<u8>) -> Reply {
         Reply::inner(buffer, self.reply_bound(self.rules().has_long_values(), usize::MAX))
     }

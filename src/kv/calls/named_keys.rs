@@ -17,7 +17,7 @@ pub fn lock_of(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
     KeyLock::of_key(Located { slot, hash: Name::of_key(key).hash() }, mode)
 }
 
-/// Adds the locks on the keys that a command or a transaction names. Returns whether it can use no others.
+/// Adds to `locks` the keys that a command or a transaction names. Returns whether it can use no others.
 pub fn named_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     let Some(args) = arguments_of(call) else { return false };
     let [b"EXEC", watched, ref rest @ ..] = *unscoped(&args) else {
@@ -57,7 +57,7 @@ pub(crate) fn of_command(mut all: &[&[u8]], locks: &mut Vec<KeyLock>) -> bool {
     }
 }
 
-/// Shows the keys of the commands that a call has in it.
+/// Calls `visit` for each key of the commands in a call.
 pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
     let calls = match unscoped(args) {
         [] => return,

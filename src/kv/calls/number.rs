@@ -4,14 +4,14 @@ use sunstar_base::decimal;
 
 use super::work;
 
-/// An integer of 64 bits, without a plus sign or leading zeros.
+/// Parses an integer of 64 bits, without a plus sign or leading zeros.
 #[inline]
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     work::charge_parsing(text);
     decimal::read(text)
 }
 
-/// An integer that is not below 0, in that form.
+/// Parses an integer like [`integer`], and refuses negative ones.
 pub(crate) fn natural(text: &[u8]) -> Option<u64> {
     integer(text).and_then(|number| u64::try_from(number).ok())
 }
@@ -28,7 +28,7 @@ const DECIMALS: i64 = 17;
 /// One, in units of the last digit kept.
 const ONE: i128 = 10_i128.pow(17);
 
-/// What a decimal stays below, in units of one.
+/// The bound on a decimal's magnitude, in units of its last digit.
 const LIMIT: i128 = 10_i128.pow(38);
 
 /// A decimal with 17 digits behind the point, below 10²¹ in magnitude: exact, and the same on every
@@ -67,17 +67,17 @@ impl Decimal {
         Self::of_units(self.0.checked_add(other.0)?)
     }
 
-    /// In units of its last digit.
+    /// The decimal in units of its last digit.
     pub(crate) const fn units(self) -> i128 {
         self.0
     }
 
-    /// The reverse, if it is within the bounds.
+    /// The decimal of this many units of its last digit, if it is within the bounds.
     pub(crate) fn of_units(units: i128) -> Option<Self> {
         (units.unsigned_abs() < LIMIT.unsigned_abs()).then_some(Self(units))
     }
 
-    /// As text, without an exponent and without zeros that say nothing.
+    /// The decimal as text, without an exponent and without trailing zeros.
     pub(crate) fn text(self) -> String {
         let sign = if self.0 < 0 { "-" } else { "" };
         let (whole, fraction) = (self.0.abs() / ONE, self.0.abs() % ONE);

@@ -1,11 +1,11 @@
-//! What a call asks of other slots than its home, and what their receipts answer.
+//! What a call asks of other slots than its primary, and what their receipts answer.
 //!
 //! ```text
 //! receipt: slot (digest length reply)…        one for each request, in the order of the requests
 //! ```
 //!
 //! A reply depends on the slot's earlier requests, so it counts only if those were the same too. A request without a
-//! reply is noted, and the call goes on without, to find further ones. All that it does is then undone.
+//! reply is noted, and the call goes on without one, to find further ones. All that it does is then undone.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 use super::failure::{Failure, fixed_limit, limit, worded};
 use super::version4::hints::Hints;
 
-/// What stands in a receipt for a limit that the request has met. Its words follow.
+/// The byte that stands in a receipt for a limit that the request has met. The error's text follows.
 pub(crate) const LIMIT: u8 = 0;
 
-/// A script may guess so often, and twice more for each true reply. One that loops until a reply changes would never end.
+/// A script may guess this often, and twice more for each true reply. One that loops until a reply changes would never end.
 const GUESSES_MIN: usize = 256;
 
-/// So many replies of a receipt that no longer fits are searched for a guess.
+/// How many replies of an outdated receipt are searched for a guess.
 const LOOKAHEAD: usize = 32;
 
-/// A request is held so many times before the home's answer is kept, and a receipt in the call and here.
+/// How many copies of a request, and of a receipt, are in memory before the primary slot's answer is stored.
 const REQUEST_COPIES: usize = 3;
 const RECEIPT_COPIES: usize = 2;
 
@@ -37,25 +37,25 @@ pub(crate) struct Remote {
     /// All receipts.
     bytes: Vec<u8>,
     slots: BTreeMap<Slot, Asked>,
-    /// Of all requests, and of one that is about to be made.
+    /// The bytes of all requests, including one that is about to be made.
     pub(crate) request_bytes: usize,
     answered: usize,
     guessed: usize,
-    /// If these are held instead of slots. Each is known by its first slot.
+    /// The ranges, if the transaction locks these instead of slots. Each is named by its first slot.
     pub(crate) runs: Option<SlotRanges>,
-    /// The call has met a command on the whole keyspace, and has no runs.
+    /// The call has met a command on the whole keyspace, and has no ranges.
     pub(crate) needs_runs: bool,
-    /// It has met a command that a draft does not help.
+    /// The call has met a command for which a draft saves no round.
     pub(crate) needs_home: bool,
     /// A script has asked for the time.
     pub(crate) has_told_time: bool,
-    /// Of a script, which only clusters of version 4 and their clients have tried at a home.
+    /// What a script's guesses are made from. Only cluster version 4 runs scripts in the primary slot.
     pub(crate) hints: Hints,
 }
 
 #[derive(Default)]
 struct Asked {
-    /// Each as an argument.
+    /// The requests to this slot, each as an argument.
     requests: Vec<u8>,
     /// What is left of the slot's receipt.
     receipt: std::ops::Range<usize>,
@@ -75,7 +75,7 @@ pub(crate) fn digest_of(request: &[u8]) -> u64 {
 }
 
 impl Remote {
-    /// `receipts`: each as an argument.
+    /// A call's state before its first request. `receipts`: each as an argument.
     pub(crate) fn new(receipts: &[u8]) -> Option<Self> {
         let mut remote = Self { bytes: receipts.to_vec(), ..Self::default() };
         let mut end = 0;
@@ -143,7 +143,8 @@ impl Remote {
         self.guessed > 0
     }
 
-    /// The slots that hold other requests than the call has made, or with `wants_all` all that it has asked, each with its requests.
+    /// The slots whose prepared requests differ from the call's, each with the call's requests. With `wants_all`, every
+    /// slot that was asked.
     pub(crate) fn needs(&self, wants_all: bool) -> Vec<(Slot, &[u8])> {
         self.asked()
             .filter(|(_, it)| wants_all || it.differs())
@@ -151,7 +152,7 @@ impl Remote {
             .collect()
     }
 
-    /// All of them, in the order of their first use.
+    /// Every slot that was asked, with its requests, in the order of first use.
     pub(crate) fn needs_by_first_use(&self) -> Vec<(Slot, Vec<u8>)> {
         let mut needs: Vec<_> = self.asked().collect();
         needs.sort_by_key(|(_, it)| it.first_use);

@@ -14,34 +14,34 @@ use super::float;
 use crate::api::allowance::Shortage;
 use crate::state::reply_parts::ReplyParts;
 
-/// Bytes of a reply with elements that must fit a frame, at most. The rest is left for what follows it in a transaction.
+/// The most bytes of a reply with elements that must fit a frame. The rest of the frame is left for what follows in a transaction.
 const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
 
 const TOO_LONG: Failure = fixed_limit(
     "ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN",
 );
 
-/// What any other reply may copy: so many times its group's state, which has room for all of any key, and so much more.
+/// A long reply may copy `COPIES_MAX` times its group's state, which has room for all of any key, and `COPIED_MIN` more.
 /// Only a call that repeats the same bytes can get there.
 const COPIES_MAX: u64 = 4;
 const COPIED_MIN: u64 = 64 << 20;
 
-/// A long reply is kept in parts of about so many bytes.
+/// About how many bytes each part of a long reply has.
 const RUN_BYTES: usize = CALL_REPLY_MAX;
 
-/// Bytes around a bulk string, at most.
+/// The most bytes that RESP puts around a bulk string.
 const BULK_OVERHEAD_MAX: usize = 16;
 
-/// Less of a long string is copied rather than held.
+/// A shorter range of a long string is copied into a reply rather than shared.
 const SHARED_MIN: usize = 64 << 10;
 
 /// A reply in the making: whole values, one after another within an array or a map that was begun.
 pub(crate) struct Reply {
-    /// Its beginning, if it is long.
+    /// The beginning of a long reply.
     parts: ReplyParts,
-    /// The rest.
+    /// The bytes after `parts`.
     tail: Vec<u8>,
-    /// Whether it may have parts. One that a script or another command reads is a single buffer.
+    /// Whether the reply may have parts. One that a script or another command reads is a single buffer.
     is_outer: bool,
     bound: Bound,
 }
@@ -50,14 +50,14 @@ pub(crate) struct Reply {
 #[derive(Clone, Copy)]
 pub(crate) struct Bound {
     bytes: usize,
-    /// What the call lacks beyond those, if its room is the reason.
+    /// The failure beyond `bytes`, if the call's room in memory is what sets the bound.
     shortage: Option<Shortage>,
 }
 
 impl Bound {
     pub(crate) const NONE: Self = Self { bytes: usize::MAX, shortage: None };
 
-    /// The reply may be long if `state_bytes` says how large the state is.
+    /// The usual bound. The reply may be long if `state_bytes` says how large the state is.
     #[inline]
     pub(crate) fn of(state_bytes: Option<u64>) -> Self {
         let bytes = state_bytes.map_or(ELEMENTS_BYTES_MAX, |bytes| {
@@ -66,7 +66,7 @@ impl Bound {
         Self { bytes, shortage: None }
     }
 
-    /// The same for a call that has room for so many bytes, and suffers `shortage` beyond them.
+    /// Tightens the bound for a call that has room for `bytes`, and suffers `shortage` beyond them.
     #[inline]
     pub(crate) const fn within(self, bytes: usize, shortage: Shortage) -> Self {
         if bytes < self.bytes { Self { bytes, shortage: Some(shortage) } } else { self }
@@ -80,26 +80,26 @@ impl Default for Reply {
 }
 
 impl Reply {
-    /// An empty one in the storage of `buffer`, which stays one buffer.
+    /// An empty reply in the storage of `buffer`, for a script or another command to read. It stays one buffer.
     #[inline]
     pub(crate) fn inner(mut buffer: Vec<u8>, bound: Bound) -> Self {
         buffer.clear();
         Self { parts: ReplyParts::default(), tail: buffer, is_outer: false, bound }
     }
 
-    /// The same for a call's client.
+    /// An empty reply in the storage of `buffer`, for the call's client.
     #[inline]
     pub(crate) fn outer(buffer: Vec<u8>, bound: Bound) -> Self {
         Self { is_outer: true, ..Self::inner(buffer, bound) }
     }
 
-    /// All of it in one buffer.
+    /// The whole reply in one buffer.
     #[inline]
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         if self.parts.len() == 0 { self.tail } else { self.since(0).into_owned() }
     }
 
-    /// All of it, which leaves it empty.
+    /// Takes the whole reply as parts, and leaves it empty.
     pub(crate) fn take_parts(&mut self) -> ReplyParts {
         self.end_run();
         std::mem::take(&mut self.parts)
@@ -110,13 +110,13 @@ impl Reply {
         self.parts.len() + self.tail.len()
     }
 
-    /// Bytes of it that take memory of their own.
+    /// The bytes of the reply that take memory of their own.
     #[inline]
     pub(crate) const fn copied(&self) -> usize {
         self.parts.copied() + self.tail.len()
     }
 
-    /// Bytes that may still be copied into it.
+    /// The bytes that may still be copied into the reply.
     pub(crate) const fn room(&self) -> usize {
         self.bound.bytes.saturating_sub(self.copied())
     }
@@ -127,7 +127,7 @@ impl Reply {
         self.parts.truncate(length);
     }
 
-    /// Replaces its first byte, unless it is so long that this is shared by now.
+    /// Replaces the reply's first byte, unless the reply is so long that this byte is in a finished part.
     pub(crate) fn amend_first(&mut self, byte: u8) {
         if self.parts.len() == 0 {
             self.tail[0] = byte;
@@ -144,7 +144,7 @@ impl Reply {
         blocks.concat().into()
     }
 
-    /// Bytes that are a whole value in themselves.
+    /// Appends bytes that are already encoded.
     #[inline]
     pub(crate) fn encoded(&mut self, value: &[u8]) {
         if self.tail.len() + value.len() <= RUN_BYTES {
@@ -162,7 +162,7 @@ impl Reply {
         self.encoded(&other.tail);
     }
 
-    /// Neither one copy nor the growth of a buffer takes long.
+    /// Appends many bytes in small steps, so that neither one copy nor the growth of a buffer takes long.
     #[cold]
     fn copy_long(&mut self, bytes: &[u8]) {
         if !self.is_outer {
@@ -190,7 +190,7 @@ impl Reply {
         self.writer().ok();
     }
 
-    /// An error: a code, and words for people. Line ends in it become spaces.
+    /// Appends an error: a code, and words for people. Line ends in it become spaces.
     pub(crate) fn error(&mut self, text: &str) {
         self.writer().error(text);
     }
@@ -199,7 +199,7 @@ impl Reply {
         self.writer().integer(number);
     }
 
-    /// A count of things in memory.
+    /// Appends a count as an integer.
     pub(crate) fn count(&mut self, count: usize) {
         self.writer().amount(count);
     }
@@ -218,7 +218,7 @@ impl Reply {
         self.encoded(format!("${length}\r\n").as_bytes());
     }
 
-    /// A range of a string, as a bulk string.
+    /// Appends a range of a string, as a bulk string.
     #[inline]
     pub(crate) fn text(&mut self, text: Text<'_>, range: Range<usize>) {
         match text {
@@ -243,7 +243,7 @@ impl Reply {
         self.encoded(b"\r\n");
     }
 
-    /// All of a string, or null.
+    /// Appends a whole string, or null.
     #[inline]
     pub(crate) fn maybe_text(&mut self, text: Option<Text<'_>>) {
         match text {
@@ -263,32 +263,32 @@ impl Reply {
         }
     }
 
-    /// Begins an array of so many values.
+    /// Begins an array of this many values.
     pub(crate) fn array(&mut self, values: usize) {
         self.writer().array(values);
     }
 
-    /// Begins a map of so many pairs.
+    /// Begins a map of this many pairs.
     pub(crate) fn map(&mut self, pairs: usize) {
         self.writer().map(pairs);
     }
 
-    /// The same, but each pair is an array in RESP2.
+    /// Begins a map of this many pairs, each of which is an array in RESP2.
     pub(crate) fn nested_map(&mut self, pairs: usize) {
         self.writer().stored_nested_map(pairs);
     }
 
-    /// Begins a set of so many members.
+    /// Begins a set of this many members.
     pub(crate) fn set(&mut self, members: usize) {
         self.writer().set(members);
     }
 
-    /// Begins an array of so many arrays of two, which is one flat array in RESP2.
+    /// Begins an array of this many pairs, which is one flat array in RESP2.
     pub(crate) fn pairs(&mut self, pairs: usize) {
         self.writer().stored_pairs(pairs);
     }
 
-    /// Nothing, where RESP2 has a null array.
+    /// Appends the null that RESP2 writes as a null array.
     pub(crate) fn null_array(&mut self) {
         self.writer().stored_null_array();
     }
@@ -305,7 +305,7 @@ impl Reply {
         }
     }
 
-    /// Bytes that are one of any number of elements.
+    /// Appends a bulk string that is one of any number of elements, and fails if the reply has become too long.
     #[inline]
     pub(crate) fn element(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.bulk(bytes);
@@ -321,7 +321,7 @@ impl Reply {
         Ok(())
     }
 
-    /// What is said of a reply that has no [room](Self::room).
+    /// The failure of a reply that has no [room](Self::room) left.
     #[cold]
     pub(crate) fn too_long(&self) -> Failure {
         match self.bound.bytes {

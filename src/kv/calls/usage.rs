@@ -6,26 +6,26 @@ use sunstar_store::indexes::KeyLock;
 
 use crate::locks::conflicts::{Conflict, Locker};
 
-/// How a call stands to locks.
+/// How a call treats locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It waits for the locks of others.
+    /// The call waits for the locks of others.
     Command,
-    /// The same, and it is to lock the keys that it uses.
+    /// The call waits for the locks of others, and will lock the keys that it uses.
     Transaction,
-    /// It has all its keys already, or only looks whether they are worth a try.
+    /// The call ignores locks: it has all its keys already, or only looks whether they are worth a try.
     Exempt,
 }
 
 pub(crate) struct Usage {
     pub(crate) role: Role,
     pub(crate) locker: Locker,
-    /// What its transaction has locked in this slot before. No later reservation takes that away.
+    /// The keys that the call's transaction has locked in this slot before. No later reservation takes them away.
     pub(crate) owned: Vec<KeyLock>,
-    /// Its keys so far. Those of a command are noted only while there are locks.
+    /// The keys that the call has used so far. A plain command's are noted only while there are locks.
     pub(crate) keys: RefCell<Vec<KeyLock>>,
     pub(crate) conflict: Cell<Option<Conflict>>,
-    /// Of a transaction's keys: the last date of expiry that has passed, and the first that has not.
+    /// Among a transaction's keys, the last date of expiry that has passed, and the first that has not.
     pub(crate) expiries: Cell<(u64, u64)>,
     pub(crate) has_read_clock: Cell<bool>,
 }

@@ -9,7 +9,7 @@ use super::arguments::Args;
 use super::keyspace::Keyspace;
 
 impl Keyspace<'_> {
-    /// Before a command runs, so that a key which it creates is not used twice.
+    /// Notes the use of a command's keys. This comes before the command runs, so that a key which it creates is not used twice.
     #[inline(never)]
     pub(crate) fn touch_keys(&self, args: Args<'_>) {
         let touches = match args.id() {
@@ -33,7 +33,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Should the call have to wait for room, the key that has this entry is not evicted for it.
+    /// Spares the key of this entry from eviction, should the call have to wait for memory.
     #[inline(never)]
     pub(crate) fn note_lookup(&self, key: &[u8], entry: Option<&Entry>) {
         if let Some(entry) = entry {

@@ -8,11 +8,11 @@ use sunstar_store::encoding::content_hash;
 /// Which execution of a blocking command this is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
-    /// It must not wait, as in a transaction.
+    /// The command must not wait, as in a transaction.
     Only,
     First,
     Again,
-    /// Its timeout has passed.
+    /// The command's timeout has passed.
     Last,
 }
 
@@ -38,7 +38,8 @@ impl Wait {
     }
 }
 
-/// A hash, with the key's slot in its low bits. Keys with equal hashes share a line, which only costs futile attempts.
+/// Names the line of a key's blocked clients: a hash, with the key's slot in its low bits. Keys with equal hashes share a
+/// line, which only costs futile attempts.
 pub(crate) fn line_of(kind: Kind, database: u8, key: &[u8]) -> u64 {
     let hash = content_hash::of_bytes(kind as u64, key).wrapping_add(database.into());
     hash.wrapping_mul(SLOT_COUNT.into()) | u64::from(Slot::of_key(key).number())

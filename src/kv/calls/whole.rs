@@ -43,7 +43,7 @@ pub(crate) fn run(
     outcome
 }
 
-/// Between two commands of a transaction or a script, whose reply has so many bytes by now: whether it may go on.
+/// Fails if a transaction or a script, whose reply has `reply_bytes` by now, may not run another command.
 pub(crate) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
     check_work_and_reply(space, reply_bytes)?;
     if space.brings_data {
@@ -52,7 +52,7 @@ pub(crate) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<
     space.check_room(0)
 }
 
-/// The same after a command that has added to the call's reply.
+/// Like [`check_running`], after a command that has added to the call's reply.
 pub(crate) fn check_reply(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
     check_running(space, reply.len())?;
     if space.owner.is_some() { reply.check() } else { Ok(()) }

@@ -4,16 +4,16 @@ use std::ops::Deref;
 
 use sunstar_base::call::arguments_of;
 
-/// Arguments of most calls, at most.
+/// How many arguments fit on the stack, which is enough for most calls.
 const FEW: usize = 12;
 
-/// Bytes of the longest name of an option.
+/// The length of the longest name of an option.
 const KEYWORD_MAX: usize = 15;
 
 /// The arguments of a call, the name first.
 pub(crate) struct Arguments<'a> {
     few: [&'a [u8]; FEW],
-    /// All of them, if they are more than `FEW`.
+    /// All arguments, if they are more than `FEW`.
     many: Vec<&'a [u8]>,
 }
 
@@ -25,7 +25,7 @@ impl<'a> Arguments<'a> {
         Self { few: [&[]; FEW], many: Vec::new() }
     }
 
-    /// As [`arguments_of`].
+    /// Splits a call into its arguments like [`arguments_of`], but without an allocation for most calls.
     #[inline]
     pub(crate) fn read(&mut self, call: &'a [u8]) -> Option<&[&'a [u8]]> {
         let mut rest = call;

@@ -10,11 +10,11 @@ use sunstar_store::collection::Collection;
 
 use super::failure::{Failure, limit};
 
-/// Elements that one command may copy, sort, combine or remove one by one, and their bytes.
+/// The most elements that one command may copy, sort, combine or remove one by one, and their most bytes.
 const ELEMENTS_MAX: usize = 4_000_000;
 const BYTES_MAX: usize = 1 << 30;
 
-/// The same before cluster version 4, when the meter had no limit and these bounded a command's time too.
+/// The limits on elements and bytes before cluster version 4, when the meter had no limit and these bounded a command's time too.
 const FIRST_ELEMENTS_MAX: usize = 500_000;
 const FIRST_BYTES_MAX: usize = 128 << 20;
 
@@ -22,10 +22,10 @@ const FIRST_BYTES_MAX: usize = 128 << 20;
 const COMMAND_WORK: u64 = 30;
 const ARGUMENT_WORK: u64 = 8;
 
-/// Bytes of a number whose parsing the price of a command includes.
+/// The length of a number whose parsing is included in the price of a command.
 const PREPAID_BYTES: usize = 64;
 
-/// Comparing an element of a list is so many times cheaper.
+/// Comparing an element of a list is this many times cheaper than other work on one.
 pub(crate) const SEARCH_DISCOUNT: usize = 32;
 
 pub(crate) const FIRST_TERMS: Terms =
@@ -45,7 +45,7 @@ pub(crate) const fn terms_of(rules: Rules) -> &'static Terms {
     }
 }
 
-/// What is charged from now on belongs to a call that may take so many instructions, on these terms.
+/// Starts the meter for a call that may take `work_max` instructions, on these terms.
 #[inline]
 pub(crate) fn begin(work_max: u64, terms: &'static Terms) {
     meter::begin_call(work_max);

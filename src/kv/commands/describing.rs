@@ -1,4 +1,4 @@
-//! Commands as an operator is told of them: names and keys, but no values.
+//! Describes commands for an operator: with names and keys, but no values.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::Scope;
@@ -11,11 +11,11 @@ use sunstar_txn::{CROSS, EACH, READS, RUNS, Step, WITHIN};
 use crate::api::command::Operation;
 use crate::calls::Args;
 
-/// So many commands of a call are named, each with so many keys, and so many bytes of each key.
+/// A description names at most `NAMED_MAX` commands of a call, as many keys of each, and `KEY_BYTES_MAX` bytes of each key.
 const NAMED_MAX: usize = 8;
 const KEY_BYTES_MAX: usize = 100;
 
-/// Calls within calls are followed so far.
+/// How deep a description follows calls within calls.
 const DEPTH_MAX: u32 = 8;
 
 impl Operation<'_> {
@@ -76,7 +76,7 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
     in_database(what, scope)
 }
 
-/// The requests of a hold.
+/// Describes the requests of a prepared slot.
 pub(super) fn describe_all(mut requests: &[u8]) -> String {
     let describe = |request| {
         let args = arguments_of(request)?;
@@ -86,7 +86,7 @@ pub(super) fn describe_all(mut requests: &[u8]) -> String {
     list(std::iter::from_fn(|| take_argument(&mut requests)).filter_map(describe), ", ")
 }
 
-/// Nothing of the check of a watched key, which changes no key.
+/// Describes one command. `None` for the check of a watched key, which changes no key.
 fn describe_command(all: &[&[u8]]) -> Option<String> {
     let ([b"INSTALL", _, _, _, _, all @ ..] | [b"VACATE", _, all @ ..] | all) = all;
     let command = Command::executed_for(all).filter(|it| it.accepts(all.len()))?;

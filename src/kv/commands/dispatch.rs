@@ -88,7 +88,7 @@ const fn handler(id: Id) -> Handler {
         Id::Stream(id) => streams::handler(id),
         Id::String(id) => strings::handler(id),
         Id::Call(id) => call_handler(id),
-        // No call names these, but scripts may run a few of them.
+        // No call names these commands, but scripts may run a few of them.
         Id::Cluster(_)
         | Id::Connection(_)
         | Id::Keyspace(_)

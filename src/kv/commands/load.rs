@@ -21,7 +21,7 @@ pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     check(space, &args, 3)?;
     let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_AHEAD_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
-    // The words of the programs that know no later version: replies are part of the state.
+    // The text is that of the programs that know no later version, because replies are part of the state.
     let unknown = match format_of(args[2]) {
         Some(format @ (..2 | 4..)) if !space.rules().loads_piece_format_4() => {
             Some((format, "2 and 3"))
@@ -71,7 +71,7 @@ fn check(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -> Outcome {
     if args.len() == arity { Ok(()) } else { Err(wrong_arity(args[0])) }
 }
 
-/// Commands trust the records that they find, so a malformed one must not get in.
+/// Whether a change may be loaded. Commands trust the records that they find, so a malformed one must not get in.
 fn is_loadable(change: Change<'_>) -> bool {
     let Change::Put { name, form, value, .. } = change else { return false };
     if name == ORDER {

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Arguments are as clients gave them, the name in upper case. The reply, also the words of an error, is what
-//! Redis 7.4 says; front doors pass it on. What the calls are that no client sends is in `schema/values.md`.
+//! Redis 7.4 says; gateways pass it on. The calls that no client sends are in `schema/values.md`.
 //!
 //! A command is carried out on one slot, where its entry is applied, and does the same on every replica: times
 //! are the log's, numbers are rounded alike, and no order is taken from memory.

@@ -19,7 +19,7 @@ pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     if args[1].len() > VALUE_MAX {
         return Err(fixed_limit("ERR the name of the channel exceeds 1 MiB"));
     }
-    // The recorder bounds the shorter ones itself. Every replica counts, although only one records.
+    // The recorder bounds shorter messages itself. Every replica counts the memory, although only one records.
     if args[2].len() > VALUE_MAX {
         space.working_bytes += args[2].len();
         space.check_working_memory(0)?;
@@ -67,7 +67,7 @@ pub(super) fn observe(
         let (database, key) = (space.scope.database, args[1].into());
         touches.push(Touch { database, key, is_new: false, is_gone: false });
     }
-    // Only these may change a key twice. Otherwise, several touches are the steps of one change.
+    // Only these events may change a key twice. Otherwise, several touches are the steps of one change.
     if !(matches!(event, StoreEach(_)) || matches!(event, Transfer(..)) && args[1] == args[2]) {
         touches.dedup_by(|next, first| {
             let is_same = (next.database, &next.key) == (first.database, &first.key);

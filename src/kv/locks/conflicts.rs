@@ -1,4 +1,4 @@
-//! Whether somebody may use or lock a key now.
+//! Whether a command or a transaction may use or lock a key now.
 
 use std::ops::RangeInclusive;
 
@@ -9,27 +9,27 @@ use sunstar_store::table::{Located, Name};
 
 use crate::planted::{Mistake, makes};
 
-/// Who uses keys. By default it is a command that has no locks.
+/// The command or transaction that uses keys. The default is a command that has no locks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Locker {
-    /// Its own locks have this owner.
+    /// The owner named in its own locks, which do not stop it.
     pub(crate) owner: Option<u64>,
-    /// Keys that are reserved from this rank on are open to it.
+    /// Keys that are reserved for blocked clients of this rank or a later one do not stop it either.
     pub(crate) seniority: Option<u64>,
 }
 
-/// What keeps somebody from a key.
+/// The lock, or the place in the queue, that keeps a caller from a key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Conflict {
     pub(crate) key: KeyLock,
-    /// The owner of the lock, or 0 if it is a place in the queue or the hold of a whole slot.
+    /// The owner of the lock, or 0 for a place in the queue or a lock on a whole slot.
     pub(crate) owner: u64,
     /// Only a transaction that began before this may keep its locks while it waits.
     pub(crate) since: u64,
 }
 
 impl Locker {
-    /// The lock that keeps it from using a key.
+    /// The lock that keeps this locker from using a key.
     #[inline]
     pub(crate) fn blocker(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         let found = find(tables, key, |lock| match lock.kind {
@@ -51,7 +51,7 @@ impl Conflict {
         Self { key, owner, since }
     }
 
-    /// The slot is held as a whole. Any key stands for it, and one that nobody has keeps nobody else waiting.
+    /// The conflict with a lock on the whole slot. Any key can stand for it, and one that nobody has keeps nobody else waiting.
     pub(crate) fn with_hold(slot: Slot) -> Self {
         let key = KeyLock::of_key(Located { slot, hash: 0 }, LockMode::Exclusive);
         Self { key, owner: 0, since: 0 }
@@ -88,7 +88,8 @@ pub(crate) fn conflict_in(
     })
 }
 
-/// What it takes to use a key. One that is due, or has a field that is, counts as written, because those who have locked it still see it.
+/// The lock that using a key needs. A key that is due, or has a field that is, counts as written, because those who have
+/// locked it still see it.
 #[inline]
 pub(crate) fn needed(tables: &SlotTables, at: Located, name: Name<'_>, mode: LockMode) -> KeyLock {
     let key = KeyLock::of_key(at, mode);

@@ -1,11 +1,11 @@
-//! Locks that lapse if their holder dies: those of pipelines, and keys that are reserved for blocked clients.
+//! Locks that lapse if their owner dies: those of pipelines, and keys that are reserved for blocked clients.
 
 use sunstar_base::Slot;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
 
-/// Milliseconds of log time: longer than an election, and shorter than clients wait.
+/// The length of a lease, in milliseconds of log time: longer than an election, and shorter than clients' timeouts.
 pub(crate) const LEASE_MS: u64 = 2_000;
 
 /// Stores the record of a lock, or renews it.
@@ -18,7 +18,7 @@ pub(crate) fn remove(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
     tables.live_cursor(keeper, Name::of_record(name)).remove();
 }
 
-/// A lock of this kind and owner that has keys in the slot, or its record.
+/// A lock of this kind and owner that has keys or its record in the slot.
 #[inline]
 pub(crate) fn owned(tables: &SlotTables, slot: Slot, kind: LockKind, owner: u64) -> Option<&Lock> {
     tables.locks_of(slot, kind, owner).next()

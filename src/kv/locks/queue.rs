@@ -1,6 +1,6 @@
-//! The queue of those who wait for locks.
+//! The queue of the clients that wait for locks.
 //!
-//! Commands go in the order of their arrival, before all locks that are asked for later. Those who want locks go by their
+//! Commands go in the order of their arrival, before all locks that are asked for later. Transactions and pipelines go by their
 //! tickets, which all groups order alike. By arrival, two of them could each be first in one group for ever.
 
 use sunstar_base::Slot;
@@ -17,31 +17,31 @@ use super::leases;
 use crate::planted::{Mistake, makes};
 use crate::state::transactions::is_overdue;
 
-/// How often a place is to be renewed, and how long it lasts, in milliseconds.
+/// How often a place in the queue must be renewed, and how long it lasts, in milliseconds.
 const RENEWAL_MS: u64 = 500;
 const LEASE_MS: u64 = 1_500;
 
 /// The ticket of a slot that waits to leave its group.
 const LEAVING: u64 = u64::MAX;
 
-/// What somebody waits for. A refusal tells it, and the client sends it back.
+/// The keys that a client waits for. A refusal lists them, and the client sends the list back to join the queue.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
-    /// The owner of the one lock that is to go, or 0 for all.
+    /// The owner of the one lock that the client waits for, or 0 for all locks on the keys.
     pub(crate) behind: u64,
     pub(crate) keys: Vec<KeyLock>,
 }
 
-/// The standing of somebody who wants to lock keys.
+/// The position in the queue of a transaction or pipeline that wants to lock keys.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn {
     ticket: u64,
-    /// The rank of its place, if it has one.
+    /// The rank of its place in the queue, if it has one.
     pub(crate) arrival: Option<u64>,
 }
 
 impl Wanted {
-    /// That of native operations.
+    /// What native operations on these keys wait for.
     pub(crate) fn of_keys<'k>(
         tables: &SlotTables,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -51,7 +51,7 @@ impl Wanted {
         Self { behind: 0, keys: keys.collect() }
     }
 
-    /// Its encoding; empty under rules that have no queue.
+    /// Encodes the list; empty under rules that have no queue.
     pub(crate) fn into_bytes(mut self, tables: &SlotTables) -> Vec<u8> {
         let mut bytes = Vec::new();
         if tables.moment().rules.locks_keys() {
@@ -68,12 +68,12 @@ impl Wanted {
 }
 
 impl Turn {
-    /// That of the ticket, whose calls go to `keeper`.
+    /// The position of the ticket whose calls go to the slot `keeper`.
     pub(crate) fn of(tables: &SlotTables, keeper: Slot, ticket: u64) -> Self {
         Self { ticket, arrival: place_of(tables, keeper, ticket).map(|place| place.rank) }
     }
 
-    /// Whether this is a place in the queue that goes first.
+    /// Whether `place` is a place in the queue that goes before this position.
     pub(crate) fn follows(self, place: &Lock) -> bool {
         match place.kind {
             _ if makes(Mistake::LockPassesQueue) => false,
@@ -83,7 +83,7 @@ impl Turn {
         }
     }
 
-    /// The place that keeps it from locking a key.
+    /// The place in the queue that keeps this position from locking a key.
     pub(crate) fn blocker(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         tables
             .has_queue()
@@ -134,7 +134,7 @@ pub(crate) fn leave(tables: &mut SlotTables, keeper: Slot, ticket: u64) {
     }
 }
 
-/// The tokens of those whose turn it is, if that may have changed. Those of a slot that leaves are to follow it.
+/// The tokens of the waiting clients whose turn has come, if that may have changed. Those of a slot that has left are woken to follow it.
 pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
     if !(tables.has_queue() && tables.take_lock_changes()) {
         return Vec::new();

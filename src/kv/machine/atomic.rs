@@ -8,12 +8,12 @@
 //!                                            are `Aborted`
 //! ```
 //!
-//! Nothing comes between two of them, for they stand in one entry, and nothing sees a part of them, for
-//! whatever reads does so between two entries. They share one slot, hence one group and one fate when the
-//! slot moves: `WrongSlot` is said of all.
+//! Nothing comes between two of the commands, because they stand in one entry. Nothing sees a part of them,
+//! because reads run between entries. They share one slot, hence one group and one fate when the
+//! slot moves: all get `WrongSlot`.
 //!
 //! The session remembers each by its own number, and all of them in one step: a retry finds all or none.
-//! A client that gives up some and asks for the others again is beyond its rights, and gets `Aborted` for
+//! A client that gives up some and asks for the others again breaks the protocol, and gets `Aborted` for
 //! what is not remembered.
 
 use sunstar_base::Slot;
@@ -39,7 +39,7 @@ impl Batch<'_> {
     pub fn apply_atomic(&mut self, first: Place, commands: &[Option<Command<'_>>]) -> Vec<Answer> {
         assert!(first.index == self.index, "{first:?} applied in entry {}", self.index);
         let places = (first.position..).map(|position| Place { position, ..first });
-        // A call is not judged beforehand: what is to happen all or not at all, its `EXEC` does.
+        // A call cannot be part of an atomic batch: `EXEC` makes calls atomic.
         let known = |command: &Option<Command<'_>>| {
             command.is_some_and(|command| !matches!(command.operation, Operation::Call { .. }))
         };
@@ -91,7 +91,7 @@ impl Batch<'_> {
         self.commit_within(room).map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
     }
 
-    /// What is remembered of the command, or else that this was its outcome, which is remembered.
+    /// Answers with what the session remembers of the command. A new command gets this outcome, which the session then remembers.
     fn answer(&mut self, place: Place, command: &Command<'_>, outcome: Outcome) -> Answer {
         let refused = |status| Answer::refused(status, place);
         match self.session.recall(command.sequence) {
@@ -108,12 +108,12 @@ impl Batch<'_> {
     }
 }
 
-/// The answer to a command of a batch in which one is of unknown kind, or a call; this one is, unless `known`.
+/// The answer to a command of a batch that has a call or a command of unknown kind. `known`: this command is not the one at fault.
 const fn unknown_kind(place: Place, known: bool) -> Answer {
     Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, place)
 }
 
-/// The slot that all of `slots` are; `None` if there are none.
+/// The one slot that all of `slots` equal; `None` if there are none.
 fn one_of(mut slots: impl Iterator<Item = Slot>) -> Option<Slot> {
     let first = slots.next()?;
     let other = slots.find(|&slot| slot != first);

@@ -26,8 +26,8 @@ use crate::state::State;
 use crate::state::applied::Applied;
 use crate::state::session::{Recall, Remembered, Session, Sums};
 
-/// Due keys that each command removes, beyond those that its entry does. A command sets one key, as a rule, so
-/// due keys cannot pile up.
+/// How many expired keys each command removes, beyond those that its entry does. A command usually sets one key, so expired
+/// keys cannot pile up.
 const DUE_PER_COMMAND: usize = 2;
 
 /// The reply to a call that is skipped. Sessions remember it, so replicas of all releases must have the same bytes.
@@ -41,23 +41,23 @@ pub(super) const LOCKED: Outcome = (Status::WrongSlot, 1);
 pub struct Batch<'a> {
     pub(super) state: &'a mut State,
     pub(super) session: &'a mut Session,
-    /// Of all sessions, kept up to date.
+    /// The totals of all sessions, kept up to date.
     pub(super) sums: &'a mut Sums,
-    /// The entry.
+    /// The index of the entry.
     pub(super) index: Index,
-    /// Whose log it is in.
+    /// The group whose log has the entry.
     group: GroupId,
-    /// By whose rules it goes.
+    /// The rules under which the entry is applied.
     rules: Rules,
     grant: &'a mut Grant,
     limits: &'a Limits,
-    /// What sessions and metadata counted for when it began.
+    /// The bytes of sessions and metadata when the batch began.
     other_bytes: u64,
     /// See [`Room::safe_bytes`].
     safe_bytes: u64,
-    /// Bytes of replies that its calls were given: one frame is to hold them.
+    /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
     replied: usize,
-    /// A command had to be put off for want of room or of a source, so what follows it is not executed either.
+    /// A command was put off for lack of memory or of a script's source, so the commands after it are not executed either.
     is_full: bool,
     /// The last command could not run here and now, or followed one that could not.
     is_stopped: bool,
@@ -65,11 +65,11 @@ pub struct Batch<'a> {
     follows: &'a dyn Fn(Place) -> bool,
     /// The slots in which a command of the current stream has met a lock. Its later commands there must not overtake that one.
     locked_slots: BTreeSet<Slot>,
-    /// Whether the command at a place begins another stream.
+    /// Whether the command at a place begins another stream of commands, which keeps no order with those before it.
     is_apart: &'a dyn Fn(Place) -> bool,
-    /// Whose its pieces are, if its client takes long replies.
+    /// The owner of the batch's staged pieces, if its client takes long replies.
     owner: Option<Owner>,
-    /// Its calls extend no string beyond so many bytes.
+    /// The length beyond which the batch's calls may not extend a string.
     string_max: usize,
     /// Storage that each call reuses for its reply.
     buffer: Vec<u8>,
@@ -134,12 +134,12 @@ impl<'a> Batch<'a> {
         self.is_apart = is_apart;
     }
 
-    /// Its client takes long replies, if it names their `owner`.
+    /// Lets the batch's client take long replies, if it names their `owner`.
     pub const fn set_owner(&mut self, owner: Option<Owner>) {
         self.owner = owner;
     }
 
-    /// Its calls may extend no string beyond so many bytes, from cluster version 4 on.
+    /// Forbids the batch's calls to extend a string beyond `bytes`, from cluster version 4 on.
     pub fn limit_strings(&mut self, bytes: usize) {
         if self.rules.has_long_values() {
             self.string_max = bytes;
@@ -160,7 +160,7 @@ impl<'a> Batch<'a> {
         let (mut commands, mut place) = (commands.fuse(), first);
         let (mut next, mut located) = ([None; AHEAD], [Located::default(); AHEAD]);
         loop {
-            // Most frames of a busy client with many groups have a command or two: no more is done for them.
+            // Most frames of a busy client with many groups have a command or two, so the loop does no work for unused places.
             let mut count = 0;
             for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
                 *next = command;
@@ -217,7 +217,7 @@ impl<'a> Batch<'a> {
         Answer { reply, ..result.answer(false) }
     }
 
-    /// `at`: where the command's key is.
+    /// Like [`Self::apply`], with the location `at` of the command's key already computed.
     fn apply_at(&mut self, place: Place, command: Option<Command<'_>>, at: Located) -> Answer {
         assert!(place.index == self.index, "{place:?} applied in entry {}", self.index);
         let refused = |status| Answer::refused(status, place);
@@ -252,7 +252,7 @@ impl<'a> Batch<'a> {
         self.is_stopped = self.is_stopped && (self.follows)(place)
             || !self.locked_slots.is_empty() && self.would_overtake(place, command);
         let (outcome, reply) = match command.operation {
-            // Remembered: a copy that comes late, when there is room, must not be executed either.
+            // The refusal is remembered: a copy that comes late, when there is room, must not be executed either.
             _ if self.is_full || self.is_stopped => ((Status::WindowExceeded, 0), None),
             Operation::Call { slot, call }
                 if self.surely_fits(call)
@@ -299,7 +299,7 @@ impl<'a> Batch<'a> {
             self.replied += reply.len();
             self.sums.remember_reply(self.session, command.sequence, reply.clone());
         }
-        // What was looked up, or is to be waited for, is told once and not remembered.
+        // The count of lookups and the keys to wait for are reported once, and not remembered.
         let reply = if outcome == LOCKED { self.wanted_by(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
     }
@@ -324,7 +324,7 @@ impl<'a> Batch<'a> {
             && !matches!(command.operation, Operation::Call { call, .. } if Step::passes_holds(call))
     }
 
-    /// One call, or native commands on one slot, have just met a lock. Returns what their client is to wait for.
+    /// Returns what the client must wait for after one call, or native commands on one slot, have met a lock.
     #[cold]
     pub(super) fn wanted_by(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =

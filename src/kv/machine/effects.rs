@@ -11,14 +11,14 @@ use crate::locks::queue;
 use crate::state::script_notes::Stop;
 
 impl Machine {
-    /// From now on records nothing, or messages and these classes of keyspace events: for each, the bit with the ASCII
-    /// code of its letter in `notify-keyspace-events`.
+    /// Chooses what is recorded from now on: nothing, or messages and these classes of keyspace events. Each class is the
+    /// bit with the ASCII code of its letter in `notify-keyspace-events`.
     #[inline]
     pub fn record_events(&mut self, classes: Option<u128>) {
         self.tables_mut().recorder_mut().set_classes(classes);
     }
 
-    /// What was recorded since the last time, in order.
+    /// Takes the events that were recorded since the last call, in order.
     #[inline]
     pub fn take_events(&mut self) -> Vec<Event> {
         let mut events = std::mem::take(&mut self.untold.events);
@@ -37,7 +37,7 @@ impl Machine {
         served
     }
 
-    /// What calls looked up since this was last asked.
+    /// Takes the hits and misses of calls since this was last asked.
     pub fn take_lookups(&self) -> Lookups {
         self.state().lookups.take()
     }
@@ -48,7 +48,7 @@ impl Machine {
         self.state_mut().script_notes.get_mut().drain(notes);
     }
 
-    /// Suspended work has ended, at the log time `now`. If a script was stopped, `SCRIPT KILL` wants to know when.
+    /// Notes that suspended work has ended at the log time `now`. If a script was stopped, `SCRIPT KILL` wants to know when.
     pub fn note_resumed(&mut self, now: WallTime) {
         let last_stop = &mut self.state_mut().script_notes.get_mut().last_stop;
         if *last_stop == Stop::JustNow {
@@ -56,24 +56,25 @@ impl Machine {
         }
     }
 
-    /// How many calls have used keys of several slots since this was last asked. It is no part of the state.
+    /// How many calls have used keys of several slots since this was last asked. The count is no part of the state.
     #[inline]
     pub fn take_multi_slot_calls(&self) -> u64 {
         if self.is_suspended() { 0 } else { self.state().multi_slot_calls.take() }
     }
 
-    /// How many keys were removed for being due since this was last asked. It depends on where this replica
-    /// began, and is no part of the state.
+    /// How many expired keys were removed since this was last asked. The count depends on where this replica began, and is
+    /// no part of the state.
     pub fn take_expired(&mut self) -> u64 {
         self.content.as_mut().map_or(0, |content| content.state.tables.take_expired())
     }
 
-    /// From now on notes what changes; returns whether it did not before. To be repeated if it is suspended.
+    /// Starts noting which keys change, and returns whether that is new. It has no effect while the machine is suspended,
+    /// so call it again then.
     pub fn note_changes(&mut self) -> bool {
         !self.is_suspended() && self.tables_mut().note_changes()
     }
 
-    /// Notes changes no longer.
+    /// Stops noting which keys change.
     pub fn ignore_changes(&mut self) {
         self.untold.changes.clear();
         if let Some(content) = &mut self.content {
@@ -81,7 +82,7 @@ impl Machine {
         }
     }
 
-    /// What has changed since the last time, if that is noted.
+    /// Takes the changes since the last call, if they are being noted.
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut all = std::mem::take(&mut self.untold.changes);
         let changes = self.content.as_mut().and_then(|content| content.state.tables.changes_mut());

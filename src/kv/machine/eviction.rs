@@ -15,15 +15,15 @@ use super::Machine;
 use crate::api::allowance::DataLimit;
 use crate::locks::conflicts::is_open;
 
-/// Bytes of a list of victims, about. Keys may be long.
+/// About the most bytes of a list of victims. Keys may be long.
 const LIST_BYTES_MAX: usize = 512 << 10;
 
-/// The keys that a leader has chosen.
+/// The keys that a leader has chosen to evict.
 #[derive(Debug, Default)]
 pub struct Victims {
-    /// For [`Machine::evict`]. Empty if no key was found that may go.
+    /// The encoded keys, for [`Machine::evict`]. Empty if no key was found that may go.
     pub list: Vec<u8>,
-    /// What evicting them frees.
+    /// The bytes that evicting the keys frees.
     pub bytes: u64,
     /// The list is about as long as one may be.
     pub is_full: bool,
@@ -35,12 +35,12 @@ impl Machine {
         self.outline.as_ref().map_or_else(|| self.tables().data(), |outline| outline.data)
     }
 
-    /// [`Self::data`] by looking at every key: it differs only by our bug. While it is suspended, nothing is looked at.
+    /// [`Self::data`] counted from every key, which differs only if we have a bug. A suspended machine counts nothing anew.
     pub fn recounted_data(&self) -> Data {
         self.outline.as_ref().map_or_else(|| self.tables().recounted_data(), |it| it.data)
     }
 
-    /// Bounds the data in the rest of the entry that was begun. Before cluster version 6 it has no effect.
+    /// Bounds the data in the rest of the current entry. Before cluster version 6 this has no effect.
     pub fn limit_data(&mut self, limit: DataLimit) {
         if self.rules().separates_working_memory() {
             let [all, served] = [self.tables().all_data(), self.data()];
@@ -61,7 +61,8 @@ impl Machine {
         self.tables_if_here().map_or(0, |tables| tables.spared_bytes(now.0 / 1_000))
     }
 
-    /// Notes the use of keys as this rule needs it in this term. `now` gives the log time. To be repeated if it is suspended.
+    /// Notes the use of keys as this eviction rule needs it in this term. `now` gives the log time. It has no effect while
+    /// the machine is suspended, so call it again then.
     #[inline]
     pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now: impl FnOnce() -> WallTime) {
         if self.tables_if_here().is_some_and(|tables| tables.eviction() != rule) {
@@ -69,7 +70,7 @@ impl Machine {
         }
     }
 
-    /// The ranks and costs of up to `count` random keys that may be evicted; none while it is suspended. `now`: the log time.
+    /// The ranks and costs of up to `count` random keys that may be evicted; none while the machine is suspended. `now`: the log time.
     pub fn sample_ranks(&self, count: usize, now: WallTime) -> Vec<(u64, u64)> {
         self.tables_if_here().map_or_else(Vec::new, |tables| {
             tables.sample_ranks(count, now.0 / 1_000, &|slot, key| self.is_unlocked(slot, key))
@@ -99,7 +100,7 @@ impl Machine {
         !self.tables().has_locks() || is_open(self.tables(), at(), key, LockMode::Exclusive)
     }
 
-    /// Removes the keys of such a list, within an entry. Those that have changed, are locked or are leaving stay.
+    /// Removes the keys of a [`Victims::list`], within an entry. Keys that have changed, are locked or are leaving stay.
     pub fn evict(&mut self, mut list: &[u8]) {
         let tables = self.tables_mut();
         while let Some(victim) = take_victim(&mut list) {
@@ -110,7 +111,7 @@ impl Machine {
         }
     }
 
-    /// How many keys were evicted since this was last asked. It is no part of the state.
+    /// How many keys were evicted since this was last asked. The count is no part of the state.
     pub fn take_evicted(&mut self) -> u64 {
         self.content.as_mut().map_or(0, |content| content.state.tables.take_evicted())
     }

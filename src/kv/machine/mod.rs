@@ -40,7 +40,7 @@ use crate::state::session::{SessionView, Sessions};
 use crate::state::waiters::Waiter;
 use crate::state::{State, transactions};
 
-/// Keys that one entry removes because they are due, at most; by the first rules that is all.
+/// The most expired keys that one entry removes. In cluster version 1 its commands remove no more.
 const DUE_PER_ENTRY: usize = 512;
 
 /// Bits of a session id that tell sessions opened by one entry apart.
@@ -57,7 +57,7 @@ const ORDINAL_BITS: u32 = 16;
 /// [`restart_arrival`](Self::restart_arrival), [`serve_slot`](Self::serve_slot),
 /// [`freeze_slot`](Self::freeze_slot), [`thaw_slot`](Self::thaw_slot),
 /// [`drop_slot`](Self::drop_slot). Between turns, whatever the log:
-/// [`reclaim`](Self::reclaim), and for who wants to know what changes [`note_changes`](Self::note_changes),
+/// [`reclaim`](Self::reclaim), and, to learn which keys change, [`note_changes`](Self::note_changes),
 /// [`take_changes`](Self::take_changes) and [`ignore_changes`](Self::ignore_changes). Everything else is a query.
 ///
 /// While it [is suspended](Self::is_suspended), it takes no entry and answers no question about keys or sessions.
@@ -65,20 +65,20 @@ pub struct Machine {
     group: GroupId,
     /// Place and time of the last entry begun.
     applied: Applied,
-    /// The entry before that, and the state's hash behind it.
+    /// The entry before `applied`, and the state's hash after it.
     last_whole: (Applied, u64),
-    /// `None` while a suspended task has it. Then, and only then, there is an `outline`.
+    /// The keys and sessions. `None` while a suspended task has them; then, and only then, there is a `summary`.
     content: Option<Box<Content>>,
     outline: Option<Outline>,
     untold: Untold,
     limits: Limits,
-    /// What the host keeps in the state.
+    /// The bytes that the host keeps in the state.
     metadata: Metadata,
     /// How large the current entry may make the state.
     grant: Grant,
 }
 
-/// What calls read and change.
+/// The keys and sessions, which calls read and change.
 struct Content {
     sessions: Sessions,
     state: State,
@@ -95,7 +95,7 @@ impl Machine {
         Self::of_version(ClusterVersion::NEWEST, group, served)
     }
 
-    /// The same with the rules of `version`.
+    /// Like [`Self::new`], with the rules of `version`.
     pub fn of_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
         let (applied, sessions) = (Applied { version, ..Applied::default() }, Sessions::default());
         let state = State::new(served);
@@ -114,18 +114,18 @@ impl Machine {
         Self { group, applied, last_whole, content, outline, untold, limits, metadata, grant }
     }
 
-    /// What takes memory of it.
+    /// The parts of the machine that take memory, to be freed.
     pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
         let Content { sessions, state: State { tables, .. } } = *self.content.expect(SUSPENDED);
         (tables, sessions)
     }
 
-    /// Calls have these limits from now on. All replicas must be given the same ones.
+    /// Sets the limits of calls from now on. All replicas must be given the same ones.
     pub const fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Whose state it is.
+    /// The group whose state this is.
     pub const fn group(&self) -> GroupId {
         self.group
     }
@@ -176,10 +176,10 @@ impl Machine {
         self.applied.version.rules()
     }
 
-    /// The entries behind this one go by the rules of `version`, or of a later one that is in force.
+    /// The entries after this one go by the rules of `version`, or of a later one that is in force.
     ///
     /// # Panics
-    /// If this program does not know it: a bug of the caller's.
+    /// If this program does not know the version: a bug of the caller's.
     pub fn raise(&mut self, version: ClusterVersion) {
         assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
         self.applied.version = self.applied.version.max(version);
@@ -187,13 +187,13 @@ impl Machine {
         self.tell_moment();
     }
 
-    /// What is to be added to log time for the time of day, µs.
+    /// The offset from log time to the date, in microseconds.
     pub const fn date_ahead(&self) -> i64 {
         self.applied.date_ahead
     }
 
-    /// So much is to be added to log time for the time of day from now on, µs. Keys that are to go at a date keep
-    /// their expiries, which are log time. Returns whether the rules of the group know such a thing.
+    /// Sets the offset from log time to the date, in microseconds. Keys that expire at a date keep their expiries, which
+    /// are log time. Returns whether the group's rules have dates.
     pub fn set_date(&mut self, ahead: i64) -> bool {
         let is_known = self.rules().has_dates();
         if is_known {
@@ -203,13 +203,13 @@ impl Machine {
         is_known
     }
 
-    /// What keys expire by: the latest time stamp. By the first rules the time of a group from which a slot came, if
-    /// that is later; since then such a slot has a time of its own (`offsets`).
+    /// The time by which keys expire: the latest time stamp. In cluster version 1 it is the time of a group from which a
+    /// slot came, if that is later; since then such a slot has a time of its own (`offsets`).
     pub const fn clock(&self) -> WallTime {
         self.applied.clock
     }
 
-    /// It is at least `time`: so late was it for another group whose content comes here.
+    /// Advances the clock to at least `time`, the time of another group from which a slot arrives.
     pub(crate) fn advance_clock(&mut self, time: WallTime) {
         self.applied.clock = self.applied.clock.max(time);
         self.tell_moment();
@@ -220,7 +220,7 @@ impl Machine {
         self.tables_mut().set_moment(moment);
     }
 
-    /// A planted bug: what a replica's own clock says is due is gone.
+    /// A planted bug: removes the keys that have expired by the replica's own clock.
     pub fn expire_by_own_clock(&mut self, now: WallTime) {
         if self.is_suspended() {
             return;
@@ -231,9 +231,8 @@ impl Machine {
         self.tell_moment();
     }
 
-    /// When the next key is to go, in log time of milliseconds since the Unix epoch. Once it is past, an
-    /// entry, whatever it holds, removes the key, and with it no more than some hundreds of others that are
-    /// due: none of them is there for anybody as soon as an entry's time says so.
+    /// When the next key expires, in log time of milliseconds since the Unix epoch. Any entry after that removes the key, with
+    /// at most some hundreds of others. Expired keys that stay in memory are invisible from that entry on.
     pub fn next_expiry(&self) -> Option<u64> {
         self.tables_if_here()?.next_expiry()
     }
@@ -255,7 +254,7 @@ impl Machine {
         Ok(id)
     }
 
-    /// Closes a session and forgets its results; one that is not open stays so.
+    /// Closes a session, if it is open, and forgets its results.
     pub fn close_session(&mut self, session: SessionId) {
         self.content_mut().sessions.close(session);
     }
@@ -269,14 +268,14 @@ impl Machine {
         }
     }
 
-    /// Bounds the rest of the entry that was begun. Before cluster version 4 it has no effect.
+    /// Bounds the memory of the rest of the current entry. Before cluster version 4 this has no effect.
     pub const fn allow(&mut self, allowance: Allowance) {
         if self.rules().has_allowances() {
             self.grant.allowance = allowance;
         }
     }
 
-    /// Until the next entry, a read may work with so many bytes, beside what any call may hold beyond its allowance.
+    /// Until the next entry, a read may use `bytes` of working memory, beside what any call may use beyond its allowance.
     /// Its reply may exceed the state by `reply_bytes`.
     pub fn allow_reads(&mut self, bytes: u64, reply_bytes: u64) {
         let State { tables, read_room, read_reply_max, .. } = self.state_mut();
@@ -286,7 +285,7 @@ impl Machine {
         *read_reply_max = tables.bytes().saturating_add(reply_bytes);
     }
 
-    /// Reads have the room that an entry has now, and none for replies beyond the state.
+    /// Gives reads the room that an entry has now, and none for replies beyond the state.
     #[cfg(test)]
     pub(crate) fn limit_reads_as_entries(&mut self) {
         let bytes = self.tables().bytes();
@@ -305,7 +304,7 @@ impl Machine {
         self.take_need().map(|need| need.bytes)
     }
 
-    /// Keeps other bytes of the host's than those before. Costs a look at all of them.
+    /// Replaces the bytes that the host keeps in the state. This hashes all of them.
     ///
     /// # Panics
     /// If there are more than [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
@@ -313,7 +312,7 @@ impl Machine {
         self.metadata = Metadata::new(metadata);
     }
 
-    /// What the host keeps in the state; no bytes at first.
+    /// The bytes that the host keeps in the state; empty at first.
     pub const fn annex(&self) -> &Bytes {
         self.metadata.bytes()
     }
@@ -322,8 +321,8 @@ impl Machine {
     /// this machine's content.
     ///
     /// # Errors
-    /// If it met something that is due by then, but not by the log: whether that is gone is for the log to say. What
-    /// was read is of no use; it is to be read again once [`clock`](Self::clock) shows the time returned.
+    /// If the read met a key that has expired by then, but not yet by the log. Only the log can say that the key is gone, so
+    /// the read must be repeated once [`clock`](Self::clock) shows the time returned.
     pub fn read_at<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
         self.tables().begin_reading(now.0 / 1_000);
         let answer = read();
@@ -384,7 +383,7 @@ impl Machine {
         }
     }
 
-    /// Has the processor fetch the keys of the first few calls together. Returns how many those were.
+    /// Has the processor prefetch the keys of the first few calls together. Returns how many calls those were.
     pub fn prefetch_calls<'c>(&self, calls: impl Iterator<Item = (Slot, &'c [u8])>) -> usize {
         let (mut located, mut next) = ([Located::default(); AHEAD], [&[][..]; AHEAD]);
         let places = located.iter_mut().zip(&mut next).zip(calls);
@@ -395,8 +394,8 @@ impl Machine {
         count
     }
 
-    /// The reply to one of Redis' commands that changes nothing, of keys in `slot`: nothing unless the status
-    /// is `Ok`. A command that may change something is unknown here.
+    /// Runs a Redis command that only reads keys of `slot`. The reply is empty unless the status is `Ok`.
+    /// A command that may write gets the status `UnknownCommand`.
     ///
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
@@ -404,7 +403,7 @@ impl Machine {
         self.call_for(None, slot, call)
     }
 
-    /// The same for a client that takes long replies, if it names their `owner`.
+    /// Like [`Self::call`], for a client that takes long replies, if it names their `owner`.
     ///
     /// # Errors
     /// As [`Self::call`].
@@ -418,7 +417,7 @@ impl Machine {
         if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
     }
 
-    /// The same with `WrongSlot` as a status. If the cause is a lock, the bytes say what to wait for.
+    /// Like [`Self::call_for`], with `WrongSlot` as a status. If the cause is a lock, the bytes say what to wait for.
     #[doc(hidden)]
     pub fn answer_call(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {
@@ -429,7 +428,7 @@ impl Machine {
         entry::read(self.state(), (slot, owner), call, bounds)
     }
 
-    /// Those bytes for a key that [`Self::get_all`] has refused.
+    /// What a client must wait for after [`Self::get_all`] has refused a key because of a lock.
     #[doc(hidden)]
     pub fn wanted_to_get(&self, key: &[u8]) -> Vec<u8> {
         let tables = self.tables();
@@ -439,19 +438,19 @@ impl Machine {
         Wanted::of_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
     }
 
-    /// The holds and decisions of transactions across groups; none while it is suspended.
+    /// The prepared slots and decisions of transactions across groups; none while the machine is suspended.
     #[doc(hidden)]
     pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
         self.tables_if_here().into_iter().flat_map(transactions::unfinished)
     }
 
-    /// The same as the census after a lost majority is told of them (`txn::traces`).
+    /// The unfinished transactions, encoded for the reconciliation after a lost majority (`txn::traces`).
     #[doc(hidden)]
     pub fn traces(&self) -> Vec<u8> {
         sunstar_txn::traces::encode(self.tables_if_here().into_iter().flat_map(traces_in))
     }
 
-    /// Whether a transaction on the whole keyspace holds slots here.
+    /// Whether a transaction on the whole keyspace has locked a range of slots here.
     #[doc(hidden)]
     pub fn has_held_run(&self) -> bool {
         let all = Slot::default()..=Slot::all().last().unwrap_or_default();
@@ -505,7 +504,7 @@ impl Machine {
         self.applied
     }
 
-    /// The tables, unless it is suspended.
+    /// The tables, unless the machine is suspended.
     pub(crate) fn tables_if_here(&self) -> Option<&SlotTables> {
         self.content.as_ref().map(|content| &content.state.tables)
     }
@@ -530,17 +529,17 @@ impl Machine {
         }
     }
 
-    /// Keys held, those of frozen and arriving slots too, and those that are due and not removed yet.
+    /// How many keys are in memory, including those of frozen and arriving slots, and expired ones that are not removed yet.
     pub fn keys(&self) -> u64 {
         self.counts().keys
     }
 
-    /// Keys of those that have an expiry.
+    /// How many of [`Self::keys`] have an expiry.
     pub fn expiring_keys(&self) -> u64 {
         self.counts().expiring_keys
     }
 
-    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`; none while it is suspended.
+    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`; none while the machine is suspended.
     pub fn add_database_sizes(&self, totals: &mut [(u64, u64); DATABASES as usize]) {
         if let Some(tables) = self.tables_if_here() {
             tables.add_database_sizes(totals);
@@ -552,7 +551,7 @@ impl Machine {
         self.tables_if_here()?.mean_lifetime()
     }
 
-    /// Records held of what clients were told of their `ONCE`s, one for each of their sessions and slots.
+    /// How many records of `ONCE` replies there are: one for each session and slot.
     pub fn records(&self) -> u64 {
         self.counts().records
     }
@@ -564,17 +563,17 @@ impl Machine {
         self.counts().bytes
     }
 
-    /// Sessions open.
+    /// How many sessions are open.
     pub fn sessions(&self) -> usize {
         self.counts().sessions
     }
 
-    /// The sessions open, by id.
+    /// The open sessions, by id.
     pub fn session_views(&self) -> impl Iterator<Item = SessionView> {
         self.content().sessions.views()
     }
 
-    /// Slots served.
+    /// How many slots are served.
     pub fn slots(&self) -> u32 {
         self.ownership().served_count()
     }
@@ -593,8 +592,8 @@ impl Machine {
         self.hash_of([content, sessions.content_hash(), slots, metadata.hash()])
     }
 
-    /// The same hash, made by looking at everything that is held: it differs from
-    /// [`Self::state_hash`] only if memory changed by itself, or by our bug. While it is suspended, nothing is looked at.
+    /// The state hash, computed anew from all content. It differs from [`Self::state_hash`] only if memory changed by
+    /// itself, or we have a bug. A suspended machine computes nothing anew.
     pub fn recomputed_state_hash(&self) -> u64 {
         if let Some(outline) = &self.outline {
             return outline.state_hash;
@@ -609,7 +608,7 @@ impl Machine {
         self.hash_of([content, sessions, slots, metadata])
     }
 
-    /// `parts`: of keys and values, sessions, slots with the sources of scripts, and the metadata.
+    /// Combines the hashes of keys and values, sessions, slots with the sources of scripts, and the metadata.
     fn hash_of(&self, parts: [u64; 4]) -> u64 {
         let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];

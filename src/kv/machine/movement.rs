@@ -16,12 +16,12 @@ use crate::planted::{Mistake, makes};
 
 /// Slots that come and go.
 impl Machine {
-    /// What there is of a slot.
+    /// Whether a slot is absent, arriving, served or frozen.
     pub fn slot_state(&self, slot: Slot) -> SlotState {
         self.ownership().state(slot)
     }
 
-    /// The slots on their way in or out, ascending: what a new leader has to see to.
+    /// The slots on their way in or out, ascending. A new leader has to continue their moves.
     pub fn moving_slots(&self) -> impl Iterator<Item = (Slot, SlotState)> {
         self.ownership().moving_from(Slot::default())
     }
@@ -36,11 +36,11 @@ impl Machine {
         self.ownership().counts()
     }
 
-    /// The content of a slot as it is now, to be read out while it goes on changing. Takes no time to
-    /// speak of.
+    /// The content of a slot as it is now, to be read out while it goes on changing. Takes
+    /// constant time.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] unless it is served or frozen.
+    /// [`SlotError::WrongState`] unless the slot is served or frozen.
     pub fn export(&self, slot: Slot) -> Result<SlotExport, SlotError> {
         let is_final = match self.slot_state(slot) {
             SlotState::Served => makes(Mistake::FinalBeforeFrozen),
@@ -52,19 +52,19 @@ impl Machine {
         Ok(export.counted_by(self.rules()))
     }
 
-    /// Has a piece of `slot` say that it is sent at log time `now`, however long ago it was read out.
+    /// Stamps a piece of `slot` as sent at log time `now`, however long ago it was read out.
     pub fn stamp_piece(&self, slot: Slot, piece: &mut [u8], now: WallTime) {
         set_time(piece, self.time_of(slot, now.max(self.clock())));
     }
 
-    /// Serves a slot that no group ever had: it begins empty. One that is served stays so.
+    /// Serves a slot that no group ever had: it begins empty. A slot that is served stays so.
     ///
     /// Whoever decides on this must know that there was no owner, and make the call for nothing but the
     /// entry that says so: a slot that was dropped is not remembered here, and one that is served by another
     /// group by now would have two owners.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if it is frozen or arriving.
+    /// [`SlotError::WrongState`] if the slot is frozen or arriving.
     pub fn create_slot(&mut self, slot: Slot) -> Result<(), SlotError> {
         match self.slot_state(slot) {
             SlotState::Served => Ok(()),
@@ -76,8 +76,8 @@ impl Machine {
         }
     }
 
-    /// Makes place for a slot that is to come; returns the name of the arrival. One that is under way
-    /// goes on under its name.
+    /// Begins the arrival of a slot, and returns the index that names it. An arrival that is in progress
+    /// keeps its name.
     ///
     /// # Errors
     /// [`SlotError::WrongState`] if the slot is here.
@@ -89,10 +89,10 @@ impl Machine {
         }
     }
 
-    /// Drops what came of an arrival, and begins it anew under the name that is returned.
+    /// Drops what an arrival has brought, and begins it anew under the name that is returned.
     ///
     /// # Errors
-    /// [`SlotError::Stale`] if another one is under way: this one was restarted before.
+    /// [`SlotError::Stale`] if another arrival is in progress: this one was restarted before.
     /// [`SlotError::WrongState`] if none is.
     pub fn restart_arrival(&mut self, slot: Slot, arrival: Index) -> Result<Index, SlotError> {
         self.arrival(slot, arrival)?;
@@ -103,7 +103,7 @@ impl Machine {
     }
 
     /// Takes in a piece, as [`SlotPieces::next_piece`](crate::SlotPieces::next_piece) gave it, and
-    /// returns how far its arrival is. One that was taken in before changes nothing.
+    /// returns how far its arrival is. A piece that was taken in before changes nothing.
     ///
     /// # Errors
     /// If the bytes are not a piece, or not the one to come. Nothing was changed then.
@@ -115,7 +115,7 @@ impl Machine {
             return Ok(arrival);
         }
         self.check_place(&header, &arrival)?;
-        // Its source goes by that version, so every node knows it.
+        // The piece's source goes by that version, so every node knows it.
         if piece.version() > self.version() {
             self.raise(piece.version());
         }
@@ -136,7 +136,7 @@ impl Machine {
         Ok(arrival)
     }
 
-    /// Serves a slot that has arrived. One that is served stays so.
+    /// Serves a slot that has arrived. A slot that is served stays so.
     ///
     /// # Errors
     /// [`SlotError::NotArrived`] if pieces are missing, [`SlotError::WrongContent`] if what came is not
@@ -158,14 +158,14 @@ impl Machine {
         Ok(())
     }
 
-    /// Serves a slot no longer; returns the name of the freeze. One that is frozen stays so.
+    /// Stops serving a slot, and returns the index that names the freeze. A slot that is frozen stays so.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if it is not here, or not yet.
+    /// [`SlotError::WrongState`] if the slot is not here, or not yet.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         let is_in_run = self.tables().held_range(slot..=slot).is_some();
         match self.slot_state(slot) {
-            // The lock of pipelines and the hold of a range are records of another slot, and would stay behind.
+            // The locks of pipelines and of ranges are records of another slot, and would stay behind.
             state @ SlotState::Served
                 if is_in_run && !makes(Mistake::HeldRunFrozen)
                     || self.tables().is_bound_by_claim(slot)
@@ -183,7 +183,7 @@ impl Machine {
     fn freeze(&mut self, slot: Slot) -> Index {
         let since = self.applied().0;
         queue::end_leaving(self.tables_mut(), slot);
-        // What happens to it from now on happens elsewhere.
+        // This group will not see the slot's further changes, so caching clients must drop their keys.
         if let Some(changes) = self.tables_mut().changes_mut() {
             changes.add_any();
         }
@@ -191,10 +191,10 @@ impl Machine {
         since
     }
 
-    /// Serves a frozen slot again. The caller must know that its taker has refused this freeze for good.
+    /// Serves a frozen slot again. The caller must know that the receiving group has refused this freeze for good.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if it is not frozen, [`SlotError::Stale`] if the freeze has another name.
+    /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::Stale`] if the freeze has another name.
     pub fn thaw_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         match self.slot_state(slot) {
             SlotState::Frozen { since } if since == named => {
@@ -206,12 +206,12 @@ impl Machine {
         }
     }
 
-    /// Drops a frozen slot or an arrival: the one of that name. One that is not here stays so.
+    /// Drops the frozen slot or the arrival of that name, if the slot is here.
     ///
     /// Takes little time however many keys there are: [`Self::reclaim`] gives their memory back.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if it is served, [`SlotError::Stale`] if it has another name.
+    /// [`SlotError::WrongState`] if the slot is served, [`SlotError::Stale`] if it has another name.
     pub fn drop_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         let since = match self.slot_state(slot) {
             SlotState::Absent => return Ok(()),
@@ -262,8 +262,7 @@ impl Machine {
         !self.is_suspended() && self.tables_mut().reclaim(keys_max)
     }
 
-    /// Keys of dropped slots whose memory is not given back yet, be it that a snapshot or an export
-    /// still holds them.
+    /// How many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
     pub fn unreclaimed_keys(&self) -> usize {
         self.tables_if_here().map_or(0, SlotTables::unreclaimed_keys)
     }
@@ -274,7 +273,7 @@ impl Machine {
         WallTime(log_time.0.saturating_add_signed(offset))
     }
 
-    /// The time of a piece's slot is no earlier from now on than the piece says: what had expired stays so.
+    /// Advances the time of a piece's slot to at least the piece's stamp, so that keys which had expired stay expired.
     fn take_time(&mut self, &Header { slot, number, time, .. }: &Header) {
         if !self.rules().has_slot_times() || makes(Mistake::SlotSetsClock) {
             return self.advance_clock(time);
@@ -301,7 +300,7 @@ impl Machine {
         }
     }
 
-    /// Whether a piece goes on where the arrival is.
+    /// Fails unless a piece continues where the arrival has got to.
     fn check_place(&self, header: &Header, arrival: &Arrival) -> Result<(), SlotError> {
         let Header { slot, number, from, to, is_final, .. } = *header;
         if number > arrival.next {

@@ -6,7 +6,7 @@ use sunstar_base::Change;
 use sunstar_store::effects::Event;
 use sunstar_store::slots::{Data, Ownership};
 
-/// What is known of a machine whose content is with a task.
+/// The counts and slot states that a machine reports while a task has its content.
 pub(super) struct Outline {
     pub(super) ownership: Rc<Ownership>,
     pub(super) counts: Counts,
@@ -23,7 +23,7 @@ pub(super) struct Counts {
     pub(super) sessions: usize,
 }
 
-/// What finished calls have left for the host, which need not wait for a suspended one.
+/// The events and changes of finished calls, which the host can take without waiting for a suspended call.
 #[derive(Default)]
 pub(crate) struct Untold {
     pub(crate) events: Vec<Event>,

@@ -6,7 +6,7 @@ use sunstar_base::WallTime;
 use super::Machine;
 
 impl Machine {
-    /// Whether it keeps any such reply or copy.
+    /// Whether the replica keeps any long reply or scratch copy.
     #[doc(hidden)]
     #[inline]
     pub fn has_read_copies(&self) -> bool {
@@ -15,7 +15,7 @@ impl Machine {
         })
     }
 
-    /// The memory that its scratch copies hold beside its keys, about.
+    /// About how much memory the scratch copies take beside the keys.
     #[doc(hidden)]
     pub fn scratch_bytes(&self) -> u64 {
         self.content.as_ref().map_or(0, |it| it.state.scratches.borrow().bytes())

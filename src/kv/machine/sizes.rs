@@ -1,4 +1,4 @@
-//! The sizes of slots and keys, for operators. A state that is lent to a long call has none.
+//! The sizes of slots and keys, for operators. A machine that is suspended reports none.
 
 use sunstar_base::Slot;
 use sunstar_store::table::{Name, cost_of};
@@ -6,7 +6,7 @@ use sunstar_store::table::{Name, cost_of};
 use super::Machine;
 
 impl Machine {
-    /// Each slot that it has, with the bytes of its keys and values.
+    /// Each slot that the group owns, with the bytes of its keys and values.
     pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
         self.tables_if_here().into_iter().flat_map(|tables| {
             let owned = Slot::all().filter(|&slot| tables.owns(slot));

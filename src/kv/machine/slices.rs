@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! Machine ──keys and sessions──▶ task on a stack of its own ──▶ Done: they come back
-//!    │ keeps an outline               │ slice over    ▲
+//!    │ keeps a summary                │ slice over    ▲
 //!    ▼                                ▼               │ resume
 //! counts, slots, last whole entry    Suspended ───────┘
 //! ```
 //!
 //! Half of a call must never be seen. So the task owns keys and sessions while it is suspended, and the machine answers
-//! only what its outline holds: the last entry that it applied whole with that entry's hash, and the counts and the
+//! only what its summary holds: the last entry that it applied whole with that entry's hash, and the counts and the
 //! states of slots from before the work began. Whatever else is asked of it then is a bug of the host's, and panics.
 
 use sunstar_meter as meter;
@@ -27,13 +27,13 @@ pub struct Suspended<T>(Task<(Machine, T)>);
 pub type Sliced<T> = Progress<T, Suspended<T>>;
 
 impl Machine {
-    /// Work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
+    /// Begins a slice: work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
     pub fn begin_slice(&self) {
         let is_endless = makes(Mistake::LongCallHoldsCore);
         meter::begin_slice(if is_endless { u64::MAX } else { self.limits.slice_work });
     }
 
-    /// Whether the slice is used up, so that further work had better be such as can be suspended.
+    /// Whether the slice is used up, so that further work should be of a kind that can be suspended.
     #[inline]
     pub fn is_slice_over(&self) -> bool {
         meter::is_slice_over()
@@ -51,7 +51,7 @@ impl Machine {
         self.outline.is_some()
     }
 
-    /// Has `apply` go on with the entry that was begun. While it is suspended, the entry does not count as applied.
+    /// Has `apply` go on with the current entry. While the work is suspended, the entry does not count as applied.
     pub fn apply_in_slices<T: 'static>(
         &mut self,
         apply: impl FnOnce(&mut Self) -> T + 'static,
@@ -59,7 +59,7 @@ impl Machine {
         self.lend(self.last_whole, apply)
     }
 
-    /// Has `read` look at the machine between two entries. While it is suspended, no entry can be begun.
+    /// Has `read` look at the machine between two entries. While the work is suspended, no entry can be begun.
     pub fn read_in_slices<T: 'static>(
         &mut self,
         read: impl FnOnce(&Self) -> T + 'static,
@@ -111,7 +111,7 @@ impl<T> Suspended<T> {
         machine.go_on(self.0.resume())
     }
 
-    /// The instructions of the call in which it is suspended, so far.
+    /// The instructions that the suspended call has taken so far.
     pub const fn call_work(&self) -> u64 {
         self.0.used()
     }

@@ -1,7 +1,7 @@
 //! The transactions that a backup's cut has caught between their commit and their end.
 //!
-//! A cut is one moment of all groups. If a transaction's decision is in it, the slots that are still held for it have
-//! yet to run their requests. Whoever reads the backup does that, so no restore and no export has half a transaction.
+//! A cut is one moment of all groups. If a transaction's decision is in it, the slots that are still prepared for it have
+//! yet to execute their requests. Whoever reads the backup does that, so no restore and no export has half a transaction.
 
 use std::collections::BTreeMap;
 
@@ -27,12 +27,12 @@ use crate::state::transactions::transaction_of;
 /// The decisions in the pieces so far.
 #[derive(Clone, Debug, Default)]
 pub struct Decisions {
-    /// The slots that are to run, by the name of the record.
+    /// The slots that must execute their writes, by the name of the decision's record.
     slots: BTreeMap<Vec<u8>, Vec<Slot>>,
 }
 
 impl Decisions {
-    /// Takes note of the next piece of a backup. One that is malformed is refused where it is applied.
+    /// Notes the decisions in the next piece of a backup. A malformed piece is refused where it is applied.
     pub fn note(&mut self, piece: &[u8]) {
         let is_decision = |name: Name<'_>| name.is_record && name.key.first() == Some(&DECISION);
         for change in Piece::parse(piece).iter().flat_map(Piece::changes) {
@@ -52,7 +52,7 @@ impl Decisions {
         !self.decided(records).is_empty()
     }
 
-    /// The transactions that have committed, and still hold something in the slot.
+    /// The transactions that have committed, and are still prepared in the slot.
     fn decided(&self, content: &SlotContent) -> Vec<Transaction> {
         let slot = content.slot();
         let is_hold = |it: &&Entry| {
@@ -66,7 +66,7 @@ impl Decisions {
         holders.filter(is_decided).collect()
     }
 
-    /// Runs the requests of the slot's holds whose transactions have committed.
+    /// Executes the slot's prepared requests whose transactions have committed.
     pub fn complete(&self, content: &mut SlotContent) {
         let (slot, decided) = (content.slot(), self.decided(content));
         if decided.is_empty() || makes(Mistake::BackupIgnoresDecisions) {
@@ -79,7 +79,7 @@ impl Decisions {
         }
         let origin = Origin { group: GroupId(0), place: Place { index: Index::ZERO, position: 0 } };
         let bounds = (origin, &Limits::STANDARD, Room::UNLIMITED);
-        // No two of them write the same key, so any order will do.
+        // No two of these transactions write the same key, so any order will do.
         for transaction in decided {
             run_held(&mut Keyspace::write(&mut state, run_command, slot, bounds), &transaction)
                 .expect("these writes were tried on the same keys, and now have no limit");

@@ -28,7 +28,7 @@ impl Machine {
         }
     }
 
-    /// Has all keys freed, of a state that is about to be replaced. It is no replica's state any more.
+    /// Hands all keys to `remains` to be freed, because this state is about to be replaced. The machine is useless afterwards.
     pub fn discard_keys(&mut self, remains: &mut Remains) {
         // While the image holds the tables, nothing is freed in one go.
         let image = self.image();
@@ -41,14 +41,14 @@ impl Machine {
         self.tables().content_hash()
     }
 
-    /// What to add to the slot's time, and so to its expiries, to get a date. In milliseconds.
+    /// The offset from the slot's time, and so from its expiries, to the date, in milliseconds.
     pub fn date_ahead_ms(&self, slot: Slot) -> i64 {
         self.tables().date_ahead_ms(slot)
     }
 }
 
 impl Image {
-    /// The last entry applied to it.
+    /// The last entry that the image includes.
     pub const fn index(&self) -> Index {
         self.index
     }
@@ -63,13 +63,13 @@ impl Image {
         self.overwritten.measure(&self.pages, machine.tables(), pages);
     }
 
-    /// Bytes that it holds and the state does not, as far as that was measured.
+    /// The bytes that the image keeps alive and the state no longer has, as far as that was measured.
     pub const fn overwritten_bytes(&self) -> u64 {
         self.overwritten.bytes()
     }
 
-    /// Lets go of pages among these that cost something, until about `bytes` are freed; their slots count as empty from
-    /// then on. Returns how many bytes are.
+    /// Releases those of these pages that keep memory alive, until about `bytes` are freed; their slots count as empty from
+    /// then on. Returns how many bytes are freed.
     pub fn release(&mut self, pages: Range<usize>, bytes: u64, remains: &mut Remains) -> u64 {
         let mut freed = 0;
         for page in pages {
@@ -106,7 +106,7 @@ impl Image {
 }
 
 impl Remains {
-    /// Has what an image still holds freed, if nobody else does.
+    /// Queues an image's pages to be freed, unless something else still refers to them.
     pub fn add_image(&mut self, image: Image) {
         self.reclaimer.add_pages(image.pages);
     }

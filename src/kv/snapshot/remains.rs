@@ -4,7 +4,7 @@
 //! leaves a state of millions of keys behind. To free it in one go takes some 50 ns for each key whose storage
 //! is its own, during which the core would do nothing else.
 //!
-//! What someone else still holds is theirs: a snapshot lets go of it page by page as it is written out, or comes
+//! Pages that a snapshot still refers to stay. The snapshot releases them as it is written out, or comes
 //! here in its turn.
 
 use sunstar_store::slots::Reclaimer;
@@ -18,34 +18,34 @@ use crate::state::session::SessionList;
 #[derive(Default)]
 pub struct Remains {
     pub(super) reclaimer: Reclaimer,
-    /// Each counts as a key.
+    /// The sessions to free. Each counts as a key.
     sessions: SessionList,
 }
 
 impl Remains {
-    /// Has a machine's state freed.
+    /// Queues a machine's state to be freed.
     pub fn add_machine(&mut self, machine: Machine) {
         let (tables, sessions) = machine.into_parts();
         self.reclaimer.add_tables(tables);
         self.sessions.extend(sessions.into_list());
     }
 
-    /// Has a state freed that was being restored.
+    /// Queues a partly restored state to be freed.
     pub fn add_restore(&mut self, restore: Restore) {
         let (tables, sessions) = restore.into_parts();
         self.reclaimer.add_tables(tables);
         self.sessions.extend(sessions.into_list());
     }
 
-    /// Has what a snapshot still holds freed, if nobody else does.
+    /// Queues a snapshot's pages and sessions to be freed, unless something else still refers to them.
     pub fn add_snapshot(&mut self, snapshot: Snapshot) {
         let (sessions, pages) = snapshot.into_parts();
         self.reclaimer.add_pages(pages);
         self.sessions.extend(sessions);
     }
 
-    /// Frees about `keys_max` keys, or all there are. Returns whether there is more that can be freed now: of
-    /// slots that were dropped, some may be held by others for a while.
+    /// Frees about `keys_max` keys, or all there are. Returns whether more can be freed now. Keys of dropped slots may stay
+    /// for a while, if something else refers to them.
     pub fn free(&mut self, keys_max: usize) -> bool {
         let kept = self.sessions.len().saturating_sub(keys_max);
         let left = keys_max - (self.sessions.len() - kept);
@@ -53,7 +53,7 @@ impl Remains {
         self.reclaimer.free(left) || !self.sessions.is_empty()
     }
 
-    /// Keys whose memory is not given back yet, those of sessions not counted.
+    /// How many keys are not freed yet. Sessions do not count.
     pub fn keys(&self) -> usize {
         self.reclaimer.keys()
     }

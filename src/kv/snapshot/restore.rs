@@ -1,4 +1,4 @@
-//! Makes a machine of a snapshot's pieces. They come from a disk or a peer: nothing in them is trusted.
+//! Builds a machine from a snapshot's pieces. They come from a disk or a peer, so nothing in them is trusted.
 
 use sunstar_base::limits::{ANNEX_MAX, SESSIONS_MAX};
 use sunstar_base::{
@@ -35,18 +35,18 @@ pub enum RestoreError {
         "the snapshot's state has format {0}; this version reads formats {FIRST_FORMAT} and {FORMAT}"
     )]
     Format(u16),
-    /// A newer program wrote it, by rules that are not known here.
+    /// A newer program wrote the snapshot, by rules that are not known here.
     #[error(
         "the snapshot's state goes by version {0} of the cluster; this program knows versions up to \
          {newest}: install a newer one", newest = ClusterVersion::NEWEST
     )]
     Version(ClusterVersion),
-    /// It is another group's.
+    /// The snapshot is another group's.
     #[error("the snapshot's state is of group {found}, not of group {expected}")]
     WrongGroup {
-        /// The group it was to be.
+        /// The group that is being restored.
         expected: GroupId,
-        /// The group it is.
+        /// The group that the snapshot names.
         found: GroupId,
     },
     /// A part of the metadata is empty, too long, or follows one that was not full; or the metadata is too long.
@@ -54,9 +54,9 @@ pub enum RestoreError {
         "the snapshot's state has {bytes} bytes of an annex from byte {at} on, as none is written"
     )]
     BadAnnex {
-        /// Where in the metadata it stands.
+        /// The part's offset in the metadata.
         at: usize,
-        /// How long it is.
+        /// The part's length.
         bytes: usize,
     },
     /// A session's id is not above the one before it, there are too many, or it begins at 0.
@@ -72,10 +72,10 @@ pub enum RestoreError {
         /// The sequence.
         sequence: Sequence,
     },
-    /// A slot is out of order, has two states, or one that cannot be; or the group has nothing of it.
+    /// A slot is out of order, has two states or an impossible one, or the group has nothing of it.
     #[error("the snapshot's state has slot {0} out of order, twice, or not of this group")]
     BadSlot(u16),
-    /// A key is there twice, its slot is another one, or it has a flag, a version or an expiry that cannot be.
+    /// A key is there twice, is in the wrong slot, or has an impossible flag, version or expiry.
     #[error(
         "the snapshot's state has a key in slot {0} that is there twice, of another slot, or damaged"
     )]
@@ -86,12 +86,12 @@ pub enum RestoreError {
     /// What was restored is not what was written.
     #[error("the snapshot's state has hash {found:016x}, and its end says {expected:016x}")]
     BadHash {
-        /// What the end says.
+        /// The hash in the end record.
         expected: u64,
-        /// What the state has.
+        /// The hash of the restored state.
         found: u64,
     },
-    /// The end is missing.
+    /// The end record is missing.
     #[error("the snapshot's state ends early")]
     Incomplete,
 }
@@ -102,12 +102,12 @@ impl From<CutShort> for RestoreError {
     }
 }
 
-/// A machine in the making.
+/// A machine that is being restored from a snapshot.
 pub struct Restore {
     group: GroupId,
-    /// From the header, which comes first.
+    /// The last applied entry, from the header, which comes first.
     applied: Option<Applied>,
-    /// What there is of the metadata, which comes next.
+    /// The parts of the metadata so far, which come next.
     metadata: MetadataParts,
     sessions: Sessions,
     state: State,
@@ -117,14 +117,14 @@ pub struct Restore {
     moving: Option<Slot>,
     /// The slot whose entries are being read; ascends. Once there is one, no session follows.
     slot: Option<Slot>,
-    /// The result that was read last, if no reply to it was read: it may come next.
+    /// The result that was read last, if its reply may still follow.
     result: Option<Sequence>,
     /// The state's hash, from the end, which comes last.
     ended: Option<u64>,
 }
 
 impl Restore {
-    /// An empty machine in the making, of the group `group`.
+    /// Begins to restore a machine of the group `group`.
     pub fn new(group: GroupId) -> Self {
         Self {
             group,
@@ -160,7 +160,7 @@ impl Restore {
         self.state.tables.bytes() + self.sessions.bytes()
     }
 
-    /// What takes memory of it, to be freed.
+    /// The parts of the unfinished machine that take memory, to be freed.
     pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
         (self.state.tables, self.sessions)
     }
@@ -248,7 +248,7 @@ impl Restore {
         self.metadata.push(reader.take(length as usize)?)
     }
 
-    /// One that cannot be kept is left out, and the state's hash shows that.
+    /// Reads a script's source. One that cannot be kept is left out, and the state's hash shows that.
     fn source(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let length = u32::from_le_bytes(reader.array()?);
         let source = reader.take(length as usize)?;
@@ -259,7 +259,7 @@ impl Restore {
     fn served(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let first = u16::from_le_bytes(reader.array()?);
         let last = u16::from_le_bytes(reader.array()?);
-        // Runs are as long as can be: one that touches the run before it would have been one with it.
+        // Runs of slots are as long as can be: a run that touches the one before it would have been merged with it.
         let is_above = self.served.is_none_or(|served| first > served.number() + 1);
         match Slot::new(last) {
             Some(last_slot) if is_above && first <= last => {
@@ -284,7 +284,7 @@ impl Restore {
         } else {
             let (next, target) = (reader.word()?, reader.word()?);
             let flags = u8::from_le_bytes(reader.array()?);
-            // After that number none could come.
+            // No piece could follow the highest number.
             if flags & !(flag::FINAL | flag::WHOLE) != 0 || next == u64::MAX {
                 return Err(bad);
             }
@@ -332,7 +332,7 @@ impl Restore {
         let session = self.sessions.highest().expect("checked by check_place");
         let bad = RestoreError::BadResult { session, sequence };
         let (session, sums) = self.sessions.newest_mut().expect("checked by check_place");
-        // Ascending, each above the span so far, and within the window.
+        // Results ascend: each is above the span so far, and within the window.
         let above = sequence.0.checked_sub(session.lowest().0) >= Some(session.span() as u64);
         if !above || !matches!(session.recall(sequence), Recall::New) {
             return Err(bad);
@@ -400,7 +400,7 @@ impl Restore {
     }
 }
 
-/// Metadata in the making, of the parts that a snapshot holds.
+/// The parts of the metadata that a snapshot has brought so far.
 #[derive(Default)]
 pub(crate) struct MetadataParts(Vec<u8>);
 
@@ -408,7 +408,7 @@ impl MetadataParts {
     /// Takes in the next part.
     ///
     /// # Errors
-    /// If it is empty or too long, follows one that was not full, or the metadata exceeds `ANNEX_MAX`:
+    /// If the part is empty or too long, follows one that was not full, or the metadata exceeds `ANNEX_MAX`:
     /// there is one way to cut it, since replicas at one entry write the same records.
     pub(crate) fn push(&mut self, part: &[u8]) -> Result<(), RestoreError> {
         let follows = self.0.len().is_multiple_of(PART_BYTES);
@@ -420,7 +420,7 @@ impl MetadataParts {
         Ok(())
     }
 
-    /// All of it.
+    /// Joins the parts.
     pub(crate) fn finish(&self) -> Metadata {
         Metadata::new(Bytes::copy_of(&self.0))
     }

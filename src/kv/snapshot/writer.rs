@@ -23,10 +23,10 @@ use crate::state::metadata::Metadata;
 use crate::state::session::{Remembered, SessionList};
 use crate::state::sources::{self, Sources};
 
-/// Version of the format, while the group goes by the cluster's first version: those that know only that read it.
+/// The snapshot format of cluster version 1, which programs that know only that version can read.
 pub(crate) const FIRST_FORMAT: u16 = 4;
 
-/// Version of the format since.
+/// The snapshot format from cluster version 2 on.
 pub(crate) const FORMAT: u16 = 5;
 
 /// Bytes after which a part of a large collection ends. Fixed, so that all replicas write the same records.
@@ -57,22 +57,22 @@ pub(crate) mod flag {
     pub(crate) const EXPIRES: u8 = 2;
 }
 
-/// A state frozen at one entry. Dropped or written out, it lets go of what it shares.
+/// A state frozen at one entry. It releases the pages that it shares as they are written, or when it is dropped.
 pub struct Snapshot {
     group: GroupId,
     applied: Applied,
     /// Entries in `pages`, for the end record.
     keys: u64,
-    /// What the host keeps in the state, let go once written.
+    /// The bytes that the host keeps in the state, released once written.
     metadata: Metadata,
     /// The states of all slots.
     ownership: Ownership,
     /// The times of slots that came from other groups.
     offsets: Offsets,
-    /// The tables; a page is let go once written.
+    /// The tables. Each page is released once written.
     pages: Pages,
     overwritten: Overwritten,
-    /// The sessions, let go together once written.
+    /// The sessions, released together once written.
     sessions: SessionList,
     /// The sources of scripts that are not written yet.
     sources: VecDeque<Rc<[u8]>>,
@@ -82,7 +82,7 @@ pub struct Snapshot {
     state_hash: u64,
     /// What the hashes of the metadata, slots' states, sessions, keys and values add up to.
     content: u64,
-    /// What the hashes of those written so far add up to: `content` at the end.
+    /// What the hashes of the records written so far add up to. It must equal `content` at the end.
     written: u64,
     /// What is to be written next.
     next: Next,
@@ -153,7 +153,7 @@ impl Snapshot {
         Self { sources: sources.share(), content, ..self }
     }
 
-    /// What it still holds of the state, to be freed.
+    /// The sessions and pages that the snapshot still refers to, to be freed.
     pub(crate) fn into_parts(self) -> (SessionList, Pages) {
         (self.sessions, self.pages)
     }
@@ -163,12 +163,12 @@ impl Snapshot {
         self.overwritten.measure(&self.pages, machine.tables(), pages);
     }
 
-    /// Bytes that it still holds and the state does not, as far as that was measured.
+    /// The bytes that the snapshot keeps alive and the state no longer has, as far as that was measured.
     pub const fn overwritten_bytes(&self) -> u64 {
         self.overwritten.bytes()
     }
 
-    /// Index and term of the last entry that is part of it, and the latest time stamp up to there.
+    /// Index and term of the last entry that the snapshot includes, and the latest time stamp up to there.
     pub const fn applied(&self) -> (Index, Term, WallTime) {
         (self.applied.index, self.applied.term, self.applied.timestamp)
     }

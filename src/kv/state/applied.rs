@@ -9,25 +9,25 @@ use crate::planted::{Mistake, makes};
 /// The last entry that is part of a state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
-    /// Its index. Increases.
+    /// The entry's index. Increases.
     pub(crate) index: Index,
-    /// Its term. Never decreases.
+    /// The entry's term. Never decreases.
     pub(crate) term: Term,
     /// The latest time stamp so far. Never decreases.
     pub(crate) timestamp: WallTime,
-    /// What keys expire by: the latest time stamp, or, by the first rules, that of another group at which a slot
-    /// left there that came here. Never decreases, and is not below `timestamp`.
+    /// The time by which keys expire: the latest time stamp or, in cluster version 1, the time of a group from which a slot
+    /// has come. Never decreases, and is not below `timestamp`.
     pub(crate) clock: WallTime,
-    /// By whose rules the next entry goes. Never decreases.
+    /// The cluster version of the next entry. Never decreases.
     pub(crate) version: ClusterVersion,
-    /// What is to be added to log time for the time of day, µs; by the first rules nothing.
+    /// The offset from log time to the date, in microseconds; 0 in cluster version 1.
     pub(crate) date_ahead: i64,
 }
 
-/// Bits of a version for the entry's index; the group is above them.
+/// The bits of a key's version that hold the entry's index; the group is above them.
 const INDEX_BITS: u32 = 42;
 
-/// The entry that gave a version, if it is one of this group's.
+/// The entry that gave a key this version, if it is one of this group's.
 pub(crate) fn index_in(group: GroupId, version: u64) -> Option<Index> {
     let first = (u64::from(group.0) + 1) << INDEX_BITS;
     let index = version.wrapping_sub(first) & (VERSION_END - 1);
@@ -35,8 +35,8 @@ pub(crate) fn index_in(group: GroupId, version: u64) -> Option<Index> {
 }
 
 impl Applied {
-    /// What it is to the keys that are changed now. From the cluster's second version on they get a version that no
-    /// other group gives: a key that still has it has not changed, wherever its slot has been.
+    /// The time, the rules and the key version of this entry. From cluster version 2 on no other group gives that key
+    /// version, so a key that still has it has not changed, wherever its slot has been.
     pub(crate) fn moment(self, group: GroupId) -> Moment {
         let rules = self.version.rules();
         let is_named = rules.names_groups_in_key_versions() && !makes(Mistake::VersionsOfOneLog);

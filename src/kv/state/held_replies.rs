@@ -1,6 +1,6 @@
 //! Long replies to reads, which wait here until their clients have fetched them.
 //!
-//! They are no part of the state: only the replica that has read holds them. A client that finds its reply gone reads
+//! They are no part of the state: only the replica that has read keeps them. A client that finds its reply gone reads
 //! again. A token names a reply by its content, so a client that turns to another replica gets the same bytes or none.
 
 use sunstar_base::stage::{Handle, Owner, Token};
@@ -10,14 +10,14 @@ use super::reply_parts::ReplyParts;
 /// How long a reply stays after it was last asked for, in milliseconds.
 const KEPT_MS: u64 = 30_000;
 
-/// All that a replica holds for one group.
+/// The long replies that a replica keeps for one group.
 #[derive(Default)]
 pub(crate) struct HeldReplies(Vec<Held>);
 
 struct Held {
     token: Token,
     parts: ReplyParts,
-    /// How many have yet to fetch its end.
+    /// How many clients have yet to fetch the reply's end.
     readers: u32,
     until_ms: u64,
 }
@@ -63,7 +63,7 @@ impl HeldReplies {
         self.0.is_empty()
     }
 
-    /// Lets go of what nobody will ask for.
+    /// Frees the replies that are fetched or have timed out.
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.0.is_empty() {
@@ -72,7 +72,7 @@ impl HeldReplies {
     }
 }
 
-/// The handle of a reply that is to be held.
+/// The handle by which a client fetches a long reply.
 pub(crate) fn handle_of(owner: Owner, parts: &ReplyParts) -> Handle {
     let [first, second] = parts.hash().map(u64::to_le_bytes);
     let token = [owner, first, second].as_flattened().try_into().expect("three words");

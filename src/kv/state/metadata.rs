@@ -13,15 +13,15 @@ use sunstar_store::encoding::content_hash;
 /// Seed of the metadata's hash.
 const SEED: u64 = 0x6d1f_0b83_c25e_97a4;
 
-/// Bytes of one record in a snapshot, but for the last: so much is written in one go.
+/// The bytes of each record of metadata in a snapshot, except the last.
 pub(crate) const PART_BYTES: usize = 64 << 10;
 
 /// The bytes and their hash.
 #[derive(Clone, Default)]
 pub(crate) struct Metadata {
-    /// `ANNEX_MAX` of them at most.
+    /// At most `ANNEX_MAX` bytes.
     bytes: Bytes,
-    /// Of `bytes`; 0 if there are none.
+    /// The hash of `bytes`; 0 if there are none.
     hash: u64,
 }
 
@@ -35,22 +35,20 @@ impl Metadata {
         Self { bytes, hash }
     }
 
-    /// The bytes.
     pub(crate) const fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// A hash of the bytes.
     pub(crate) const fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// The same, by looking at them.
+    /// The hash, computed anew from the bytes.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         hash_of(&self.bytes)
     }
 
-    /// What stands from `at` on in one record; nothing at the end.
+    /// The bytes of the snapshot's record that begins at `at`; empty at the end.
     pub(crate) fn part(&self, at: usize) -> &[u8] {
         let rest = &self.bytes[at..];
         &rest[..rest.len().min(PART_BYTES)]

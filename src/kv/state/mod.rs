@@ -29,11 +29,11 @@ use crate::api::lookups::Lookups;
 /// What calls read and change. The keys and `sources` are replicated; the rest is this replica's own.
 pub(crate) struct State {
     pub(crate) tables: SlotTables,
-    /// Of the scripts that entries have brought.
+    /// The sources of the scripts that entries have brought.
     pub(crate) sources: Sources,
-    /// Of those that reads have brought to this replica.
+    /// The sources of the scripts that reads have brought to this replica.
     pub(crate) read_sources: RefCell<Sources>,
-    /// What calls looked up since that was last asked.
+    /// The hits and misses of calls since the host last asked.
     pub(crate) lookups: Cell<Lookups>,
     pub(crate) script_notes: RefCell<ScriptNotes>,
     /// Calls that have used keys of several slots, since the host last asked. Only for statistics.
@@ -46,14 +46,14 @@ pub(crate) struct State {
     pub(crate) draws: Cell<u64>,
     /// The memory that a read may work with.
     pub(crate) read_room: Room,
-    /// Bytes that its reply may copy.
+    /// The bytes that a read's reply may copy.
     pub(crate) read_reply_max: u64,
     /// Long replies to reads.
     pub(crate) held_replies: RefCell<HeldReplies>,
     /// Copies of keys on which gateways rehearse.
     pub(crate) scratches: RefCell<Scratches>,
     pub(crate) removals: Removals,
-    /// In a rehearsal, whose keys are elsewhere: the bytes that they may have, and by how much their nominal cost has grown.
+    /// In a rehearsal, whose keys are in the groups: the bytes that those keys may have, and by how much their nominal cost has grown.
     pub(crate) distant: (u64, i64),
 }
 
@@ -96,13 +96,13 @@ impl State {
         self.tables.bytes() + self.distant.0
     }
 
-    /// The same by the count of [`SlotTables::nominal_bytes`].
+    /// The data that a call may meet, by the count of [`SlotTables::nominal_bytes`].
     #[inline]
     pub(crate) const fn nominal_bytes(&self) -> i64 {
         self.tables.nominal_bytes() + self.distant.1
     }
 
-    /// What changes from now on can be undone by itself.
+    /// Sets a savepoint, so that later changes can be undone without the earlier ones.
     pub(crate) fn savepoint(&mut self) -> CallSavepoint {
         CallSavepoint {
             tables: self.tables.savepoint(),
@@ -111,7 +111,7 @@ impl State {
         }
     }
 
-    /// Everything is as it was at `savepoint`, and the call goes on.
+    /// Undoes everything since `savepoint`. The call goes on.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
         self.tables.roll_back(savepoint.tables);
         self.served.truncate(savepoint.served);

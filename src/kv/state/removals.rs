@@ -9,16 +9,16 @@ use sunstar_base::Slot;
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 
-/// Bytes by slot and transaction. Those of a transaction that has ended stay for a while, and do not count.
+/// The bytes to be removed, by slot and transaction. Those of a transaction that has ended stay for a while, and do not count.
 #[derive(Default)]
 pub(crate) struct Removals {
     all: BTreeMap<(Slot, u64), u64>,
-    /// How many were left when those that have ended were last taken out.
+    /// How many entries were left after ended transactions were last swept out.
     swept: usize,
 }
 
 impl Removals {
-    /// The writes that the transaction with this nonce is about to hold in `slot` free so many bytes.
+    /// Records that the writes which the transaction with this nonce is preparing in `slot` will free `bytes`.
     pub(crate) fn note(&mut self, tables: &SlotTables, (slot, nonce): (Slot, u64), bytes: u64) {
         if bytes == 0 {
             self.all.remove(&(slot, nonce));

@@ -7,13 +7,13 @@ use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::string::{LongString, Text};
 
-/// Runs of bytes, one behind the other.
+/// The parts of a reply, in order.
 #[derive(Default)]
 pub(crate) struct ReplyParts {
-    /// Each with the offset at which it begins. None is empty.
+    /// The parts, each with the offset at which it begins. None is empty.
     all: Vec<(usize, Part)>,
     len: usize,
-    /// Bytes of those that are references.
+    /// The bytes of the parts that refer to long strings.
     shared: usize,
 }
 
@@ -23,7 +23,7 @@ enum Part {
 }
 
 impl Part {
-    /// Where its bytes are.
+    /// The string that has the part's bytes, and their range in it.
     fn text(&self) -> (Text<'_>, Range<usize>) {
         match self {
             Self::Own(bytes) => (Text::Short(bytes), 0..bytes.len()),
@@ -95,7 +95,7 @@ impl ReplyParts {
         })
     }
 
-    /// All of it as one string. Each part is freed once it is copied.
+    /// The whole reply as one string. Each part is freed once it is copied.
     pub(crate) fn into_string(self) -> LongString {
         let mut string = LongString::new();
         for (_, part) in self.all {
@@ -105,7 +105,7 @@ impl ReplyParts {
         string
     }
 
-    /// Equal hashes mean equal bytes.
+    /// A hash of the reply. Equal hashes are taken to mean equal bytes.
     pub(crate) fn hash(&self) -> [u64; 2] {
         let mut hash = [0, self.len as u64];
         for (_, part) in &self.all {

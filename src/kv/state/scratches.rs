@@ -2,7 +2,7 @@
 //!
 //! They are no part of the state. A rehearsal that finds its copy gone, as after a change of leader, runs again.
 //!
-//! A copy goes with the `PREPARE` of its slot, or when its gateway releases it. Only that of a gateway which is gone or
+//! A copy goes with the `PREPARE` of its slot, or when its gateway releases it. Only the copy of a gateway that is gone or
 //! out of reach waits for the end of its lease.
 
 use std::collections::BTreeMap;
@@ -13,28 +13,28 @@ use sunstar_store::slots::{IMAGE_PAGES, Overwritten, SlotTables};
 /// How long a copy stays after its last use, in milliseconds.
 const KEPT_MS: u64 = 30_000;
 
-/// All that a replica keeps for one group.
+/// The scratch copies that a replica keeps for one group.
 #[derive(Default)]
 pub(crate) struct Scratches {
-    /// By the number that their rehearsals have given them, each with the end of its lease.
+    /// The copies by the number that their rehearsals have given them, each with the end of its lease.
     all: BTreeMap<u64, (Box<Scratch>, u64)>,
-    /// The sum of their `bytes`.
+    /// The sum of the copies' `bytes`.
     bytes: u64,
     next_sweep_ms: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Scratch {
-    /// `None` until a query needs them.
+    /// The copied keys. `None` until a query needs them.
     pub(crate) tables: Option<SlotTables>,
-    /// How many reads it has had, and the receipt of the last. Client cores may send a read again.
+    /// How many reads the copy has had, and the receipt of the last. Client cores may send a read again.
     pub(crate) reads: u32,
     pub(crate) receipt: Vec<u8>,
     /// The beginning of queries that are longer than one read.
     pub(crate) fragments: Vec<u8>,
     /// Where to go on in a value that is fetched in parts.
     pub(crate) export: Option<Progress>,
-    /// The memory that only it held when it was last kept, about.
+    /// About how much memory the copy did not share with the keys when it was last kept.
     bytes: u64,
 }
 
@@ -62,12 +62,12 @@ impl Scratches {
         self.all.is_empty()
     }
 
-    /// The memory that the copies hold beside the keys, about.
+    /// About how much memory the copies take beside the keys.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Lets go of what nobody will ask for.
+    /// Frees the copies whose leases have ended.
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.all.is_empty() && now_ms >= self.next_sweep_ms {

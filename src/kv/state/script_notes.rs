@@ -3,7 +3,7 @@
 use sunstar_commands::Command;
 use sunstar_commands::script_notes::Note;
 
-/// Bytes of notes that are kept for a frame besides the counts, about.
+/// About the most bytes of notes that are kept for a frame, besides the counts.
 const EVENTS_MAX: usize = 1 << 20;
 
 /// Each command that was called, how often, and how often it has failed.
@@ -11,10 +11,10 @@ type Counts = Vec<(&'static Command, u32, u32)>;
 
 #[derive(Default)]
 pub(crate) struct ScriptNotes {
-    /// Of the scripts that have ended, and of the running one, which may yet be undone and run again.
+    /// The counts of the scripts that have ended, and those of the running script, which may yet be undone and run again.
     counts: Counts,
     running: Counts,
-    /// Encoded. Those from `settled` on are the running script's.
+    /// The encoded notes. Those from `settled` on are the running script's.
     events: Vec<u8>,
     settled: usize,
     pub(crate) last_stop: Stop,
@@ -25,9 +25,9 @@ pub(crate) struct ScriptNotes {
 pub(crate) enum Stop {
     #[default]
     Never,
-    /// The host has yet to say when that is.
+    /// A script has just been stopped, and the host has yet to say what time it is.
     JustNow,
-    /// In milliseconds of log time.
+    /// A script was stopped at this log time, in milliseconds.
     At(u64),
 }
 
@@ -48,7 +48,7 @@ impl ScriptNotes {
         }
     }
 
-    /// The running script has ended. What it has done `counts` unless it is to run again.
+    /// Ends the running script's notes. They are kept if it `counts`, and dropped if it is going to run again.
     pub(crate) fn end_script(&mut self, counts: bool) {
         for count in self.running.drain(..).filter(|_| counts) {
             add(&mut self.counts, count);
@@ -57,7 +57,7 @@ impl ScriptNotes {
         self.events.truncate(self.settled);
     }
 
-    /// Forgets all, and adds it to `notes` if somebody wants it.
+    /// Empties the notes, into `notes` if the host wants them.
     #[inline]
     pub(crate) fn drain(&mut self, notes: Option<&mut Vec<u8>>) {
         if let Some(notes) = notes {

@@ -1,4 +1,4 @@
-//! Sessions: what each client was told, so that a retry gets the same answer and no second execution.
+//! Sessions: each client's results, so that a retry gets the same answer and no second execution.
 //!
 //! ```text
 //! sequence   … 40   41   42   43   44   45   46 …          SESSION_WINDOW_MAX
@@ -19,10 +19,10 @@ use crate::api::reply_bytes::ReplyBytes;
 /// A session unused for longer than this, in log time, makes room when another one is opened.
 pub const SESSION_IDLE_MAX: Micros = Micros::from_secs(3_600);
 
-/// What a session costs besides its results, about.
+/// About how many bytes a session takes besides its results.
 const SESSION_OVERHEAD: u64 = 128;
 
-/// What each sequence in the window costs.
+/// The bytes that each sequence in the window takes.
 const RESULT_BYTES: u64 = size_of::<Option<Remembered>>() as u64;
 
 const _: () = assert!(RESULT_BYTES == 24, "a result is three words");
@@ -30,13 +30,13 @@ const _: () = assert!(RESULT_BYTES == 24, "a result is three words");
 /// The result of a command's first and only execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Remembered {
-    /// As in `Answer`.
+    /// The result's [`Answer::number`].
     pub(crate) number: i64,
-    /// The entry of its execution.
+    /// The entry in which the command was executed.
     pub(crate) index: Index,
-    /// The place within that entry.
+    /// The command's place within that entry.
     pub(crate) position: u32,
-    /// As in `Answer`.
+    /// The result's [`Answer::status`].
     pub(crate) status: Status,
 }
 
@@ -50,33 +50,33 @@ impl Remembered {
 
 /// What a session knows of a sequence.
 pub(crate) enum Recall {
-    /// Not executed yet.
+    /// The sequence has not been executed yet.
     New,
-    /// Executed, with this result.
+    /// The sequence was executed, with this result.
     Known(Remembered),
-    /// Below what is remembered.
+    /// The sequence is below what the session remembers.
     Forgotten,
-    /// Above what can be remembered.
+    /// The sequence is above what the session can remember.
     WindowExceeded,
 }
 
 /// One client's session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session {
-    /// Its name; never changes.
+    /// The session's name; never changes.
     id: SessionId,
     /// Log time of the last batch. Never decreases.
     last_use: WallTime,
-    /// Every sequence below it is forgotten. At least 1, advanced by the client alone.
+    /// Every sequence below this one is forgotten. At least 1, advanced by the client alone.
     lowest: Sequence,
     /// The result of `lowest + position`, if it was executed; the last one always was. Not longer
     /// than `SESSION_WINDOW_MAX`.
     results: VecDeque<Option<Remembered>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,
-    /// What the calls among them were told, by ascending sequence. Each belongs to a result.
+    /// The replies of the calls among `results`, by ascending sequence.
     replies: VecDeque<(Sequence, ReplyBytes)>,
-    /// What `replies` costs, about: a function of content.
+    /// About how many bytes `replies` takes. It depends on content alone, so replicas agree.
     replies_bytes: u64,
 }
 
@@ -105,7 +105,7 @@ impl Session {
         self.lowest
     }
 
-    /// Sequences from `lowest` to the highest one executed.
+    /// How many sequences there are from `lowest` to the highest one executed.
     pub(crate) fn span(&self) -> usize {
         self.results.len()
     }
@@ -117,23 +117,23 @@ impl Session {
         Some((position, Sequence(self.lowest.0 + position as u64), result))
     }
 
-    /// What a call of this sequence was told.
+    /// The remembered reply of the call with this sequence.
     pub(crate) fn reply(&self, sequence: Sequence) -> Option<&ReplyBytes> {
         let at = self.replies.binary_search_by_key(&sequence, |&(its, _)| its).ok()?;
         Some(&self.replies[at].1)
     }
 
-    /// What its replies cost, about.
+    /// About how many bytes the remembered replies take.
     pub(crate) const fn replies_bytes(&self) -> u64 {
         self.replies_bytes
     }
 
-    /// What all that it remembers costs, about.
+    /// About how many bytes the remembered results and replies take.
     pub(crate) fn bytes(&self) -> u64 {
         self.span() as u64 * RESULT_BYTES + self.replies_bytes
     }
 
-    /// Remembers what a call was told, whose result is remembered already.
+    /// Remembers the reply of a call whose result is remembered already.
     ///
     /// # Panics
     /// If there is a reply already.
@@ -191,8 +191,8 @@ impl Session {
         let passed = lowest_awaited.0.saturating_sub(self.lowest.0);
         let dropped = usize::try_from(passed).map_or(self.span(), |passed| passed.min(self.span()));
         if dropped == self.span() {
-            // Nothing is left to have a hash. So nobody need look at what is forgotten, which is in no cache by now;
-            // and the next results come where the last ones were.
+            // Everything is forgotten, so the hash is 0 without a look at results that are in no cache by now. The next
+            // results reuse the same storage.
             self.results.clear();
             self.replies.clear();
             (self.results_hash, self.replies_bytes) = (0, 0);
@@ -211,7 +211,7 @@ impl Session {
             self.replies_bytes -= reply_cost(reply);
             self.replies.pop_front();
         }
-        // A burst's storage is not kept for ever.
+        // The storage of a peak in load is not kept for ever.
         if self.results.capacity() > 1_024 && self.results.capacity() / 8 > self.span() {
             self.results.shrink_to(2 * self.span());
             self.replies.shrink_to(2 * self.span());
@@ -225,7 +225,7 @@ impl Session {
         content_hash::of_words(self.id.0, &head).wrapping_add(self.results_hash)
     }
 
-    /// The same, by looking at every result.
+    /// The session's hash, computed anew from every result.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.results.iter().enumerate().filter_map(|(offset, result)| {
             let sequence = Sequence(self.lowest.0 + offset as u64);
@@ -250,35 +250,35 @@ impl Session {
     }
 }
 
-/// What a remembered reply costs, about.
+/// About how many bytes a remembered reply takes.
 const fn reply_cost(reply: &[u8]) -> u64 {
     reply.len() as u64 + 64
 }
 
-/// A session, for people.
+/// A session, as operators see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionView {
-    /// Its name.
+    /// The session's name.
     pub id: SessionId,
-    /// Log time of its last batch.
+    /// The log time of the session's last batch.
     pub last_use: WallTime,
-    /// The lowest sequence it remembers.
+    /// The lowest sequence that the session remembers.
     pub lowest: Sequence,
-    /// Results it remembers.
+    /// How many results the session remembers.
     pub results: u64,
 }
 
 /// Sessions by id, shared with snapshots.
 pub(crate) type SessionList = Vec<(SessionId, Rc<Session>)>;
 
-/// What all sessions together come to; kept up to date by whoever changes one.
+/// The totals of all sessions. Whoever changes a session keeps them up to date.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sums {
-    /// Of their spans.
+    /// The sum of the sessions' spans.
     spans: u64,
-    /// Of what their replies cost.
+    /// The bytes of the sessions' replies.
     replies: u64,
-    /// Of their hashes.
+    /// The sum of the sessions' hashes.
     hash: u64,
 }
 
@@ -327,10 +327,10 @@ impl Sums {
 /// All sessions of a group.
 #[derive(Default)]
 pub(crate) struct Sessions {
-    /// Ascending by id; new ids are always the highest. At most `SESSIONS_MAX`.
+    /// The sessions, ascending by id; new ids are always the highest. At most `SESSIONS_MAX`.
     list: SessionList,
     sums: Sums,
-    /// No session was last used before this: spares looking for idle ones at every opening.
+    /// No session was last used before this time, which spares a search for idle ones at every opening.
     used_since: WallTime,
 }
 
@@ -354,7 +354,7 @@ impl Sessions {
     /// Adds a session whose id is higher than all others'.
     ///
     /// # Panics
-    /// If it is not.
+    /// If its id is not the highest.
     pub(crate) fn push(&mut self, session: Session) {
         let (id, highest) = (session.id, self.highest());
         assert!(highest < Some(id), "session {id} opened after {highest:?}");
@@ -398,7 +398,6 @@ impl Sessions {
         self.list.clone()
     }
 
-    /// All of them.
     pub(crate) fn into_list(self) -> SessionList {
         self.list
     }
@@ -409,12 +408,12 @@ impl Sessions {
         Some((Rc::make_mut(session), &mut self.sums))
     }
 
-    /// The highest id open.
+    /// The highest id of an open session.
     pub(crate) fn highest(&self) -> Option<SessionId> {
         self.list.last().map(|&(id, _)| id)
     }
 
-    /// All that are open, by id.
+    /// All open sessions, by id.
     pub(crate) fn views(&self) -> impl Iterator<Item = SessionView> {
         self.list.iter().map(|(_, session)| SessionView {
             id: session.id,
@@ -424,18 +423,18 @@ impl Sessions {
         })
     }
 
-    /// How many are open.
+    /// How many sessions are open.
     pub(crate) const fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// Bytes held, about: a function of content alone.
+    /// About how many bytes the sessions take. It depends on content alone, so replicas agree.
     pub(crate) const fn bytes(&self) -> u64 {
         let results = self.sums.spans * RESULT_BYTES;
         self.list.len() as u64 * SESSION_OVERHEAD + results + self.sums.replies
     }
 
-    /// The same without what the session `id` remembers.
+    /// [`Self::bytes`] without what the session `id` remembers.
     pub(crate) fn bytes_beside(&self, id: SessionId) -> u64 {
         self.bytes() - self.position(id).map_or(0, |position| self.list[position].1.bytes())
     }
@@ -445,7 +444,7 @@ impl Sessions {
         self.sums.hash
     }
 
-    /// The same, by looking at every one of them.
+    /// The hash of all sessions, computed anew from each of them.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.list.iter().map(|(_, session)| session.recomputed_content_hash());
         hashes.fold(0, u64::wrapping_add)

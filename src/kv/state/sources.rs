@@ -10,11 +10,11 @@ use std::rc::Rc;
 use sunstar_base::sources::Name;
 use sunstar_store::encoding::content_hash;
 
-/// Bytes of all sources of a group, at most, each with its overhead.
+/// The most bytes of all sources of a group, each counted with `OVERHEAD`.
 const BYTES_MAX: usize = 4 << 20;
 const OVERHEAD: usize = 256;
 
-/// A longer source is not kept.
+/// The length of the longest source that is kept.
 const SOURCE_MAX: usize = 2 << 20;
 
 const SEED: u64 = 0x31c7_a95e_40d8_6b2f;
@@ -23,7 +23,7 @@ const SEED: u64 = 0x31c7_a95e_40d8_6b2f;
 #[derive(Default)]
 pub(crate) struct Sources {
     by_name: BTreeMap<Name, Rc<[u8]>>,
-    /// The same names, oldest first.
+    /// The names of `by_name`, oldest first.
     order: VecDeque<Name>,
     bytes: usize,
     /// The sum of the hashes of the sources.
@@ -52,7 +52,7 @@ impl Sources {
         }
     }
 
-    /// All of them, oldest first.
+    /// All sources, oldest first.
     pub(crate) fn share(&self) -> VecDeque<Rc<[u8]>> {
         self.order.iter().map(|name| self.by_name[name].clone()).collect()
     }

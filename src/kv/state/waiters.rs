@@ -7,21 +7,21 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
 use sunstar_txn::locks::{OVERDUE, WAITING};
 
-/// A client that waits, or has been served and has not said so. Times are the slot's, in milliseconds.
+/// A blocked client that waits, or has been served and has not collected its reply. Times are the slot's, in milliseconds.
 #[derive(Default)]
 pub(crate) struct Waiter {
     pub(crate) deadline: u64,
-    /// It may be served before this time, under this `Moment::leadership`.
+    /// The waiter may be served before the time `lease`, and only under this `Moment::leadership`.
     pub(crate) lease: u64,
     pub(crate) leadership: u64,
-    /// The lines that it stands in; none once it is served.
+    /// The lines that the waiter stands in; none once it is served.
     pub(crate) lines: Vec<u64>,
     /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
     pub(crate) positions: Vec<StreamId>,
     pub(crate) call: Vec<u8>,
-    /// Empty until it is served.
+    /// The waiter's reply. Empty until it is served.
     pub(crate) reply: Vec<u8>,
-    /// Present once it is served, under rules that return elements.
+    /// The key that the waiter was served from, under rules that return elements.
     pub(crate) source: Option<Source>,
 }
 
@@ -34,10 +34,10 @@ pub(crate) struct Source {
     pub(crate) stamp: Stamp,
 }
 
-/// Ascends with the pops of a slot: its time, the entry's index, and the place within the entry.
+/// Orders the pops of a slot: the slot's time, the entry's index, and the place within the entry.
 pub(crate) type Stamp = [u64; 3];
 
-/// Set in a record's length of the command if a [`Source`] follows.
+/// The bit that is set in a record's length of the command if a [`Source`] follows.
 const HAS_SOURCE: u64 = 1 << 63;
 
 /// The reply to a call that leaves its client waiting.

@@ -9,29 +9,29 @@ use crate::locks::{ANY_OWNER, OVERDUE, Verb};
 
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
-    /// Of this round: each slot with what is to be waited for there, if its group has a queue.
+    /// The slots that met a lock in this round, each with the keys to wait for if its group has a lock queue.
     met: Vec<(Slot, Option<Vec<u8>>)>,
-    /// One of them must not be waited for by somebody who has locks.
+    /// One of those locks is an older transaction's, so this transaction must release its own before it waits.
     pub(super) must_yield: bool,
-    /// Since when it has got no further.
+    /// Since when the transaction has made no progress.
     since: Option<Time>,
-    /// No queue has told that its last wait was for a holder who is at work.
+    /// No lock queue has confirmed that the last wait was for an owner that is still at work.
     pub(super) is_in_vain: bool,
-    /// A queue has told that the holder is not.
+    /// A lock queue has reported that the owner's lease has ended.
     pub(super) is_overdue: bool,
-    /// Where it has places. It keeps them to its end, so each attempt gets further than the last.
+    /// The slots in whose queues the transaction has a place. It keeps them to its end, so each attempt gets further than the last.
     places: BTreeSet<Slot>,
 }
 
 impl Conflicts {
-    /// A slot has answered `Busy` or `Draining`.
+    /// Records that a slot has answered `Busy` or `Draining`.
     pub(super) fn meet(&mut self, slot: Slot, answer: &[u8], now: Time) {
         self.must_yield |= Answer::read(answer) == Some(Answer::Busy(true));
         self.met.push((slot, Answer::wanted(answer).map(<[u8]>::to_vec)));
         self.since.get_or_insert(now);
     }
 
-    /// The first slot of this round that had a lock.
+    /// The first slot that met a lock in this round.
     pub(super) fn first(&self) -> Option<Slot> {
         self.met.first().map(|&(slot, _)| slot)
     }
@@ -44,8 +44,8 @@ impl Conflicts {
         (self.since, self.is_in_vain, self.is_overdue) = (None, false, false);
     }
 
-    /// Ends the round, and returns the calls that wait. One who `has_locks` waits only for the holders that it has met, because
-    /// the next ones may be older.
+    /// Ends the round, and returns the calls that wait in the lock queues. A transaction that `has_locks` waits only for
+    /// the owners that it has met, because the next ones may be older.
     pub(super) fn queue(&mut self, ticket: u64, has_locks: bool) -> Vec<(Slot, Vec<u8>)> {
         (self.must_yield, self.is_overdue) = (false, false);
         self.is_in_vain = self.met.iter().any(|(_, wanted)| wanted.is_none());
@@ -60,18 +60,18 @@ impl Conflicts {
         calls.collect()
     }
 
-    /// A wait has ended with this answer, or has failed.
+    /// Records the answer with which a wait has ended, or `None` if the wait has failed.
     pub(super) fn note_answer(&mut self, answer: Option<&[u8]>) {
         self.is_overdue |= answer.is_some_and(|it| it.starts_with(OVERDUE));
         self.is_in_vain |= answer.is_none() || self.is_overdue;
     }
 
-    /// The round has failed for another reason.
+    /// Forgets this round's conflicts, because the round has failed for another reason.
     pub(super) fn forget_round(&mut self) {
         (self.met, self.must_yield) = (Vec::new(), false);
     }
 
-    /// The calls that give its places up.
+    /// Returns the calls that give up the transaction's places in the lock queues.
     pub(super) fn leave(&mut self, ticket: u64) -> Vec<(Slot, Vec<u8>)> {
         let places = std::mem::take(&mut self.places).into_iter();
         places.map(|slot| (slot, Verb::Leave.call(&[&ticket.to_le_bytes()]))).collect()

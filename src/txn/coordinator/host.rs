@@ -9,24 +9,24 @@ use crate::rehearsal::{Bodies, Cue};
 use crate::slot_ranges::SlotRanges;
 use crate::transaction::Transaction;
 
-/// Sends the steps, and supplies time and chance.
+/// The gateway or client that runs a coordinator: it sends the steps, and supplies time and random numbers.
 pub trait Host<B: Buffer> {
     /// The present moment.
     fn now(&self) -> Time;
 
-    /// How long a transaction waits for a lock that has outlasted its lease.
+    /// The timeout for a lock that has outlasted its lease.
     fn patience(&self) -> Micros;
 
     /// A number that no other attempt has, anywhere.
     fn nonce(&mut self) -> u64;
 
-    /// The best primary among these slots. After a conflict they are its slot and the last primary.
+    /// Chooses the primary slot among these. After a conflict they are the slot of the conflict and the last primary slot.
     fn choose_home(&self, slots: &[Slot]) -> Slot;
 
-    /// A pause of up to `longest`, so that those who have met do not meet again.
+    /// A random pause of up to `longest`, so that transactions which have collided do not collide again.
     fn pause(&mut self, longest: Micros) -> Micros;
 
-    /// Sends a write to a slot after a pause. Its outcome is to be given to the transaction.
+    /// Sends a write to a slot after a pause. The host must pass its outcome to [`Coordinator::take`](super::Coordinator::take).
     fn send(&mut self, pause: Micros, slot: Slot, call: B);
 
     /// The first slot of each range of the shard map. Without them, a call on the whole keyspace finds them by asking.
@@ -34,27 +34,27 @@ pub trait Host<B: Buffer> {
         Vec::new()
     }
 
-    /// The same of a read.
+    /// Sends a read to a slot after a pause. Its outcome is handled like that of [`Self::send`].
     fn read(&mut self, pause: Micros, slot: Slot, call: B) {
         self.send(pause, slot, call);
     }
 
-    /// Runs `call` without any keys. Returns what a `TRY` would need if no slot were its primary, beginning with the slot
-    /// that is used first. `None` if it cannot tell.
+    /// Drafts `call`: runs it without any keys, to find its requests for each slot, beginning with the slot that it uses
+    /// first. `None` if a draft cannot tell.
     fn draft(&mut self, _call: &B) -> Option<Bodies> {
         None
     }
 
-    /// Puts a new rehearsal of `call` in the place of the last. With ranges, all of them are locked for it.
+    /// Starts a new rehearsal of `call`, replacing the last one. If ranges are given, all of them are locked for it.
     fn begin_rehearsal(&mut self, _call: &B, _: &Transaction, _: Option<&SlotRanges>) {}
 
-    /// Lets the rehearsal go on with the receipts that it has asked for. After `Pause` the coordinator sends an empty call,
-    /// which is to end in any way once its pause is over.
+    /// Resumes the rehearsal with the receipts that it has asked for. After `Pause` the coordinator sends an empty call,
+    /// which the host must complete, with any outcome, once the pause is over.
     fn rehearse(&mut self, _receipts: Bodies, _has_locks: bool) -> Cue {
         unreachable!("this host has asked for no rehearsal")
     }
 
-    /// The rehearsal, if there is one, is over. Returns the bodies of the `ASK`s that release what slots keep for it, once.
+    /// Ends the rehearsal, if there is one. Returns, once, the bodies of the `ASK`s that free its scratch copies.
     fn end_rehearsal(&mut self, _has_committed: bool) -> Bodies {
         Vec::new()
     }
@@ -69,47 +69,47 @@ pub trait Host<B: Buffer> {
         false
     }
 
-    /// A number that slots share only if one group has them.
+    /// A number for the slot's group. Slots of different groups must get different numbers.
     fn group_of(&self, slot: Slot) -> u32 {
         slot.number().into()
     }
 
-    /// The last fence that a slot has told, or 0. An outdated one only aborts an attempt, because fences never fall.
+    /// The last fence that a slot has reported, or 0. An outdated one only aborts an attempt, because fences never fall.
     fn fence_of(&self, _: Slot) -> u64 {
         0
     }
 
-    /// What the groups' clocks show by now, in milliseconds, or 0 if none has told.
+    /// The present date by the groups' clocks, in milliseconds, or 0 if no group has reported one.
     fn date(&self) -> u64 {
         0
     }
 
-    /// For those who keep count.
+    /// Reports an event, for the host's metrics and caches.
     fn note(&mut self, _: Event) {}
 }
 
-/// How a transaction finds out what it needs of other slots than its primary. Each way does for the calls of those before it.
+/// How a transaction finds its requests for slots other than its primary. Each method also suits the calls of those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
     /// The host drafts the call, which saves the first try. That is for calls whose requests depend on no reply.
     #[default]
     Drafted,
-    /// The primary tries it, and tells.
+    /// The primary slot tries the call, and answers with the requests that it needs.
     Tried,
-    /// The host rehearses it, and the primary never sees it. The host has the reply.
+    /// The host rehearses the call and has its reply. The primary slot sees only the writes.
     Rehearsed,
 }
 
-/// How a transaction begins.
+/// The parameters with which a transaction begins.
 #[derive(Clone, Copy, Debug)]
 pub struct Start {
-    /// Its age, which decides conflicts.
+    /// When the transaction began. In a conflict the older transaction wins.
     pub since: WallTime,
-    /// How it finds its requests.
+    /// How the transaction finds its requests.
     pub method: Method,
-    /// It is the command of a blocked client that has waited since then, and for which a key is reserved.
+    /// The transaction is the command of a blocked client that has waited `since` then, and for which a key is reserved.
     pub is_woken: bool,
-    /// Its call is an `EACH`.
+    /// The transaction's call is an `EACH`: it merges the calls of several clients.
     pub is_shared: bool,
 }
 
@@ -118,10 +118,10 @@ pub trait Buffer: Debug + Default + From<Vec<u8>> {
     /// The bytes of an answer, or a part of them.
     type Piece: Debug + Deref<Target = [u8]> + From<Vec<u8>>;
 
-    /// `part`, which was borrowed from `piece`.
+    /// Makes a piece of `part`, which was borrowed from `piece`.
     fn share(piece: &Self::Piece, part: &[u8]) -> Self::Piece;
 
-    /// How many bytes it has.
+    /// The buffer's length in bytes.
     fn size(&self) -> usize;
 
     /// Appends a few whole arguments, or the length of one.
@@ -137,36 +137,36 @@ pub trait Buffer: Debug + Default + From<Vec<u8>> {
 /// Why a step or a transaction has no reply. `E` is the host's own error. A step fails in one of the first three ways.
 #[derive(Debug)]
 pub enum Failure<E> {
-    /// It has had no effect.
+    /// The step or transaction has had no effect.
     Refused(E),
-    /// It may have had its effect.
+    /// The step or transaction may have taken effect.
     Uncertain(E),
     /// A group does not know the steps.
     TooOld,
-    /// It may have committed: the primary's answer cannot be read.
+    /// The transaction may have committed: the primary slot's answer cannot be decoded.
     Unreadable,
-    /// Another transaction held a slot for too long.
+    /// Another transaction kept a key locked for too long.
     Held,
-    /// It needed other slots again and again.
+    /// The transaction needed further slots in round after round.
     Endless,
-    /// It took too long, and has had no effect.
+    /// The transaction took too long, and has had no effect.
     TimedOut,
 }
 
 /// What has happened to a transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
-    /// Its primary has committed it.
+    /// The primary slot has committed the transaction.
     Committed,
-    /// Somebody else has aborted an attempt.
+    /// Another node's resolver has aborted an attempt.
     Aborted,
-    /// It met a lock in this slot.
+    /// The transaction met a lock in this slot.
     Met(Slot),
     /// A group's clock showed this date, between that moment and now.
     Dated(u64, Time),
-    /// This slot has told its fence.
+    /// This slot has reported its fence.
     Fenced(Slot, u64),
-    /// Its primary was asked what became of it, and has told.
+    /// The primary slot was asked what became of the transaction, and has answered.
     Resolved,
 }
 

@@ -8,12 +8,13 @@
 //!            └─ Committed ─▶ the reply; Ending: RUN, then FORGET
 //! ```
 //!
-//! A host that can *draft* the call finds its requests without asking the primary. Then only the last `Trying` is left.
-//! One that rehearses it says itself what each round is to ask (`rehearsed`), and `Trying` is the commit.
+//! A host that can *draft* the call, by running it without keys, finds its requests without asking the primary. Then only
+//! the last `Trying` is left. A host that rehearses the call decides what each round is to ask (`rehearsed`),
+//! and `Trying` is the commit.
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). It waits for a group that seems down only without locks (`outage`).
-//! Whatever is left undone here, the resolver of some node finishes.
+//! If a coordinator dies, the resolver of some node finishes its transaction.
 //!
 //! Gateways and the Rust client share it, each as a [`Host`].
 
@@ -41,31 +42,31 @@ use crate::transaction::{NO_FENCE, Transaction, Unfinished};
 
 pub use host::{Buffer, Event, Failure, Host, Method, Start};
 
-/// So long others leave a new transaction alone, and a microsecond more for each so many bytes.
+/// The lease of a new transaction, during which no resolver aborts it. It grows by a microsecond per `LEASE_BYTES_PER_MICRO` of its call.
 const LEASE: Micros = Micros::from_secs(2);
 const LEASE_BYTES_PER_MICRO: u64 = 2;
 
-/// One that needs a longer lease is given up.
+/// A transaction that would need a longer lease fails.
 const LEASE_MAX: Micros = Micros::from_secs(3_600);
 
-/// Where no queue wakes it, as before cluster version 5, a slot is asked again after this pause.
+/// The pause before a slot is asked again where no lock queue wakes the transaction, as before cluster version 5.
 const PAUSE: Micros = Micros::from_millis(5);
 
-/// The pause before a new attempt doubles so often.
+/// How many times the pause before a new attempt doubles.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// Bytes of requests that are in flight together, about. Each step has the usual time for its outcome.
+/// About the most bytes of requests in flight at once. Each step has the usual timeout, however many others there are.
 const WINDOW: usize = 4 << 20;
 
-/// An attempt that its primary tries may wait for other slots so often. After so long, only the first few times.
+/// The most rounds of an attempt that its primary slot tries. After `TIME_MAX` the limit falls to `ROUNDS_MIN`.
 const ROUNDS_MAX: u32 = 1_000;
 const TIME_MAX: Micros = Micros::from_secs(10);
 const ROUNDS_MIN: u32 = 16;
 
-/// The same time of one that holds ranges. All other clients wait for it, and are to get their turn before they give up.
+/// `TIME_MAX` for a transaction that locks ranges. All other clients wait for it, and must get their turn before they time out.
 const RANGES_TIME_MAX: Micros = Micros::from_secs(2);
 
-/// Bytes of a call that is drafted, at most.
+/// The size in bytes of the largest call that is drafted.
 const DRAFT_BYTES_MAX: usize = 512 << 10;
 
 /// The answer to a step, or the reply to the transaction.
@@ -74,18 +75,18 @@ pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
 /// Leads a transaction from its first attempt until its last slot is released.
 #[derive(Debug)]
 pub struct Coordinator<B: Buffer, E> {
-    /// What precedes the step that brings the call, and the call.
+    /// The `SOURCES` prefix that goes before the step which carries the call, and the call itself.
     sources: Vec<u8>,
     call: B,
-    /// Its primary may not change, because the call keeps a record there.
+    /// The primary slot may not change, because the call keeps a record there.
     is_bound: bool,
-    /// If the call uses the whole keyspace: what it holds instead of slots. Each is known by its first slot.
+    /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
     ranges: Option<SlotRanges>,
-    /// `Drafted` becomes `Tried` once a draft has failed it.
+    /// How the requests are found. `Drafted` becomes `Tried` once a draft has failed.
     method: Method,
     rehearsal: Rehearsing,
     transaction: Transaction,
-    /// With its date, which was the groups' at `dated_at`.
+    /// The transaction's ticket and date. The groups' clocks showed that date at `dated_at`.
     terms: Terms,
     dated_at: Time,
     /// When the steps of this round were sent.
@@ -93,17 +94,17 @@ pub struct Coordinator<B: Buffer, E> {
     began: Time,
     lease: Micros,
     phase: Phase<E>,
-    /// How often it has begun again.
+    /// How often the transaction has begun again.
     attempts: u32,
-    /// Of this attempt: how often the primary has needed something, and the slots that may be held.
+    /// How many rounds of requests this attempt has had, and the slots that may have locks for it.
     rounds: u32,
     participants: BTreeSet<Slot>,
-    /// Those of them that have said so.
+    /// The participants that have confirmed their locks.
     locked: BTreeSet<Slot>,
     receipts: BTreeMap<Slot, B::Piece>,
-    /// What this round's requests are.
+    /// The step that this round sends to each slot.
     step: Step,
-    /// Requests that have no receipt yet, those of them that are not sent, and the bytes of the others.
+    /// The requests that have no receipt yet, the slots among them that are not sent yet, and the bytes of those that are.
     requests: BTreeMap<Slot, B::Piece>,
     unsent: VecDeque<Slot>,
     window: usize,
@@ -117,11 +118,11 @@ pub struct Coordinator<B: Buffer, E> {
 #[derive(Debug, Default)]
 struct Rehearsing {
     has_begun: bool,
-    /// For its next turn.
+    /// The receipts with which the rehearsal is resumed next.
     receipts: Bodies,
-    /// From its end to the commit. It keeps only the primary's part.
+    /// What the rehearsal has read and written, from its end to the commit. Only the primary slot's part stays here.
     plan: Option<Plan>,
-    /// When all its locks were last given a lease.
+    /// When the leases of all the rehearsal's locks were last renewed.
     renewed_at: Time,
 }
 
@@ -129,23 +130,23 @@ struct Rehearsing {
 enum Phase<E> {
     Trying,
     Preparing,
-    /// Its rehearsal lets the host do other work.
+    /// The rehearsal lets the host do other work.
     Paused,
-    /// Its rehearsal has its reply, and nothing to commit.
+    /// The rehearsal has its reply, and nothing to commit.
     Rehearsed,
     /// This attempt is over once the steps in flight are. With an error, so is the transaction.
     Failing(Option<Failure<E>>, Slot),
-    /// It keeps its locks, and waits for those of others.
+    /// The transaction keeps its locks, and waits for those of others.
     Queued,
-    /// Its locks are being released, and it waits for its turn. The next attempt may have this primary.
+    /// The transaction releases its locks, and waits for its turn. The next attempt may have this primary slot.
     Yielding(Slot),
-    /// Its locks are being released, and groups have to answer before it takes any again.
+    /// The transaction releases its locks, and some groups must answer before it takes any again.
     Probing(Probe<E>),
-    /// Whether it has committed is asked.
+    /// The primary slot is being asked whether the transaction has committed.
     Resolving,
-    /// The slots are being released for good. Whether the decision can go then.
+    /// The slots are being released for good. `true`: the record of the decision can be removed afterwards.
     Ending(bool),
-    /// It is going.
+    /// The record of the decision is being removed.
     Forgetting,
 }
 
@@ -160,7 +161,7 @@ struct Probe<E> {
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// `slots`: those that it is known to need. `primary`: the one that it is bound to.
+    /// Begins a transaction. `slots`: those that it is known to need. `primary`: the primary slot, if the call dictates one.
     pub fn begin(
         (sources, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
@@ -225,18 +226,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Whether it has no locks, and is to begin again. Its call may then be [replaced](Self::extend).
+    /// Whether the transaction has no locks and is about to begin again. Its call may then be [replaced](Self::extend).
     pub const fn is_yielding(&self) -> bool {
         matches!(self.phase, Phase::Yielding(_)) && self.ranges.is_none()
     }
 
-    /// Whether it has ended, and no slot has yet to hear of that.
+    /// Whether the transaction has ended, and every slot has been told so.
     pub const fn has_released(&self) -> bool {
         matches!(self.phase, Phase::Ending(_)) && self.in_flight == 0
             || matches!(self.phase, Phase::Forgetting)
     }
 
-    /// Whether its last step is in flight, which no key waits for.
+    /// Whether only `FORGET` is in flight, which no key waits for.
     pub const fn is_forgetting(&self) -> bool {
         matches!(self.phase, Phase::Forgetting)
     }
@@ -244,13 +245,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Replaces the call by one that further clients have joined.
     ///
     /// # Panics
-    /// If it is not yielding: a bug of ours.
+    /// If the transaction is not yielding: a bug of ours.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B)) {
         assert!(self.is_yielding(), "round {} of attempt {}", self.rounds, self.attempts);
         (self.sources, self.call, self.terms.is_shared) = (sources, call, true);
     }
 
-    /// A step has its outcome. Returns the reply, once.
+    /// Takes the outcome of a step. Returns the transaction's reply, once.
     pub fn take(
         &mut self,
         slot: Slot,
@@ -373,21 +374,22 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host.send(pause, self.transaction.home, call);
     }
 
-    /// The longer it has taken, the longer it may take. But a host that was suspended for an hour must not be waited for as long.
+    /// Renews the lease, which grows with the time taken. The growth is capped, or others would wait an hour for a host
+    /// that was suspended for one.
     fn renew(&mut self, now: Time) {
         let lease = self.lease.0 + now.since(self.began).min(TIME_MAX).0;
         self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
         self.terms.age = now.since(self.dated_at).0 / 1_000;
     }
 
-    /// It has no receipts, so any date will do.
+    /// Proposes the host's present date. The attempt has no receipts yet, so any date will do.
     fn propose_date(&mut self, host: &impl Host<B>) {
         let Terms { ticket, is_woken, is_shared, .. } = self.terms;
         self.terms = Terms { ticket, is_woken, is_shared, date: host.date(), ..Terms::default() };
         self.dated_at = host.now();
     }
 
-    /// The primary has run the call at this date. It needs those receipts anew that were true only at another.
+    /// Adopts the date at which the primary slot has run the call, and drops the receipts if they were true only at another.
     fn adopt_date(&mut self, Timing { now, date, validity }: Timing, host: &mut impl Host<B>) {
         host.note(Event::Dated(now, self.sent_at));
         if !self.terms.holds_at(date) {
@@ -418,7 +420,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.end(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
             }
-            // Each round is within the limits of a call, and nothing else would end a loop.
+            // Each round is within the limits of a call, so only this check ends a loop.
             Some(Answer::Needs(..)) if self.is_endless(host.now()) => {
                 self.participants.insert(primary);
                 self.phase = Phase::Failing(Some(Failure::Endless), primary);
@@ -447,7 +449,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 host.note(Event::Aborted);
                 match Answer::fence(&bytes) {
                     Some(fence) => host.note(Event::Fenced(primary, fence)),
-                    // Only a `TRY` without one tells it.
+                    // Only a `TRY` without a fence learns the primary slot's fence.
                     None => self.stop_drafting(),
                 }
                 self.lease = Micros(2 * self.lease.0);
@@ -459,7 +461,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.go_on(host)
     }
 
-    /// It waits for all who hold slots of its ranges, so none of them may wait for it.
+    /// Starts over with ranges. The transaction will wait for all who have locks in them, so it becomes the oldest: none of
+    /// them may wait for it.
     fn need_ranges(&mut self, host: &mut impl Host<B>) {
         let primary = self.transaction.home;
         (self.is_bound, self.transaction.since) = (true, 0);
@@ -473,7 +476,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.rounds >= ROUNDS_MAX || self.rounds >= ROUNDS_MIN && now.since(self.began) >= time_max
     }
 
-    /// It may have committed. Its client need not wait until that is known.
+    /// Handles a commit whose outcome is unknown. The client is told so at once, while the primary slot is asked.
     fn doubt(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
         self.phase = Phase::Ending(false);
         if makes(Mistake::DoubtDropsHolds) {
@@ -493,7 +496,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         pause: Micros,
         host: &mut impl Host<B>,
     ) {
-        // Other slots were held for it, so it has got further.
+        // Other slots were prepared for the transaction, so it has made progress.
         if self.rounds > 0 {
             self.conflicts.note_progress();
         }
@@ -535,7 +538,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host.send(pause, slot, call);
     }
 
-    /// If `slot` stands for a range.
+    /// Appends the last slot of the range that begins at `slot`, if the transaction locks ranges.
     fn add_last_slot(&self, call: &mut B, slot: Slot) {
         if let Some(ranges) = &self.ranges {
             call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
@@ -545,9 +548,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn prepared(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
         let bytes = match outcome {
             Ok(bytes) => bytes,
-            // Whether the slot is held or not, nothing has been executed.
+            // Whether or not the slot is prepared, nothing has been executed.
             Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
-            // The primary may never have asked for that, such as a write that finds no memory.
+            // The draft may have made a request that the real call never would, such as a write that finds no memory.
             Err(Failure::Refused(_)) if self.may_be_misled(host) => {
                 self.stop_drafting();
                 self.phase = Phase::Failing(None, self.transaction.home);
@@ -594,12 +597,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// A refusal that has taken long is that of a group which does not serve, and would only take as long again.
+    /// Whether a refusal may be the draft's fault. A slow refusal comes from a group that does not serve, and would only
+    /// take as long again.
     fn may_be_misled(&self, host: &impl Host<B>) -> bool {
         self.method == Method::Drafted && host.now().since(self.began).0 < host.patience().0 / 4
     }
 
-    /// A step has had no effect. A group takes up a cluster version a moment after a gateway hears of it.
+    /// Fails the attempt after a step that has had no effect. `TooOld` is retried, because a group takes up a cluster
+    /// version a moment after a gateway hears of it.
     fn fail(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_early =
             matches!(error, Failure::TooOld) && host.now().since(self.began) < host.patience();
@@ -612,13 +617,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.conflicts.meet(slot, answer, host.now());
     }
 
-    /// The round has ended, and has met locks, the first of them in `slot`.
+    /// Waits for the locks that the round has met, the first of them in `slot`.
     fn wait(&mut self, slot: Slot, host: &mut impl Host<B>) {
         if self.conflicts.is_hopeless(host.now(), host.patience()) {
             self.phase = Phase::Failing(Some(Failure::Held), slot);
             return;
         }
-        // Whoever waits for a lock that is overdue must not pass the delay on to its other keys.
+        // A transaction that waits for an overdue lock must not pass the delay on to its other keys.
         let yields =
             self.conflicts.must_yield || self.locked.is_empty() || self.conflicts.is_overdue;
         // A rehearsal that has no locks to give up keeps what it has done.
@@ -630,7 +635,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if yields {
             self.drop_all(host);
         }
-        // As its primary, the slot would cost the next attempt no prepare.
+        // If this slot is the next attempt's primary, it needs no prepare.
         self.phase = if yields { Phase::Yielding(slot) } else { Phase::Queued };
         let calls = self.conflicts.queue(self.terms.ticket, !yields || self.terms.is_woken);
         self.send_all(calls, host);
@@ -679,7 +684,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host.note(Event::Resolved);
     }
 
-    /// Has these slots run, and releases all others.
+    /// Ends the transaction: these slots execute their writes, and all others are released.
     fn end(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::Ending(!slots.is_empty());
         (self.call, self.rehearsal, self.receipts, self.requests) = Default::default();
@@ -713,7 +718,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 }
 
-/// Appends each as an argument.
+/// Appends each receipt as an argument.
 fn add_receipts<'a, B: Buffer<Piece: 'a>>(
     call: &mut B,
     receipts: impl Iterator<Item = &'a B::Piece>,

@@ -5,7 +5,7 @@
 //! it is about to lock all slots ────┴─▶ Probing: release all, ask those groups ─┴─ one is silent ─▶ fail
 //! ```
 //!
-//! The probe is a `DROP`. That changes nothing where the attempt has no hold, waits for no lock, and is answered only by a
+//! The probe is a `DROP`. That changes nothing where the attempt has no lock, waits for no lock, and is answered only by a
 //! group that can commit. A wrong suspicion thus costs one attempt, and a change of leader causes no error.
 //!
 //! Nothing can be released once the commit has been sent, because the primary may have executed it.
@@ -19,7 +19,7 @@ use super::{Coordinator, Phase, Probe, Told};
 use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Whether it has released its locks, and waits for a group that seems down.
+    /// Whether the transaction has released its locks, and waits for a group that seems down.
     pub fn is_stalled(&self) -> bool {
         matches!(&self.phase, Phase::Probing(probe) if !probe.suspects.is_empty())
     }
@@ -27,13 +27,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Lets a stalled transaction make no further attempt. It has had no effect, and will have none.
     ///
     /// # Panics
-    /// If it is not stalled: a bug of ours.
+    /// If the transaction is not stalled: a bug of ours.
     pub fn give_up(&mut self) {
         let Phase::Probing(probe) = &mut self.phase else { panic!("only a stalled one gives up") };
         probe.error.get_or_insert(Failure::TimedOut);
     }
 
-    /// Further groups seem down. Releases the locks at once if the steps in flight may have to wait for one of these.
+    /// Tells the coordinator that further groups seem down. It releases its locks at once if a step in flight may wait for one of them.
     pub fn review_outages(&mut self, host: &mut impl Host<B>) {
         let is_undecided = matches!(
             self.phase,
@@ -73,8 +73,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         true
     }
 
-    /// It is about to lock all slots. Their groups are asked even if none seems down, because the host may not know yet,
-    /// and every client would pay for that.
+    /// Probes every group before all slots are locked. The host may not know of an outage yet, and every client would pay for that.
     pub(super) fn probe_all(&mut self, host: &mut impl Host<B>) {
         if !self.maybe_stall(host) {
             let starts = host.range_starts().into_iter();
@@ -104,7 +103,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// A probe, or a step that was in flight before it, has its outcome.
+    /// Takes the outcome of a probe, or of a step that was in flight before the probe.
     pub(super) fn probed(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
         let Phase::Probing(probe) = &mut self.phase else { unreachable!("the caller has looked") };
         // A quick refusal comes from a group that serves. The next attempt finds out whether it matters.
@@ -118,7 +117,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// All steps have their outcomes. Returns the phase that follows.
+    /// Returns the phase that follows once all steps of the probe have their outcomes.
     pub(super) fn end_probe(&mut self, probe: Probe<E>) -> Phase<E> {
         // The host may go on suspecting a group that has answered, which must not stop every attempt.
         self.trusted.extend(probe.suspects);

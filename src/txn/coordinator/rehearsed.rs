@@ -1,4 +1,4 @@
-//! The rounds of a transaction that its host rehearses. Waiting, yielding and ending are those of any other.
+//! The rounds of a transaction that its host rehearses. It waits, yields and ends like any other transaction.
 
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
@@ -11,11 +11,11 @@ use crate::rehearsal::{Cue, Plan};
 use crate::step::Step;
 use crate::transaction::NO_FENCE;
 
-/// A rehearsal that goes on under locks renews their leases so often.
+/// How often a rehearsal that goes on under locks renews their leases.
 const RENEWAL: Micros = Micros::from_millis(700);
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// The last round has ended.
+    /// Begins the rehearsal's next round.
     pub(super) fn rehearse(&mut self, pause: Micros, host: &mut impl Host<B>) {
         match self.rehearsal.plan.take() {
             Some(plan) if plan.is_stale && !plan.parts.is_empty() => {
@@ -23,7 +23,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 return self.begin_step(Step::Prepare, plan.parts, pause, host);
             }
             Some(plan) if !plan.is_stale => return self.commit(plan, pause, host),
-            // With all slots locked, the cause may be that somebody has ended its holds.
+            // With all slots locked a key can have changed only if a resolver has ended the locks.
             Some(_) if self.ranges.is_some() => self.locked.clear(),
             _ => {}
         }
@@ -56,7 +56,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Has the slots free the copies that they keep for this attempt. One that cannot answer does so by itself, later.
+    /// Has the slots free their scratch copies for this attempt. A slot that cannot answer frees its copy when the lease ends.
     pub(super) fn release_copies(&mut self, has_committed: bool, host: &mut impl Host<B>) {
         for (slot, body) in host.end_rehearsal(has_committed) {
             if host.seems_down(slot) {
@@ -70,8 +70,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// The slots that are to be locked, or given a new lease, before the rehearsal goes on. Only a hold at the primary keeps
-    /// others from aborting it.
+    /// The slots to lock, or to give a new lease, before the rehearsal goes on. Only a lock at the primary slot keeps
+    /// resolvers from aborting the transaction.
     fn locks_due(&self, host: &impl Host<B>) -> Vec<Slot> {
         let is_old = host.now().since(self.rehearsal.renewed_at) >= RENEWAL;
         let is_due = |slot: &Slot| is_old || !self.locked.contains(slot);
@@ -83,7 +83,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Before its first lock: chooses the primary among these slots, if it may.
+    /// Chooses the primary among these slots, unless it is fixed, and learns its fence. This happens once, before the first lock.
     fn settle_primary(&mut self, slots: &[Slot], host: &impl Host<B>) {
         if self.transaction.fence != NO_FENCE {
             return;

@@ -1,4 +1,4 @@
-//! What a script is told in place of a reply that another slot has yet to give.
+//! What a script gets in place of a reply that another slot has yet to give.
 //!
 //! No guess is ever committed, so any would be correct. But a script that adds null to a number ends with an error, and
 //! then finds only one request in each round. The best guess follows from earlier replies about the same key.
@@ -9,19 +9,19 @@ use sunstar_store::encoding::content_hash;
 
 use super::hints::Hints;
 
-/// Longer values make no hint, so they need not be copied.
+/// The length of the longest value that makes a hint. Longer ones need not be copied.
 const VALUE_MAX: usize = 200;
 
 /// A request of a script, as its hints know it.
 pub(crate) struct Request<'a> {
     pub(crate) database: u8,
-    /// The name is in upper case.
+    /// The command's name, in upper case, and its arguments.
     pub(crate) words: &'a [&'a [u8]],
     pub(crate) digest: u64,
 }
 
 impl Request<'_> {
-    /// Notes what its reply suggests of later requests.
+    /// Notes what the request's reply suggests of later requests.
     pub(crate) fn learn(&self, reply: &[u8], hints: &mut Hints) {
         let own = self.kind(self.words[0], self.words.len());
         match self.words {
@@ -35,7 +35,7 @@ impl Request<'_> {
         if Command::of_call(self.words[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
             hints.replace(self.kind(b"EXISTS", 2), b":1\r\n");
         }
-        // With nothing but a key, its kind says all, and later writes replace that.
+        // A request with nothing but a key is covered by its kind, which later writes replace.
         if self.words.len() > 2 {
             hints.note(self.digest, reply);
         }
@@ -56,7 +56,7 @@ impl Request<'_> {
         hints.get(self.digest).or_else(|| hints.get(own)).map(<[u8]>::to_vec)
     }
 
-    /// Names a command on its key. The number of words often decides the type of the reply.
+    /// The request's kind: a hash of its command and key. The number of words is included, as it often decides the type of the reply.
     fn kind(&self, name: &[u8], words: usize) -> u64 {
         let seed = content_hash::of_words(self.database.into(), &[words as u64]);
         let key = self.words.get(1).copied().unwrap_or_default();
@@ -64,7 +64,7 @@ impl Request<'_> {
     }
 }
 
-/// Without a hint: the reply for a key that is not there. Empty where null is as good as anything.
+/// The guess without a hint: the reply for a key that does not exist. Empty where null is as good as anything.
 pub(crate) const fn reply_to(id: Id) -> &'static [u8] {
     match id {
         Id::DEL

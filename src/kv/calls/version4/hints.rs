@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-/// Beyond so many, all are forgotten. Longer replies are not kept.
+/// Beyond `HINTS_MAX` hints, all are forgotten. A reply longer than `REPLY_MAX` is not kept.
 const HINTS_MAX: usize = 2_048;
 const REPLY_MAX: usize = 256;
 
@@ -15,7 +15,7 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    /// The first reply stays: the last one of a loop is that which ends it, and would hide all the others.
+    /// Keeps a reply unless there is one. The last reply of a loop is the one that ends it, and would hide all the others.
     pub(crate) fn note(&mut self, hash: u64, reply: &[u8]) {
         if self.get(hash).is_none() {
             self.replace(hash, reply);

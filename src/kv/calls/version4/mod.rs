@@ -1,4 +1,6 @@
-//! Guessed replies, which only clusters of version 4 and their clients give to scripts. Such entries replay as they ran.
+//! Guessed replies, which scripts across groups got in cluster version 4. Logs of that version replay by this code for ever.
+//!
+//! Later versions rehearse such scripts at the gateway, and only use `guesses::reply_to`, for a request that has no receipt yet.
 
 pub(crate) mod guesses;
 pub(crate) mod hints;

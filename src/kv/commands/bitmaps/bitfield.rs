@@ -15,7 +15,7 @@ pub(super) const BAD_OFFSET: Failure = fixed("ERR bit offset is not an integer o
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Width {
     signed: bool,
-    /// 1 to 64, to 63 without a sign.
+    /// The width: 1 to 64, or to 63 without a sign.
     bits: u32,
 }
 
@@ -31,7 +31,7 @@ enum Overflow {
 #[derive(Clone, Copy, Debug)]
 struct Operation {
     width: Width,
-    /// The number of its first bit.
+    /// The offset of the integer's first bit.
     offset: usize,
     action: Action,
     overflow: Overflow,
@@ -71,7 +71,7 @@ impl Width {
         (1 << bits) - 1
     }
 
-    /// The number of these low bits.
+    /// The integer that these low bits stand for.
     fn number_of(self, bits: u64) -> i64 {
         if self.signed {
             let unused = 64 - self.bits;
@@ -81,7 +81,7 @@ impl Width {
         }
     }
 
-    /// A number that fits, in the place of one that may not; `None` if it fails.
+    /// Fits a number into the width as `overflow` says; `None` if the operation fails.
     fn fitted(self, number: i128, overflow: Overflow) -> Option<i64> {
         let fits = (self.least()..=self.most()).contains(&number);
         let fitted = match overflow {
@@ -106,7 +106,7 @@ impl Operation {
     }
 }
 
-/// Where an integer begins; behind a `#` in integers of its width.
+/// Parses an integer's offset: in bits or, after a `#`, in integers of its width.
 fn offset_of(text: &[u8], width: Width) -> Result<usize, Failure> {
     const BITS_END: u64 = 1 << 32;
     let (text, unit) = match text.strip_prefix(b"#") {
@@ -152,7 +152,7 @@ fn operations_of(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
     Ok(operations)
 }
 
-/// The bits of an integer as they are in a value that goes on with zeros.
+/// The bits of an operation's integer. The value counts as padded with zeros.
 fn bits_of(value: Text<'_>, operation: &Operation) -> u64 {
     let bit = |at: usize| value.byte(at / 8) >> (7 - at % 8) & 1;
     (operation.offset..operation.end()).fold(0, |bits, at| bits << 1 | u64::from(bit(at)))
@@ -166,11 +166,11 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         return Err(fixed("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     if end.is_none() {
-        // It only reads.
+        // The command only reads, so it counts as a hit or a miss.
         space.look_up_value(args[1])?;
     }
     if let Some(end) = end {
-        // As long as the furthest write needs it, be that one carried out or not.
+        // The string grows as far as the furthest write needs, even if that write overflows and fails.
         let bytes = end.div_ceil(8);
         if bytes > space.string_max {
             return Err(BAD_OFFSET);
@@ -191,7 +191,7 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     Ok(())
 }
 
-/// Carries out one operation; the number to be told, or none if it overflows and must not.
+/// Carries out one operation. Returns the number for the reply, or `None` if it overflows and must not.
 fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Option<i64> {
     let width = operation.width;
     let bits = bits_of(space.entry(key).and_then(Entry::text).unwrap_or_default(), operation);
@@ -199,7 +199,7 @@ fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Optio
     let (number, told) = match operation.action {
         Action::Get => return Some(held),
         Action::Set(number) => {
-            // An unsigned one is the number's 64 bits, whatever its sign: as Redis takes it.
+            // As in Redis, an unsigned field takes the number's 64 bits, whatever its sign.
             let number =
                 if width.signed { i128::from(number) } else { i128::from(number.cast_unsigned()) };
             (width.fitted(number, operation.overflow)?, held)

@@ -13,10 +13,10 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// Bytes of values that one `BITOP` reads before cluster version 4, at most: what takes some milliseconds.
+/// The most bytes of values that one `BITOP` reads before cluster version 4, which takes some milliseconds.
 const OPERANDS_MAX: usize = 64 << 20;
 
-/// `BITOP` computes so many bytes at a time.
+/// How many bytes `BITOP` computes at a time.
 const STRETCH_BYTES: usize = 64 << 10;
 
 /// Combines the bytes of a source with those of the result so far.
@@ -91,7 +91,7 @@ impl Operator {
         Ok(operator)
     }
 
-    /// A range of the result.
+    /// Computes a range of the result.
     fn apply(self, sources: &[Text<'_>], range: &Range<usize>) -> Result<Vec<u8>, Failure> {
         let zeros = || vec![0; range.len()];
         match self {

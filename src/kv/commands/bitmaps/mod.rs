@@ -26,10 +26,10 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
     }
 }
 
-/// Bits that Redis numbers: those of 512 MiB.
+/// The end of the bit offsets that Redis accepts: 512 MiB.
 const BITS_END: u64 = 1 << 32;
 
-/// A bit's number.
+/// Parses a bit's offset.
 fn offset_of(text: &[u8]) -> Result<usize, Failure> {
     let offset = number::natural(text).filter(|&offset| offset < BITS_END);
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
@@ -67,7 +67,7 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-/// How two numbers mean a range of so many things.
+/// Turns a start and an end into the first and last index among a given count of bits or bytes.
 type Range = fn((i64, i64), usize) -> Option<(usize, usize)>;
 
 /// The part of a value that `BITCOUNT` or `BITPOS` looks at.
@@ -85,7 +85,7 @@ impl Span {
             [] => (0, -1),
             [_] if id == Id::BITCOUNT => return Err(SYNTAX),
             [start] => (integer(start)?, -1),
-            // Here the unit is looked at before the end.
+            // `BITPOS` checks the unit before the end.
             [start, _, unit] if id == Id::BITPOS && space.is_amended() && !is_unit(unit) => {
                 return integer(start).and(Err(SYNTAX));
             }
@@ -99,7 +99,7 @@ impl Span {
         }
     }
 
-    /// Its first and last bit in a value of `length` bytes; `None` if it is empty.
+    /// The span's first and last bit in a value of `length` bytes; `None` if the span is empty.
     fn bits(self, length: usize, range_of: Range) -> Option<(usize, usize)> {
         if self.in_bits {
             return range_of(self.ends, length * 8);

@@ -12,11 +12,11 @@ use crate::calls::keyspace::Keyspace;
 use crate::planted::{Mistake, makes};
 use crate::state::waiters::Waiter;
 
-/// How often a waiter is to be renewed, and how long its lease lasts. In milliseconds.
+/// How often a waiter must be renewed, and how long its lease lasts, in milliseconds.
 const RENEWAL_MS: u64 = 1_000;
 const LEASE_MS: u64 = 3_000;
 
-/// Waiters for one key, at most: one entry may serve them all.
+/// The most waiters for one key. One entry may have to serve them all.
 const LINE_MAX: usize = 65_536;
 
 /// Fails if one of the lines has no room for a new waiter.
@@ -58,8 +58,8 @@ pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) 
     }
 }
 
-/// The line in which all watchers of a slot stand too. Locks name keys by other hashes than lines do, so they cannot ask those
-/// of the keys.
+/// The line in which all watchers of a slot also stand. Locks name keys by other hashes than lines do, so a lock cannot
+/// find the line of its key.
 pub(super) fn line_of_slot(slot: Slot) -> u64 {
     slot.number().into()
 }
@@ -69,7 +69,7 @@ pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
     tables.live(slot, Name::of_record(&place_of(line_of_slot(slot)).1)).is_some()
 }
 
-/// All waiters come back at the same moments, so that their renewals share log entries.
+/// The time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
 pub(super) const fn next_renewal(now: u64) -> u64 {
     (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS)
 }
@@ -103,7 +103,7 @@ pub(super) fn waiter_at(
     Some((slot, name.to_vec(), waiter))
 }
 
-/// What stands for a waiter in a line.
+/// The member that stands for a waiter in a line's sorted set.
 fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
     [&slot.number().to_le_bytes(), name].concat()
 }

@@ -11,7 +11,7 @@ use crate::calls::wait::line_of;
 use crate::state::State;
 use crate::state::waiters::{Notice, token_of};
 
-/// Adds their notices to what the entry has served.
+/// Adds a notice for each such client to the waiters that the entry has served.
 pub(crate) fn wake(state: &mut State) {
     for (database, key) in state.tables.recorder_mut().take_lost_streams() {
         let (slot, name) = place_of(line_of(Kind::Stream, database, &key));

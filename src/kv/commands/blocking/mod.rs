@@ -46,14 +46,15 @@ use crate::calls::{Outcome, whole};
 use crate::planted::{Mistake, makes};
 use crate::state::waiters::{Notice, Waiter, token_of};
 
-/// Bytes of a command that waits, at most, and the same before cluster version 4.
+/// The most bytes of a command that waits, from cluster version 4 on and before it.
 const COMMAND_MAX: usize = 256 << 10;
 const FIRST_COMMAND_MAX: usize = 64 << 10;
 
-/// Every reader of a stream gets a copy of its entries. Beyond so many bytes, the others wait for their renewals.
+/// Every reader of a stream gets a copy of its entries. Beyond this many bytes, the other readers wait for their renewals.
 const COPIES_MAX: i64 = 16 << 20;
 
-/// So does each of a chain of clients that move one element on. This bounds the copies of all keys together.
+/// The most bytes that serving waiters may add for all keys together. Each of a series of clients that move one element on
+/// gets a copy of it.
 const GROWTH_MAX: u64 = 64 << 20;
 
 /// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…`.
@@ -145,7 +146,7 @@ fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut R
     stand(space, name, &mut waiter);
     let now = space.now_ms();
     let next = next_renewal(now).min(waiter.deadline);
-    // The deadline is in the time of the first key's slot, which may be behind that of this one.
+    // The deadline is in the time of the first key's slot, which may be behind the time of this slot.
     let pause_ms = if makes(Mistake::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
     let pause_ms = pause_ms.min(space.ready_in_ms.take().unwrap_or(u64::MAX));
     reply.encoded(&Notice { token: token_of(name), pause_ms }.encode());
@@ -161,7 +162,7 @@ pub(super) fn serve(space: &mut Keyspace<'_>) {
     }
 }
 
-/// `before`: the size of the tables when the call began to serve.
+/// Serves the waiters of one key while it has elements. `before`: the size of the tables when the call began to serve.
 fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, serial: &mut u32) {
     let (line, mut rank) = (line_of(kind, space.scope.database, key), 0);
     let bytes_max = space.tables().nominal_bytes() + COPIES_MAX;
@@ -187,7 +188,7 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
     }
 }
 
-/// `ready`: the key that has something, with its database.
+/// Tries to serve a waiter, and returns whether it has. `ready`: the key that has an element, with its database.
 fn maybe_serve(
     space: &mut Keyspace<'_>,
     name: &[u8],
@@ -210,7 +211,7 @@ fn maybe_serve(
             reservations::reserve(space, (name, YOUNGEST), ready, LockMode::Exclusive);
         }
         if tried.is_err() {
-            // Its renewal waits for the transaction, and then tries again.
+            // The waiter's renewal waits for the lock, and then tries again.
             let token = token_of(name);
             space.state_mut().served.push((token, Notice { token, pause_ms: 0 }.encode()));
         }
@@ -224,14 +225,14 @@ fn maybe_serve(
     space.put_record(name, &waiter.encode(), now + KEPT_MS);
     let token = token_of(name);
     if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
-        // No frame can bring it, so the client is to renew at once.
+        // The reply fits no frame, so the client is told to renew at once and fetch it.
         waiter.reply = Notice { token, pause_ms: 0 }.encode();
     }
     space.state_mut().served.push((token, waiter.reply));
     true
 }
 
-/// Returns whether the waiter's command has replied.
+/// Runs the waiter's command again. Returns whether it has replied.
 fn retry(
     space: &mut Keyspace<'_>,
     waiter: &Waiter,
@@ -260,7 +261,7 @@ fn run(
             return Ok(Some(Wait::new(0, Kind::List, &[], 0)));
         }
         Failure::Held | Failure::NoRoom(_) => return Err(failure),
-        // Its gateway goes on waiting, and `$` must keep its meaning.
+        // The gateway goes on waiting across groups, and `$` must keep its meaning.
         Failure::Elsewhere if space.rules().hands_back_waits() => {
             let mut words = vec![failure.text().to_owned()];
             words.extend(space.positions.iter().map(ToString::to_string));

@@ -13,11 +13,11 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::wait::line_of;
 
 pub(crate) struct Owed {
-    /// Otherwise nothing is owed: the transaction has one call, or follows earlier rules.
+    /// Whether several calls share the transaction. If it has one call, or follows earlier rules, nothing is owed.
     is_shared: bool,
-    /// The keys that have been filled for somebody, sorted.
+    /// The keys that have been filled for a waiting client, sorted.
     keys: Vec<KeyLock>,
-    /// How many of the transaction's created keys it has looked at.
+    /// How many of the transaction's created keys have been checked for waiters.
     created: usize,
 }
 
@@ -26,7 +26,7 @@ impl Owed {
         Self { is_shared, keys: Vec::new(), created: 0 }
     }
 
-    /// Runs the next call. Fails if that uses such a key; the gateway then runs the calls apart.
+    /// Runs the next call. Fails if it uses a key that is owed; the gateway then runs the calls separately.
     pub(crate) fn guard(
         &mut self,
         space: &mut Keyspace<'_>,

@@ -6,7 +6,7 @@ use sunstar_store::table::records::LINE;
 /// How long a record stays, in milliseconds.
 pub(super) const KEPT_MS: u64 = 60_000;
 
-/// Bytes of a waiter's ID, at most.
+/// The most bytes of a waiter's ID.
 pub(super) const ID_MAX: usize = 128;
 
 /// The slot and the name of a line's record.

@@ -1,7 +1,7 @@
 //! Keys that are locked for a blocked client which cannot be served within the entry that has filled them.
 //!
-//! Its command needs other groups, or another key that is locked. No later command takes the element meanwhile, and those
-//! behind it in the line wait until the key is released.
+//! The client's command needs other groups, or another key that is locked. No later command takes the element meanwhile, and those
+//! behind the client in the line wait until the key is released.
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
@@ -39,14 +39,14 @@ pub(super) fn is_reserved(space: &Keyspace<'_>, name: &[u8], (database, key): (u
         .any(|record| record.value().split_first() == Some((&database, key)))
 }
 
-/// Whether a waiter has the key to itself.
+/// Whether the key is reserved exclusively for some waiter.
 pub(super) fn is_taken(space: &Keyspace<'_>, key: &[u8]) -> bool {
     let (tables, lock) =
         (space.tables(), || KeyLock::of_key(Located::of_key(key), LockMode::Shared));
     tables.has_locks() && find(tables, lock(), |it| it.kind == LockKind::Reserved).is_some()
 }
 
-/// Opens to a waiter's command what is reserved for it, and returns the slots of that.
+/// Lets a waiter's command use the keys that are reserved for it, and returns their slots.
 pub(super) fn enter(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]]) -> Vec<Slot> {
     let mut keys = Vec::new();
     if space.tables().has_locks() {
@@ -88,7 +88,7 @@ pub(super) fn release(
     }
 }
 
-/// The IDs of one client's watchers, and of the pop that follows, differ only behind a slash.
+/// The owner of a waiter's reservations. The IDs of one client's watchers, and of the pop that follows, differ only after a slash.
 fn owner_of(name: &[u8]) -> u64 {
     token_of(name.split(|&byte| byte == b'/').next().unwrap_or(name))
 }

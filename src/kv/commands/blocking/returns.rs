@@ -19,7 +19,7 @@ use crate::calls::wait::line_of;
 use crate::calls::{Args, Outcome};
 use crate::state::waiters::{Source, Stamp, Waiter};
 
-/// Returned elements at one end of a list whose order is kept, at most.
+/// The most returned elements at one end of a list whose order is kept.
 const RUN_MAX: usize = 1_024;
 
 /// An element that has gone back.
@@ -30,7 +30,7 @@ struct Returned {
     hash: u64,
 }
 
-/// The command of `BLOCK PUSH`: what a client's node has made of a reply that the group does not keep.
+/// `BLOCK PUSH`: runs the push that a client's node has made of a reply which the group no longer keeps.
 pub(super) fn push(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
     let call = Call::resolve(space, command);
     match call.id() {
@@ -99,15 +99,15 @@ fn withdraw(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> boo
     outcome.is_ok() && *reply.since(0) == *b":1\r\n"
 }
 
-/// A member that was added again meanwhile keeps its newer score.
+/// Puts popped members back. A member that was added again meanwhile keeps its newer score.
 fn return_to_sorted_set(space: &mut Keyspace<'_>, key: &[u8], pairs: &[&[u8]]) -> bool {
     let mut command = vec![b"ZADD", key, b"NX"];
     command.extend(pairs.chunks_exact(2).flat_map(|pair| [pair[1], pair[0]]));
     space.call(&command, &mut Reply::default()).is_ok()
 }
 
-/// Several clients may leave at once, and their elements come back in any order. So a record lists the returned
-/// elements at this end, and those stay in front that were away when these were popped.
+/// Puts popped elements back. Several clients may leave at once, and their elements come back in any order. So a record
+/// lists the returned elements at this end, and those that were popped earlier stay in front.
 fn return_to_list(
     space: &mut Keyspace<'_>,
     (key, line): (&[u8], u64),
@@ -166,7 +166,7 @@ fn hash_of(value: &[u8]) -> u64 {
     content_hash::of_bytes(0, &value[..value.len().min(HASHED_MAX)]) ^ value.len() as u64
 }
 
-/// Bytes of a value that tell it from others. Hashing whole values would make a return cost as much as its neighbours.
+/// How many bytes of a value are hashed to tell it from others. Hashing whole values would make a return cost as much as its neighbours.
 const HASHED_MAX: usize = 1_024;
 
 /// The strings and doubles of a reply, in order.

@@ -1,7 +1,7 @@
-//! A client whose keys are in several groups has a *watcher* in each. That stands in the keys' lines like any waiter.
+//! A client whose keys are in several groups has a *watcher* in each, which stands in the keys' lines like any waiter.
 //!
-//! It cannot be served here, or two groups could each pop for it. So when its turn comes the key is reserved, and its
-//! gateway runs the whole command.
+//! A watcher cannot be served in its group, or two groups could each pop for it. So when its turn comes the key is reserved,
+//! and its gateway runs the whole command.
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, call_of};
@@ -69,7 +69,7 @@ pub(crate) fn watch(
     Ok(ready)
 }
 
-/// The answer to `LOCKS WATCH`, whose client waits for so many more milliseconds.
+/// Writes the answer to `LOCKS WATCH`, whose client waits for `left_ms` more milliseconds.
 pub(crate) fn tell_watcher(
     space: &Keyspace<'_>,
     (id, left_ms): (&[u8], u64),
@@ -84,7 +84,7 @@ pub(crate) fn tell_watcher(
     );
 }
 
-/// `LOCKS UNWATCH`.
+/// `LOCKS UNWATCH`: removes a watcher, and releases its reserved keys.
 pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
     let name = name_of(id);
     let Some(waiter) = Waiter::find(space.tables(), space.slot, &name).filter(is_watcher) else {
@@ -100,7 +100,7 @@ pub(super) fn is_watcher(waiter: &Waiter) -> bool {
     take_argument(&mut &waiter.call[..]) == Some(LOCKS)
 }
 
-/// It is first in the line of a key that has been written. It keeps its place, in case its command finds nothing.
+/// Wakes a watcher that is first in the line of a key which has been written. It keeps its place, in case its command finds nothing.
 pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: (u8, &[u8])) {
     if reservations::is_reserved(space, name, ready) {
         return;
@@ -136,12 +136,12 @@ impl<'a> Watch<'a> {
         Some(Self { since, call, kind, keys: Args { command, all: call.args }.keys().collect() })
     }
 
-    /// Whether it takes what it finds. It then needs the key alone, and its lease ends, because one key is enough.
+    /// Whether the command removes what it finds. It then needs the key to itself, and its lease ends, because one key is enough.
     fn takes(&self) -> bool {
         !self.call.reads()
     }
 
-    /// Its gateway is still finding out what `$` means.
+    /// Whether the command still has `$` for this stream, because its gateway has not yet found out which ID that means.
     fn awaits_any_entry(&self, at: usize) -> bool {
         !self.takes() && self.call.args[self.call.args.len() - self.keys.len() + at] == b"$"
     }

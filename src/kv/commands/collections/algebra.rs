@@ -31,7 +31,7 @@ enum Output {
 }
 
 struct Source<'a> {
-    /// Shared by the repeats of a key, because a small set of integers is unpacked into a copy.
+    /// The source's members. Repeats of a key share them, because a small set of integers is unpacked into a copy.
     members: Rc<Collection<'a>>,
     weight: f64,
 }
@@ -45,7 +45,7 @@ struct Query<'a> {
     /// `AGGREGATE COUNT`: every score counts as 1, like that of a member of a set.
     ignores_scores: bool,
     with_scores: bool,
-    /// Counting stops here, unless it is 0.
+    /// The `LIMIT` at which counting stops, or 0 for none.
     limit: usize,
 }
 
@@ -198,7 +198,7 @@ impl<'a> Query<'a> {
             let score =
                 others.iter().try_fold(or_zero(self.weigh(first, member)), |score, other| {
                     lookups += 1;
-                    // The check below fails too.
+                    // If the work is used up, the check below fails too.
                     work::check(0).ok()?;
                     let found = other
                         .members

@@ -13,7 +13,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
 
-/// One call of a scan ends after so many elements or bytes.
+/// One call of a scan ends after this many elements or bytes.
 const SCAN_COUNT_MAX: usize = 10_000;
 const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 8;
 

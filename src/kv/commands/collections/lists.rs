@@ -164,9 +164,9 @@ fn position(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 #[derive(Clone, Copy, Default)]
 struct Search {
     reverse: bool,
-    /// Matches to pass over first.
+    /// How many matches to pass over first.
     skipped: usize,
-    /// Matches to find, and elements to compare, at most; 0 means all.
+    /// The most matches to find, and the most elements to compare; 0 means all.
     count: usize,
     compared: usize,
 }

@@ -173,7 +173,7 @@ fn deadline_of(timeout: &[u8], now: i64) -> Result<u64, Failure> {
     deadline_after((seconds * 1_000.0).ceil() as i64, now)
 }
 
-/// The same for a timeout in milliseconds.
+/// When a timeout in milliseconds ends. A timeout of zero never does.
 pub(crate) fn deadline_after(millis: i64, now: i64) -> Result<u64, Failure> {
     match millis {
         ..0 => Err(fixed("ERR timeout is negative")),

@@ -37,7 +37,7 @@ struct Query<'a> {
     interval: Interval<'a>,
     reverse: bool,
     with_scores: bool,
-    /// Offset and count.
+    /// The offset and count of `LIMIT`.
     limit: (i64, i64),
 }
 
@@ -100,7 +100,7 @@ impl By {
 }
 
 impl<'a> Query<'a> {
-    /// `words`: both ends, then the options.
+    /// Parses a query. `words`: both ends, then the options.
     fn read(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
         let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
         let mut by = By::of(id);
@@ -198,7 +198,7 @@ impl<'a> Cut<'a> {
             Self::End(end) => end.ranks(0, set.len()).start,
             Self::Score(score, false) => set.count_below(score),
             Self::Score(score, true) => set.count_up_to(score),
-            // By names alone, so that it also works where scores differ but ascend with the names.
+            // The search goes by names alone, so that it also works where scores differ but ascend with the names.
             Self::Name(name, is_after) => {
                 let mut open = 0..set.len();
                 while !open.is_empty() {

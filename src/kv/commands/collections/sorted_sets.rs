@@ -87,7 +87,7 @@ pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
 }
 
 impl Options {
-    /// Returns whether the word is an option.
+    /// Sets the option that this word names. Returns whether it names one.
     fn take(&mut self, word: &[u8]) -> bool {
         let flags = [
             ("NX", &mut self.only_new),

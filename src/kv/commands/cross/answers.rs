@@ -14,7 +14,8 @@ pub(crate) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
     Ok(())
 }
 
-/// Writes what precedes the call's own reply, and returns its length. It does not count towards that reply's limit.
+/// Writes the head of `Committed`, which precedes the call's own reply, and returns its length. The head does not count
+/// towards the reply's limit.
 pub(crate) fn begin_committed(
     space: &mut Keyspace<'_>,
     slots: Vec<Slot>,
@@ -25,7 +26,7 @@ pub(crate) fn begin_committed(
     reply.len()
 }
 
-/// `Busy` or `Draining`, and what the coordinator is to wait for.
+/// Writes `Busy` or `Draining`, followed by what the coordinator must wait for.
 pub(crate) fn refuse(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,

@@ -1,7 +1,7 @@
-//! A command of a transaction that has a key outside its home: it becomes requests, each for the keys of one slot.
+//! Splits a transaction's command that has a key outside the primary slot into *requests*, each for the keys of one slot.
 //!
-//! `LMOVE` is a pop and a push, whatever the length of its lists. A rehearsal takes commands apart in the same way, and has
-//! every reply. A home may lack one: then nothing that follows will stand, and it goes on only to find the next requests.
+//! `LMOVE` is a pop and a push, whatever the length of its lists. A rehearsal splits commands in the same way, and has
+//! every reply. The primary slot may lack one: then nothing that follows will stand, and it goes on only to find the next requests.
 
 use sunstar_base::Slot;
 use sunstar_commands::Id;
@@ -22,7 +22,7 @@ use crate::commands::keys::sort;
 use crate::commands::streams::check_apart;
 use crate::commands::strings::several::Assignments;
 
-/// Executes a command of which at least one key is elsewhere.
+/// Executes a command of which at least one key is outside the primary slot.
 #[cold]
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let keys: Vec<_> = args.keys().collect();
@@ -47,7 +47,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     Ok(())
 }
 
-/// What makes a command on several slots into commands on one. `None` if it needs whole values.
+/// The handler that splits a command on several slots into commands on one. `None` if the command needs whole values.
 pub(crate) fn taken_apart(id: Id) -> Option<Handler> {
     Some(match id {
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => add_up,
@@ -63,18 +63,18 @@ pub(crate) fn taken_apart(id: Id) -> Option<Handler> {
     })
 }
 
-/// Whether it is a `SORT` that the slot of its source cannot execute by itself.
+/// Whether the command is a `SORT` that the slot of its source cannot execute by itself.
 pub(crate) fn is_sorted_by_caller(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     matches!(args.id(), Id::SORT | Id::SORT_RO)
         && (sort::has_patterns(args) || sort::is_ordered_for_script(space, args))
 }
 
-/// `SORT` whose named keys are at hand. Its patterns may still name keys that are elsewhere.
+/// Runs a `SORT` whose named keys are in this slot. Its patterns may still name keys of other slots.
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if space.remote.is_none() || !sort::has_patterns(args) {
         return sort::sort(space, args, reply);
     }
-    // The commands that take its place have events of their own.
+    // The commands that replace the `SORT` send their own keyspace events.
     let touches = space.tables_mut().recorder_mut().replace_touches(None);
     let outcome = run(space, args, reply);
     space.tables_mut().recorder_mut().replace_touches(touches);
@@ -85,7 +85,7 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 const fn suits_drafts(id: Id) -> bool {
     match id {
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET | Id::MSETEX => true,
-        // Their gateway has found the last key filled, and has made its slot the primary.
+        // The gateway of such a pop has found the last key filled, and has made its slot the primary.
         id => matches!(
             id,
             Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP
@@ -93,7 +93,7 @@ const fn suits_drafts(id: Id) -> bool {
     }
 }
 
-/// Whether a watched key of another slot has the sign that its client was told.
+/// Whether a watched key of another slot still has the sign that `WATCH` gave its client.
 pub(crate) fn is_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],
@@ -107,7 +107,7 @@ fn name_of(args: Args<'_>) -> Vec<u8> {
     args[0].to_ascii_uppercase()
 }
 
-/// The same command with these arguments, for the slot of `key`.
+/// Has the slot of `key` execute the client's command, with the arguments `rest`.
 fn pass_on(
     space: &mut Keyspace<'_>,
     (args, key): (Args<'_>, &[u8]),
@@ -157,7 +157,7 @@ fn set_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     Ok(())
 }
 
-/// Whether a key holds this type; `None` if it is not there, or that has to be guessed.
+/// Whether a key holds this type. `None` if the key does not exist, or its slot has not replied yet.
 fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
     let told = ask(space, &[b"TYPE", key])?.filter(|told| told != b"+none\r\n");
     Ok(told.map(|told| told[1..].trim_ascii_end() == name.as_bytes()))
@@ -209,8 +209,7 @@ fn carry(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome 
     told.map(drop)
 }
 
-/// A pop from the first of several keys that is there. They begin at the argument `FIRST`, behind their number if they
-/// have one.
+/// Pops from the first of several keys that exists. The keys begin at the argument `FIRST`, after their count if the command has one.
 fn pop_first<const FIRST: usize>(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
@@ -236,7 +235,7 @@ fn pop_first<const FIRST: usize>(
     pass_on(space, (args, key), &rest, reply)
 }
 
-/// Whether a pop is to go to this key. A client that has waited passes over a value of another type.
+/// Whether a pop goes to this key. A client that has waited passes over a value of another type.
 fn is_source(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
     if !space.rules().skips_keys_of_other_types() {
         return Ok(ask(space, &[b"EXISTS", key])?.is_some_and(|told| number_in(&told) > 0));

@@ -1,5 +1,4 @@
-//! A command on the whole keyspace within a transaction across groups: each run of slots is asked, and one reply is made
-//! of theirs.
+//! Runs a command on the whole keyspace within a transaction across groups: each range of slots is asked, and their replies are merged.
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
@@ -13,7 +12,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::keyspace::{self, slots};
 
-/// `KEYSPACE command…`.
+/// Runs `KEYSPACE command…`.
 pub(crate) fn call(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let all = &args.all[1..];
     let command = Command::named(all[0]).filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
@@ -48,7 +47,7 @@ fn ask_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         reply.encoded(told.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
         return reply.check();
     }
-    // The home comes first: if the command is malformed, nobody else is asked.
+    // The primary slot comes first: if the command is malformed, no other slot is asked.
     let (home, mut replies) = (space.slot, Vec::new());
     for first in [home].into_iter().chain(runs.firsts().filter(|&first| first != home)) {
         replies.extend(ask(space, first, args)?);
@@ -56,7 +55,7 @@ fn ask_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     merge(space, args.id(), &replies, reply)
 }
 
-/// Makes one reply of those of all runs.
+/// Merges the replies of all ranges into one.
 pub(crate) fn merge(
     space: &Keyspace<'_>,
     id: Id,
@@ -81,7 +80,7 @@ pub(crate) fn merge(
     reply.check()
 }
 
-/// Has the command executed on the run that begins at `first`.
+/// Has the range that begins at `first` execute the command.
 fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Told, Failure> {
     if first != space.slot {
         return request(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
@@ -93,7 +92,7 @@ fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Told, Fa
     outcome.map(|()| Some(reply.into_bytes()))
 }
 
-/// An integer, or the length of an array.
+/// The value of an integer reply, or the length of an array reply.
 fn count_in(told: &[u8]) -> usize {
     usize::try_from(number_in(&told[..told.len() - body_of(told).len()])).unwrap_or(0)
 }

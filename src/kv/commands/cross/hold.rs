@@ -1,4 +1,4 @@
-//! The record of a hold, and the circumstances in which its commands run.
+//! The record of a transaction that is prepared in a slot, and the context in which its commands run.
 
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
@@ -15,27 +15,27 @@ use crate::calls::usage::Usage;
 use crate::locks::leases;
 use crate::state::transactions::transaction_of;
 
-/// All that a command's effect depends on, besides its keys. It stays the same from a receipt to the commit.
+/// Everything besides its keys that a command's effect depends on. It stays the same from the prepare to the commit.
 #[derive(Clone, Copy)]
 pub(crate) struct ExecutionContext {
-    /// The slot's time, and what is added to it for a date.
+    /// The slot's time, and the offset from that time to the date.
     now_ms: u64,
     date_ahead_ms: i64,
-    /// Random numbers follow from it.
+    /// The seed of the commands' random numbers.
     place: Place,
     string_max: u64,
 }
 
 pub(crate) struct Hold {
     pub(crate) transaction: Transaction,
-    /// Until then, in the slot's time, its gateway is taken to be at work.
+    /// The end of the lease, in the slot's time. Until then the coordinator is taken to be at work.
     pub(crate) until_ms: u64,
     pub(crate) circumstances: ExecutionContext,
-    /// If it holds a run that begins at its slot: where that ends.
+    /// The last slot of the range, if the transaction locks a range that begins at this slot.
     pub(crate) last: Option<Slot>,
-    /// What it has locked; `None` if that is its whole run or, before cluster version 5, its whole slot.
+    /// The locked keys. `None` if the whole range is locked or, before cluster version 5, the whole slot.
     pub(crate) keys: Option<Vec<KeyLock>>,
-    /// It has had its keys before this step. No part of the record.
+    /// The transaction already had its locks before this step. Not stored in the record.
     pub(crate) is_renewed: bool,
     /// The requests that may change something, each as an argument.
     pub(crate) writes: Vec<u8>,
@@ -47,9 +47,9 @@ impl ExecutionContext {
         Self { now_ms: space.now_ms(), date_ahead_ms: space.date_ahead(), place, string_max }
     }
 
-    /// That of a rehearsal in a slot whose time is so many milliseconds behind the date.
+    /// The context of a rehearsal in a slot whose time is `date_ahead_ms` behind the date.
     pub(crate) const fn at(date: u64, date_ahead_ms: i64, (seed, string_max): (u64, u64)) -> Self {
-        // The index 0 stands for a hold that has no circumstances yet.
+        // The index 0 is reserved for a record that has no context yet.
         let place = Place { index: Index(seed | 1), position: 0 };
         Self { now_ms: date.saturating_sub_signed(date_ahead_ms), date_ahead_ms, place, string_max }
     }
@@ -80,14 +80,14 @@ impl ExecutionContext {
         self.now_ms = date.saturating_sub_signed(self.date_ahead_ms);
     }
 
-    /// Whether commands have found a key expired that others would still find.
+    /// Whether the commands have found a key expired that commands at the slot's real time would still find.
     pub(crate) fn is_premature(self, space: &Keyspace<'_>, usage: &Usage) -> bool {
         let (last, _) = usage.expiries.get();
         last != 0
             && self.now_ms.min(last.saturating_sub_signed(self.date_ahead_ms)) > space.now_ms()
     }
 
-    /// Runs `work` under them.
+    /// Runs `work` in this context.
     pub(crate) fn apply<T>(
         self,
         space: &mut Keyspace<'_>,
@@ -112,7 +112,7 @@ impl ExecutionContext {
 }
 
 impl Hold {
-    /// A hold without requests that begins, or goes on, now.
+    /// A record without requests, for a transaction that begins now or that continues its `own` earlier record.
     pub(crate) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
         let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
@@ -132,13 +132,13 @@ impl Hold {
         }
     }
 
-    /// Others may still write in its run, so its circumstances are those of a later step.
+    /// Drops the context. Others may still write in the range, so a later step fixes the context.
     pub(crate) const fn drain(&mut self) {
         self.circumstances.place.index = Index::ZERO;
     }
 
-    /// The hold of `transaction` in the slot, or on a run that begins there. Fails with what to answer if it has none, and
-    /// others hold the whole slot.
+    /// The record of `transaction` in the slot, or in a range that begins there. If it has none and others have locked the
+    /// whole slot, fails with the answer for its coordinator.
     pub(crate) fn of(
         space: &Keyspace<'_>,
         transaction: &Transaction,
@@ -157,14 +157,14 @@ impl Hold {
         match (single, Self::of_run(space, transaction, space.slot)) {
             (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
-            // A claim waits for nobody, so anybody may wait for it.
+            // A pipeline's lock waits for nobody, so anybody may wait for it.
             _ if space.tables().is_claimed(space.slot) => Err(Answer::Busy(false)),
             _ => Ok(None),
         }
     }
 
-    /// The same of runs alone, among the slots from this one to `last`. The holder of a run waits for all who hold slots
-    /// of it, so it counts as older than anybody.
+    /// Like [`Self::of`], but only for ranges that overlap the slots from this one to `last`. The owner of a range waits
+    /// for all locks in it, so it counts as older than anybody.
     pub(crate) fn of_run(
         space: &Keyspace<'_>,
         transaction: &Transaction,
@@ -191,7 +191,7 @@ impl Hold {
         }
     }
 
-    /// Takes its record away, if it has one.
+    /// Removes the record, if it is stored.
     pub(crate) fn remove(&self, space: &mut Keyspace<'_>) {
         let name = match self.keys {
             None => Some(hold_name(self.last)),
@@ -208,7 +208,7 @@ impl Hold {
         }
     }
 
-    /// Runs `work` under its circumstances, on the keys that it holds.
+    /// Runs `work` in the transaction's context, on its slot or range.
     pub(crate) fn apply<T>(
         &self,
         space: &mut Keyspace<'_>,
@@ -221,7 +221,7 @@ impl Hold {
         result
     }
 
-    /// Stores it, with as much memory as its writes will add.
+    /// Stores the record, padded to reserve the `growth` in memory that its writes will cause.
     pub(crate) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
         let mut bytes = Vec::with_capacity(80 + self.writes.len());
         bytes.extend(self.transaction.to_bytes());
@@ -229,7 +229,7 @@ impl Hold {
         self.circumstances.write(&mut bytes);
         sunstar_base::call::push_argument(&mut bytes, &self.writes);
         let Transaction { nonce, since, .. } = self.transaction;
-        // The holder of a run waits only for locks that have a key.
+        // The lock needs a key, or a transaction that locks a range would not wait for it.
         let any = [KeyLock::of_key(Located { slot: space.slot, hash: 0 }, LockMode::Shared)];
         let name = self.keys.as_ref().map_or_else(
             || hold_name(self.last),

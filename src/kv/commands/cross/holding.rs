@@ -1,4 +1,5 @@
-//! A slot that takes part in another's transaction: it tries the requests out, and later runs them.
+//! A participant in two-phase commit: a slot other than the primary. It tries its requests out at the prepare, and executes
+//! them at the commit.
 
 use std::ops::Range;
 
@@ -27,10 +28,10 @@ use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in};
 use crate::planted::{Mistake, makes};
 
-/// Random numbers that one request may draw before they are those of the next.
+/// Each request has its own 2 to this power of random numbers.
 pub(crate) const DRAWS_APART: u32 = 40;
 
-/// `HOLD`: these requests take the place of those that the transaction had here, or in the run from here to `last`.
+/// `HOLD`: prepares these requests in this slot, or in the range from here to `last`. They replace the transaction's earlier ones.
 pub(super) fn hold(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
@@ -41,7 +42,7 @@ pub(super) fn hold(
     grant(space, (proposal, hold), requests, reply)
 }
 
-/// The hold that a transaction is to have. `None` if others hold whole slots, which is then the answer.
+/// The record that the transaction is to get. `None` if others have locked whole slots; the answer then says so.
 pub(crate) fn admit(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
@@ -57,7 +58,8 @@ pub(crate) fn admit(
     }
 }
 
-/// It keeps new locks away while it waits for those that are there, or a steady stream of them would never let it in.
+/// Like [`admit`] for a range. The range keeps new locks away while it waits for the present ones, or a steady stream of
+/// them would starve it.
 fn admit_to_run(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
@@ -77,7 +79,7 @@ fn admit_to_run(
     if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
         return tell(reply, &Answer::Lacks(lacked)).map(|()| None);
     }
-    // A client with a reserved key could not run in a held range. So it goes first, but only once.
+    // A client with a reserved key could not run in a locked range. So it goes first, but only once.
     let turn = proposal.turn(space);
     let goes_first =
         |it: &Lock| turn.follows(it) || it.kind == LockKind::Reserved && turn.arrival.is_none();
@@ -112,7 +114,7 @@ fn grant(
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    // They are in the call, and are copied into the hold.
+    // The requests take memory twice: in the call, and in the record.
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
@@ -129,7 +131,7 @@ fn grant(
     });
     let growth = space.tables().bytes().saturating_sub(before);
     let fits = space.weigh_prepared(hold.transaction.nonce, data);
-    // The hold is larger than what its writes remove, and must not be refused where they would free memory.
+    // The record is larger than what its writes remove, and must not be refused where they would free memory.
     let brings_data = space.brings_data && growth > 0;
     space.roll_back(savepoint);
     let validity = validity_of(space, &usage);
@@ -144,7 +146,7 @@ fn grant(
     keep(space, &hold, before..before + growth)
 }
 
-/// Stores a hold whose writes make the tables grow over this range of bytes.
+/// Stores the record of a prepare whose writes make the tables grow over this range of bytes.
 pub(crate) fn keep(space: &mut Keyspace<'_>, hold: &Hold, bytes: Range<u64>) -> Outcome {
     space.room.check(bytes.end, space.brings_data)?;
     hold.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { bytes.end - bytes.start });
@@ -154,7 +156,7 @@ pub(crate) fn keep(space: &mut Keyspace<'_>, hold: &Hold, bytes: Range<u64>) -> 
     Ok(())
 }
 
-/// Whether writes do nothing but remove keys. Their hold then has names, and no values.
+/// Whether writes do nothing but remove keys. Their record then has names, and no values.
 fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
     std::iter::from_fn(|| take_argument(&mut writes).and_then(arguments_of)).all(|args| {
         let call = Call::resolve(space, &args);
@@ -163,7 +165,7 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 }
 
 /// Executes requests and writes their receipt, up to the first that meets a limit. Returns those that may write.
-/// `is_final`: what they do is not going to be undone.
+/// `is_final`: the caller will not undo them.
 pub(crate) fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
@@ -222,11 +224,11 @@ pub(crate) fn try_out(
     Ok(writes)
 }
 
-/// Whether a call can touch nothing but keys of its own slot, or of its run.
+/// Whether a call can touch nothing but keys of its own slot, or of its range.
 fn is_request(call: Call<'_>, has_run: bool) -> bool {
     call.scope.is_across == has_run
         && call.id().is_some_and(|id| match (id, call.args) {
-            // It checks one watched key.
+            // Such an `EXEC` only checks one watched key.
             (Id::CALL_EXEC, [_, b"1", _, _])
             | (Id::CALL_CLOCK | Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
             (Id::CALL_KEYSPACE, _) => has_run,
@@ -246,10 +248,10 @@ pub(super) fn release(space: &mut Keyspace<'_>, transaction: &Transaction, runs:
     Ok(())
 }
 
-/// If this transaction has a hold here: does what it has promised. No limit applies to that, nor to serving the
-/// clients that wait for it.
+/// Executes the writes that this transaction has prepared here, if any. No limit applies to them, nor to serving the
+/// clients that wait for them.
 ///
-/// Fails if a write cannot run all the same, which is a bug. The call is then undone, so the hold keeps its writes and the
+/// Fails if a write cannot run all the same, which is a bug. The call is then undone, so the record keeps its writes and the
 /// health rule `slot_held` names it.
 pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
     let Ok(Some(mut hold)) = Hold::of(space, transaction) else { return Ok(()) };
@@ -314,7 +316,7 @@ pub(super) fn flush_without_limits(
     outcome
 }
 
-/// Such entries replay as they ran: in a run of slots a write has the limits of version 3, and is lost if it meets one.
+/// Executes a committed write as cluster version 4 did. In a range of slots it has the limits of version 3, and is lost if it meets one.
 fn run_as_in_version_4(space: &mut Keyspace<'_>, call: Call<'_>) {
     if space.run.is_none() {
         space.begin_work();

@@ -1,7 +1,7 @@
-//! The slot in which a transaction runs, and whose log decides it.
+//! The primary slot of a transaction: it runs the call, and its log decides the transaction.
 //!
-//! Whoever finds a hold that nobody ends asks here. Without a decision the *fence* goes up, and a transaction commits only
-//! under the fence that it began with. So an abort needs no record of its own, and no clock.
+//! A resolver that finds an abandoned prepare asks here. Without a decision the slot's *fence* goes up, and a transaction commits
+//! only under the fence that it began with. So an abort needs no record of its own, and no clock.
 
 use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
@@ -31,18 +31,18 @@ struct Run {
     reply: Reply,
     remote: Box<Remote>,
     usage: Usage,
-    /// Its requests have used up the room, so holding them would only take more.
+    /// The call's requests have used up its memory, so preparing them would only take more.
     is_too_large: bool,
 }
 
-/// A transaction's call, and what it knows of the other slots.
+/// A transaction's call, and the receipts of the other slots.
 #[derive(Clone, Copy)]
 struct Work<'a> {
     receipts: &'a [u8],
     call: &'a [&'a [u8]],
 }
 
-/// `TRY` and `TRYHOLD`.
+/// `TRY` and `TRYHOLD`: runs the call, and commits it if the receipts answer all its requests.
 pub(super) fn attempt(
     space: &mut Keyspace<'_>,
     (mut proposal, keeps_hold): (Proposal, bool),
@@ -138,7 +138,7 @@ impl Run {
         }
     }
 
-    /// Of all slots. The clock of one that is far ahead is not followed.
+    /// The dates at which the replies of all slots are true. The clock of a slot that is far ahead is ignored.
     fn validity(&self, space: &Keyspace<'_>, proposal: &Proposal) -> Validity {
         let mut others = proposal.terms.unwrap_or_default().validity;
         if others.locked_at > space.date() + 2 * SKEW_MAX_MS {
@@ -147,8 +147,8 @@ impl Run {
         others.and(validity_of(space, &self.usage))
     }
 
-    /// The date at which it has to run instead (`txn/dating`). A script must not be told an earlier time than the one that
-    /// had its keys before it.
+    /// A later date at which the call has to run instead, if any (`txn/dating`). A script must not see an earlier time than
+    /// the last script on its keys.
     fn later_date(&self, space: &Keyspace<'_>, hold: &Hold, validity: Validity) -> Option<u64> {
         let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
         let for_script = (self.remote.has_told_time && !hold.is_renewed).then(|| space.date());
@@ -156,7 +156,7 @@ impl Run {
     }
 }
 
-/// The call's effect here stands, and the other slots are to follow.
+/// Commits the transaction: the call's effect here stands, and the other slots must follow.
 fn commit(
     space: &mut Keyspace<'_>,
     (transaction, remote): (&Transaction, &Remote),
@@ -171,7 +171,7 @@ fn commit(
     Ok(())
 }
 
-/// Stores the decision that these slots are to run, and begins the answer.
+/// Stores the decision that these slots must execute their writes, and begins the answer.
 pub(crate) fn decide(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
@@ -218,14 +218,14 @@ fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// `RESOLVE`.
+/// `RESOLVE`: returns the transaction's decision, and aborts the transaction if it has neither a decision nor a lease.
 pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
     if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
     if let Ok(Some(hold)) = Hold::of(space, transaction) {
-        // Its own gateway asks without a lease.
+        // The transaction's own coordinator asks without a lease.
         let has_lease = space.now_ms() < hold.until_ms || makes(Mistake::AskingRenewsHold);
         if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
@@ -234,7 +234,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
         transfers::unstage(space, transaction.nonce);
     }
     let fence = fence_of(space);
-    // A gateway may remember a higher one, from before a recovery emptied the slot. No later abort may lead there.
+    // A gateway may remember a higher fence, from before a recovery emptied the slot. No later abort may raise the fence to that value.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
         space.put_record(&[FENCE], &(transaction.fence + 1).to_le_bytes(), 0);
         space.exempt_record();
@@ -242,7 +242,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     Answer::Aborted
 }
 
-/// `FORGET`: every slot has run.
+/// `FORGET`: removes the decision, once every slot has executed its writes.
 pub(super) fn forget(space: &mut Keyspace<'_>, transaction: &Transaction) {
     space.record_cursor(&decision_name(transaction.nonce)).remove();
 }

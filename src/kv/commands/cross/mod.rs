@@ -1,11 +1,11 @@
 //! Transactions across groups: the steps of `txn`, and their records (`schema/across.md`).
 //!
-//! A transaction is decided in one slot, its *home*. Each other slot locks its keys, tries its *requests* out, and keeps
-//! them in a *hold* until it is told to run them (`holding`). The requests come from a gateway's `rehearsal`, or from the
-//! home, which tries the call itself (`home`) and takes commands on several slots apart (`elsewhere`).
+//! A transaction is decided in one slot, its *primary*. Each other slot is a `participant`: it locks its keys, tries its
+//! *requests* out, and keeps them in a record (`prepared`) until it is told to commit. The requests come from a gateway's
+//! `rehearsal`, or from the `primary`, which tries the call itself and splits commands on several slots (`elsewhere`).
 //!
-//! **Invariant:** a locked key changes only by the requests of its hold, at the time and with the random numbers that
-//! their replies had. So running them does what the replies said, and needs no memory beyond the hold's own.
+//! **Invariant:** a locked key changes only by the prepared requests, at the time and with the random numbers that
+//! their replies had. So the commit does what the replies said, and needs no memory beyond the record's own.
 
 pub(super) mod answers;
 pub(super) mod elsewhere;

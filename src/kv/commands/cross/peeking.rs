@@ -1,4 +1,4 @@
-//! Reads of several groups without a hold. If no key's stamp has changed between two rounds of reads, there was a moment
+//! Reads of several groups without locks. If no key's stamp has changed between two rounds of reads, there was a moment
 //! between them at which all replies were true together.
 
 use sunstar_base::Slot;
@@ -39,7 +39,7 @@ pub(crate) fn peek(
         }
         keys.try_fold(first, |stamp, key| {
             space.check_key(key)?;
-            // It goes on behind a lock, so that it waits for all its keys at once.
+            // The read goes on past a lock, so that it waits for all its keys at once.
             _ = space.use_key(key, LockMode::Shared);
             sunstar_meter::charge_bytes(20, key.len());
             // A key that is not there has no version, and may have come and gone.
@@ -67,7 +67,8 @@ pub(crate) fn peek(
     if wants_reply { call.run(space, reply) } else { Ok(()) }
 }
 
-/// Clocks differ a little, so one group may still have a key when another has lost one of the same date.
+/// The dates at which a key is as it was read. Clocks differ a little, so one group may still have a key when another has
+/// lost one of the same expiry.
 fn validity_of(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> Validity {
     let (any, slot) = (Validity::default(), Slot::of_key(key));
     let Some(entry) = entry else { return Validity { locked_at: space.date(), ..any } };
@@ -78,8 +79,8 @@ fn validity_of(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> Valid
     Validity { locked_at, expiry: next.map_or(any.expiry, date), ..any }
 }
 
-/// Changes whenever a key comes or goes in the slots that `COUNTSLOTS` counts. It is a sum, so that it does not matter where holds
-/// have cut the slots into calls.
+/// A stamp that changes whenever a key comes or goes in the slots that `COUNTSLOTS` counts. It is a sum, so it does not
+/// matter where locks have cut the slots into calls.
 fn stamp_of_slots(space: &Keyspace<'_>, seed: u64) -> u64 {
     let stamp_of = |slot: Slot| {
         let (removal, keys) = (space.tables().last_removal(slot), keys_of(space, slot) as u64);
@@ -91,11 +92,11 @@ fn stamp_of_slots(space: &Keyspace<'_>, seed: u64) -> u64 {
     served_from(space.tables(), space.slot).map(stamp_of).fold(0, u64::wrapping_add)
 }
 
-/// `AGE`. A gateway knows entries that were committed before it sent a pipeline. Replies that have been true since then were
-/// true together.
+/// `AGE`: a read with the index of its keys' last change. A gateway knows which entries were committed before it sent a
+/// pipeline. Replies that have been true since then were true together.
 pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
     let (slot, origin) = (space.slot, space.origin);
-    // A version from another log has come with its slot, which is an upheaval.
+    // A version from another group's log has come with its slot, and `upheaval` has the index of that arrival.
     let index_of = |version| {
         index_in(origin.group, version)
             .filter(|&index| index <= origin.place.index)

@@ -23,10 +23,10 @@ const LAPSED: Failure = fixed(
     "TRYAGAIN it has reached its group too late to keep its place in the pipeline. Nothing was executed",
 );
 
-/// `LOCKS TAKE`. It waits for nobody, so anybody may wait for it.
+/// `LOCKS TAKE`: locks those keys of pipelines that are free. It waits for nobody, so anybody may wait for it.
 ///
 /// One command may fill a `recurring` key and another use it. A client that waits for several groups could not be served between
-/// the two, so it gets no such key where there may be one.
+/// the two, so such a key is refused in a slot that has such a client.
 pub(crate) fn take(
     space: &mut Keyspace<'_>,
     (nonce, ticket): (u64, u64),
@@ -53,7 +53,7 @@ pub(crate) fn take(
     reply.encoded(&answer);
 }
 
-/// `RELEASE`.
+/// `RELEASE`: releases a pipeline's lock.
 pub(super) fn release(space: &mut Keyspace<'_>, mut nonce: &[u8], reply: &mut Reply) -> Outcome {
     let (nonce, tables) = (take_word(&mut nonce).ok_or(MALFORMED)?, space.tables());
     let lock = leases::owned(tables, space.slot, LockKind::Pipeline, nonce);
@@ -66,7 +66,7 @@ pub(super) fn release(space: &mut Keyspace<'_>, mut nonce: &[u8], reply: &mut Re
     Ok(())
 }
 
-/// If the call begins with `IN`: opens its keys to it, and returns the rest. The caller leaves the slot afterwards.
+/// `IN`: lets the call use the keys of a pipeline's lock. The caller leaves the slot afterwards.
 #[inline]
 pub(crate) fn enter<'a, 'b>(
     space: &mut Keyspace<'_>,
@@ -81,7 +81,8 @@ pub(crate) fn enter<'a, 'b>(
     }
 }
 
-/// A lock that entries use does not lapse, however long its commands take together.
+/// Enters a pipeline's lock and returns whether it is still there. Its use in an entry renews its lease, however long its
+/// commands take together.
 fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let (slot, tables) = (space.slot, space.tables());
     let Some(lock) = leases::owned(tables, slot, LockKind::Pipeline, nonce) else {
@@ -96,13 +97,13 @@ fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
         let (keeper, name) = (lock.keeper, lock.name.clone());
         leases::put(space.tables_mut(), keeper, &name, &[], LEASE_MS);
     }
-    // A client that one of its commands wakes has its turn after the others.
+    // A client that one of the pipeline's commands wakes has its turn after the other commands.
     space.usage.locker = Locker { owner: Some(nonce), seniority: Some(0) };
     true
 }
 
-/// `PAST`: a read of many slots waits for the pipelines that it has found at first. It would starve if it waited for later ones
-/// too. Returns them, if this is that first time and there are any.
+/// `PAST`: a read of many slots waits only for the pipeline locks that its first try has found, or it would starve. On that
+/// first try, returns the answer that lists them, if there are any.
 pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
     let tables = space.tables();
     let locks =

@@ -1,4 +1,4 @@
-//! A transaction as `TRY` and `HOLD` name it, and what follows for its locks and its date in one slot.
+//! A transaction as its steps name it, and what follows for its locks and its date in one slot.
 
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_txn::dating::{Terms, Timing, Validity};
@@ -18,7 +18,7 @@ use crate::planted::{Mistake, makes};
 #[derive(Clone, Copy)]
 pub(crate) struct Proposal {
     pub(crate) transaction: Transaction,
-    /// `None` before cluster version 5, and from the Rust clients of that time.
+    /// The ticket and the date. `None` before cluster version 5, and from the Rust clients of that time.
     pub(crate) terms: Option<Terms>,
 }
 
@@ -52,7 +52,8 @@ impl Proposal {
         )
     }
 
-    /// What its commands begin with. The hold of a range has waited for the locks in it, but not for later reservations.
+    /// The usage with which the transaction's commands begin. The owner of a range has waited for the locks in it, but not
+    /// for later reservations.
     pub(crate) fn usage(&self, hold: &Hold) -> Usage {
         let seniority = (self.is_woken() || hold.last.is_some()).then_some(self.transaction.since);
         let locker = Locker { owner: Some(self.transaction.nonce), seniority };
@@ -66,7 +67,7 @@ impl Proposal {
         }
     }
 
-    /// Gives the hold the proposed date, unless this group's clock is too far from it. Returns whether it has that date.
+    /// Gives the record the proposed date, unless this group's clock is too far from it. Returns whether the record has that date.
     pub(crate) fn date(&self, space: &Keyspace<'_>, hold: &mut Hold) -> bool {
         let Some(terms) = self.terms.filter(|_| !makes(Mistake::OwnDates)) else { return false };
         if terms.suits(space.date()) || terms.is_confirmed && self.transaction.home == space.slot {
@@ -75,7 +76,7 @@ impl Proposal {
         hold.circumstances.date() == terms.date
     }
 
-    /// Whether what its commands have found cannot stand. If it can and it `locks`, the hold gets their keys.
+    /// Why what the commands have found cannot stand, if it cannot. Otherwise, with `locks`, their keys are added to the record.
     pub(crate) fn judge(
         &self,
         space: &Keyspace<'_>,
@@ -93,14 +94,14 @@ impl Proposal {
         }
     }
 
-    /// Fails if it is somebody else's turn.
+    /// Adds the used keys to the record's locks. Fails if another client is ahead in the queue for one of them.
     fn lock(&self, space: &Keyspace<'_>, hold: &mut Hold, usage: Usage) -> Result<(), Conflict> {
         let Some(locked) = &mut hold.keys else { return Ok(()) };
         locked.extend(usage.keys.into_inner());
         KeyLock::normalize(locked);
         let (tables, turn) = (space.tables(), self.turn(space));
         for &key in &*locked {
-            // Too many keys have become the whole slot.
+            // Too many keys have been replaced by a lock on the whole slot.
             let is_whole = key.exclusive() == KeyLock::of_slot(space.slot, LockMode::Exclusive);
             let holder = is_whole
                 .then(|| Locker { seniority: Some(0), ..usage.locker }.blocker(tables, key));

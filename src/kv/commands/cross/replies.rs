@@ -6,7 +6,7 @@ pub(crate) fn number_in(told: &[u8]) -> i64 {
     decimal::read(told[1..].trim_ascii_end()).unwrap_or(0)
 }
 
-/// The bytes of a bulk string; `None` of null.
+/// The bytes of a bulk string reply; `None` for null.
 pub(crate) fn bulk_in(told: &[u8]) -> Option<&[u8]> {
     told.starts_with(b"$").then(|| &body_of(told)[..body_of(told).len() - 2])
 }

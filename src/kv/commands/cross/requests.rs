@@ -1,4 +1,4 @@
-//! Has one command of a transaction executed in the slot of its key, here or elsewhere.
+//! Has one command of a transaction executed in the slot of its key, which may be the primary slot or another.
 
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
@@ -9,7 +9,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::digest_of;
 use crate::calls::version4::guesses::Request;
 
-/// The reply to a request, unless the home has none yet. A script then gets a guess.
+/// The reply to a request, or `None` if the primary slot has no receipt for it yet. A script then gets a guess.
 pub(super) type Told = Option<Vec<u8>>;
 
 /// Has a command executed whose first argument is its only key.
@@ -31,7 +31,7 @@ pub(super) fn ask_at(
     request(space, slot, words)
 }
 
-/// Asks another slot than the home.
+/// Makes a request of another slot than the primary.
 pub(super) fn request(
     space: &mut Keyspace<'_>,
     slot: Slot,

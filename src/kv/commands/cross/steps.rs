@@ -1,4 +1,4 @@
-//! Reads a call of `CROSS`, and runs the step that it names.
+//! Runs the steps of `CROSS` that are part of an entry.
 
 use sunstar_base::Slot;
 use sunstar_txn::encoding::take_slot;
@@ -16,7 +16,6 @@ use crate::calls::reply::Reply;
 use crate::commands::keyspace;
 use crate::locks::conflicts::Conflict;
 
-/// A call of `CROSS` within an entry. `args`: those behind that word.
 pub(crate) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (step, args) = read(args)?;
     match (step, args) {
@@ -63,7 +62,7 @@ pub(crate) fn read<'a, 'b>(args: &'a [&'b [u8]]) -> Result<(Step, &'a [&'b [u8]]
     }
 }
 
-/// Executes a call, unless it meets a key that is not at hand.
+/// `LOCAL`: executes a call, unless it meets a key that is in another group or is locked.
 fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     if space.tables().is_held(space.slot) {
         return Err(space.meet(Conflict::with_hold(space.slot)));
@@ -83,7 +82,7 @@ fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome
     Ok(())
 }
 
-/// Whether a call is nothing but a flush, and all its keys are at hand.
+/// Whether a call is nothing but a flush, in a group that has all slots and no locks.
 fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     keyspace::is_flush(call)
         && call.scope.is_across
@@ -93,7 +92,7 @@ fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
         && !space.tables().has_locks()
 }
 
-/// Whether a call is to wait for the lock that it has met. A transaction across groups would only add locks that send
+/// Whether a call should wait for the lock that it has met. A transaction across groups would only add locks that send
 /// further calls the same way.
 fn outwaits_holds(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
@@ -102,7 +101,8 @@ fn outwaits_holds(space: &Keyspace<'_>) -> bool {
         && tables.entered_slot().is_none()
 }
 
-/// The same as [`local`] of a read, or of a write that its caller undoes. Returns whether it has met such a key.
+/// Runs a `LOCAL` call that is a read, or a write that the caller undoes if need be. Returns whether the call has to run
+/// across groups instead.
 pub(crate) fn divert(
     space: &mut Keyspace<'_>,
     call: Call<'_>,

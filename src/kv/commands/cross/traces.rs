@@ -1,4 +1,4 @@
-//! Holds and decisions as an operator is told of them after a lost majority: with commands and keys, but no values.
+//! Prepared transactions and decisions as an operator sees them after a lost majority: with commands and keys, but no values.
 
 use sunstar_store::slots::SlotTables;
 use sunstar_txn::Transaction;

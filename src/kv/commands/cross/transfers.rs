@@ -18,16 +18,16 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::notifications;
 
-/// `INSTALL key times form value command…`. The times are that of the value's slot, and its expiry there. The form is that
-/// of a part, or [`IS_STAGED`] if the value names a record, or empty if the key is to go.
+/// `INSTALL key times form value command…`. The times are the time of the value's former slot, and its expiry there. The form
+/// is that of a part, or [`IS_STAGED`] if the value names a record, or empty if the key is to be removed.
 pub(crate) const INSTALL: &[u8] = b"INSTALL";
 pub(crate) const IS_STAGED: &[u8] = b"staged";
 
-/// `VACATE key command…`.
+/// `VACATE key command…`: removes the key that a value was moved from.
 pub(crate) const VACATE: &[u8] = b"VACATE";
 
-/// `CARRY command key element`: a push or `SADD` of an element that another slot gives up. It is asked for once cluster
-/// version 6 is in force, when the group that is asked may still be about to take that version up.
+/// `CARRY command key element`: a push or `SADD` of an element that another slot gives up. Gateways send it once cluster
+/// version 6 is in force, when the receiving group may still be about to take that version up.
 pub(crate) const CARRY: &[u8] = b"CARRY";
 
 pub(super) fn is_one(space: &Keyspace<'_>, call: Call<'_>) -> bool {
@@ -73,7 +73,7 @@ fn carry(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outc
     outcome
 }
 
-/// Takes the key, and returns the client's command.
+/// Checks the key against the locks, and returns the client's command.
 fn enter<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Args<'a>, Failure> {
     space.check_key(key)?;
     space.use_key(key, LockMode::Exclusive)?;
@@ -90,7 +90,7 @@ fn value_of(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Optio
         IS_STAGED if value.first() == Some(&STAGED) => {
             let (entry, before) = (space.record(value).cloned(), space.tables().journal_bytes());
             let entry = entry.ok_or(MALFORMED)?;
-            // It stays, or `unstage` would not find those behind it.
+            // The record stays, emptied, or `unstage` would not find the records after it.
             space.put_record(value, &[], 0);
             let kept = space.tables().journal_bytes() - before;
             let shared = entry.shared_cost().by(space.rules());

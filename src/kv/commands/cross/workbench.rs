@@ -1,4 +1,4 @@
-//! Tables of a call's own, on which it runs a handler as on a group that has all slots.
+//! Temporary tables of one call, on which it runs a handler as in a group that has all slots.
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;

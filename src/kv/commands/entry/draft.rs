@@ -1,6 +1,6 @@
 //! Runs a call without any keys, to find its requests before a log is asked.
 //!
-//! That suits calls such as `MSET`, whose requests depend on no reply. A draft is only advice: the home runs the call
+//! That suits calls such as `MSET`, whose requests depend on no reply. A draft is only advice: the primary slot runs the call
 //! itself, and compares.
 
 use sunstar_base::call::arguments_of;
@@ -17,14 +17,14 @@ use crate::commands::cross::home::run_call;
 use crate::commands::dispatch::run_command;
 use crate::state::State;
 
-/// A draft stops its core for some milliseconds at most.
+/// A draft's limits, under which it stops its core for some milliseconds at most.
 const LIMITS: Limits = Limits { work_max: 1_000_000, journal_max: 1 << 20, ..Limits::STANDARD };
 const ALLOWANCE: Allowance = Allowance { bytes_max: 1 << 20, is_final: true };
 
-/// A call must run in some slot. The few keys of this one seem to be absent, which the home puts right.
+/// The slot in which a draft runs. Its few keys get no requests, which the primary slot's own run of the call corrects.
 const SLOT: Slot = Slot::new(0x3fff).expect("below the count");
 
-/// What a call without scripts would ask of each slot, in the order of their first use. `None` if only its home can tell.
+/// What a call without scripts would ask of each slot, in the order of their first use. `None` if only the primary slot can tell.
 pub fn draft(call: &[u8]) -> Option<Bodies> {
     let (args, mut state) = (arguments_of(call)?, State::of(SlotTables::scratch()));
     state.tables.set_moment(Moment { rules: Rules::NEWEST, ..Moment::default() });

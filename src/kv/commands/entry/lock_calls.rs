@@ -1,4 +1,4 @@
-//! Reads a call of `LOCKS`, and runs it (`schema/across.md`).
+//! Runs the calls of the lock table: `LOCKS` (`schema/across.md`).
 
 use sunstar_store::indexes::{KeyLock, LockKind};
 use sunstar_txn::encoding::take_word;
@@ -13,7 +13,6 @@ use crate::commands::cross::pipelines;
 use crate::commands::transactions::once;
 use crate::locks::queue::{self, Wanted};
 
-/// `args`: those behind that word.
 pub(super) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (verb, slot) =
         (args.first().and_then(|name| Verb::named(name)).ok_or(MALFORMED)?, space.slot);

@@ -35,7 +35,7 @@ use crate::state::State;
 /// status `WindowExceeded` says that the call names a source which the group lacks.
 ///
 /// # Errors
-/// If it needs more memory than it has room for. It has then changed nothing.
+/// If the call needs more memory than it has room for. It has then changed nothing.
 pub(crate) fn execute(
     state: &mut State,
     (slot, owner, string_max): (Slot, Option<Owner>, usize),
@@ -69,8 +69,8 @@ pub(crate) fn execute(
     Ok(status)
 }
 
-/// Carries out a call of the slot `slot` that changes nothing; one that may change something is unknown.
-/// With `WrongSlot`, the bytes say what to wait for.
+/// Carries out a read of the slot `slot`. A call that may write gets the status `UnknownCommand`. With `WrongSlot`, the
+/// bytes say what to wait for.
 pub(crate) fn read(
     state: &State,
     whose: (Slot, Option<Owner>),
@@ -167,7 +167,7 @@ fn step_of<'a, 'b>(
     }
 }
 
-/// The reply for a client that takes long ones if it names their `owner`, and the rules know them.
+/// An empty reply. It may become long if the client names an `owner` for its pieces, and the rules know long replies.
 #[inline]
 fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
     space.owner = owner.filter(|_| space.rules().has_long_values());
@@ -177,7 +177,7 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let args = named::enter(space, args)?;
     let args = pipelines::enter(space, args)?;
-    // These have no rows, so that no other call can contain them.
+    // These calls have no rows in the table of commands, so that no other call can contain them.
     let outcome = match args {
         [STAGE, ..] if space.rules().has_long_values() => {
             stage::step(space, args, carry_out, reply)

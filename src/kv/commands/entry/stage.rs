@@ -22,22 +22,22 @@ use crate::calls::{Outcome, whole};
 use crate::planted::{Mistake, makes};
 use crate::state::held_replies::handle_of;
 
-/// How long pieces stay after the last one, in milliseconds. A reply stays a second more for each mebibyte.
+/// How long the pieces of a call stay after the last one, in milliseconds. A reply stays a second more for each mebibyte.
 const KEPT_MS: u64 = 60_000;
 
-/// Bytes of a reply that is kept in a record, at most.
+/// The most bytes of a reply that is kept in a record.
 const KEPT_REPLY_MAX: usize = 2 << 30;
 
-/// Bytes that one step fetches, at most.
+/// The most bytes that one `STAGE GET` fetches.
 const PIECE_MAX: usize = 1 << 20;
 
-/// Copied bytes of replies to reads beyond which a replica takes no more, unless half of its state is more.
+/// The bytes of long replies to reads beyond which a replica keeps no more, unless half of its state is more.
 const HELD_MIN: u64 = 256 << 20;
 
 /// Executes a call once its pieces are joined.
 type CarryOut = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
 
-/// A call of `STAGE` within an entry.
+/// Runs a call of `STAGE` within an entry.
 pub(super) fn step(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
@@ -55,7 +55,7 @@ pub(super) fn step(
             if length > LONG_CALL_MAX as u64 {
                 return Err(Failure::TooLarge);
             }
-            // Refused now rather than after most of it was sent. The members reserve the memory on the way.
+            // The call is refused now rather than after most of it was sent. The members reserve the memory while it arrives.
             space.room.check(space.tables().bytes() + length, false)?;
             let token = new_token(space, owner);
             space.put_record(&name_of(&token), &[], space.now_ms() + KEPT_MS);
@@ -133,7 +133,7 @@ fn run(
     outcome
 }
 
-/// If the staged bytes are the value that a command stores as it is: its call with an empty value. The command then gets
+/// The call with an empty value, if the staged bytes are a value that the command stores as it is. The command then gets
 /// the long string from [`Keyspace::staged_value`], and takes the same time for any length.
 fn without_value((before, after): (&[u8], &[u8]), length: usize) -> Option<Vec<u8>> {
     let (head, announced) = before.split_last_chunk()?;
@@ -184,7 +184,7 @@ pub(super) fn keep_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome
     Ok(())
 }
 
-/// The same of a read, whose replica holds the reply.
+/// Between entries: keeps a read's long reply in this replica's memory, and puts a handle in its place.
 pub(super) fn hold_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     let Some(owner) = space.owner.filter(|_| reply.len() > space.limits.inline_reply_max) else {
         return;
@@ -224,7 +224,7 @@ fn text_of<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<Text<'a>> {
     space.record(name).and_then(Entry::text)
 }
 
-/// No other command of any log has this place.
+/// A token that is unique, because no other command of any log has this command's place.
 fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
     let (group, place) = (space.origin.group.0, space.origin.place);
     let parts = [&owner[..], &group.to_le_bytes(), &place.index.0.to_le_bytes()];

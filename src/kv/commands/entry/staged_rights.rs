@@ -13,7 +13,8 @@ use crate::calls::{Outcome, number, work};
 const DENIED: Failure =
     fixed("NOPERM No permissions to run this command, or to access one of its keys");
 
-/// Commands on keys, alone, in a transaction or in `ONCE`, and native operations may be permitted. Nothing else is.
+/// Checks the rights for a staged call. Only commands on keys, alone, in a transaction or in `ONCE`, and native operations
+/// can be permitted.
 pub(super) fn check(grants: &[u8], args: &[&[u8]]) -> Outcome {
     let rights = Rights { grants: Grants::read(grants), bytes: grants.len() };
     if let Some(operations) = operations_of(args) {

@@ -163,7 +163,7 @@ fn write_distance(distance: f64, reply: &mut Reply) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
 
-/// Doubles with up to 17 decimals, where scores have their shortest form.
+/// Writes coordinates with up to 17 decimals, unlike scores, which have their shortest form.
 fn write_point(point: Point, reply: &mut Reply) {
     reply.array(2);
     for degrees in [point.longitude, point.latitude] {

@@ -13,10 +13,10 @@ type Words<'a> = &'a [&'a [u8]];
 
 #[derive(Default)]
 pub(super) struct Query<'a> {
-    /// These two can be absent only if the key is.
+    /// The centre and the area. They can be absent only if the key is.
     pub(super) centre: Option<Point>,
     pub(super) area: Option<Area>,
-    /// In metres.
+    /// The length of the search's unit, in metres.
     pub(super) unit: f64,
     pub(super) ascends: Option<bool>,
     pub(super) count: Option<usize>,
@@ -58,7 +58,7 @@ impl<'a> Query<'a> {
         query.check(args).map(|()| query)
     }
 
-    /// Returns where the options begin.
+    /// Parses the arguments before the options, and returns where the options begin.
     fn read_positional(
         &mut self,
         args: Args<'a>,
@@ -82,7 +82,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Returns how many of the values belong to the option.
+    /// Parses one option, and returns how many of the values belong to it.
     fn read_option(
         &mut self,
         command: &Command,
@@ -114,7 +114,7 @@ impl<'a> Query<'a> {
         Ok(0)
     }
 
-    /// The same for the centre and area of `GEOSEARCH`. Each may be repeated, but only in the same form.
+    /// Parses the centre or area of `GEOSEARCH`, like [`Self::read_option`]. Each may be repeated, but only in the same form.
     fn read_place(
         &mut self,
         option: &[u8],
@@ -172,7 +172,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// A polygon has its own centre.
+    /// Whether `BYPOLYGON` may come now. A polygon has its own centre.
     const fn takes_polygon(&self) -> bool {
         match self.area {
             None => self.rules.has_newer_options() && self.centre.is_none() && !self.is_from_member,
@@ -180,7 +180,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Returns how many words it has, with its count.
+    /// Parses a polygon, and returns how many words it has, with its count.
     fn read_polygon(&mut self, count: &[u8], words: Words<'_>) -> Result<usize, Failure> {
         let count = integer(count).ok().and_then(|count| i32::try_from(count).ok());
         let count =

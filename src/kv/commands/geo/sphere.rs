@@ -21,7 +21,7 @@ const LATITUDE: Axis = Axis(85.051_128_78);
 const AROUND: [(i32, i32); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
-/// In degrees.
+/// A position, in degrees.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Point {
     pub(super) longitude: f64,
@@ -38,7 +38,7 @@ pub(super) enum Area {
         width: f64,
         height: f64,
     },
-    /// Its edges are straight in longitude and latitude, so none crosses the antimeridian.
+    /// A polygon, whose edges are straight in longitude and latitude, so none crosses the antimeridian.
     Polygon(Vec<Point>),
 }
 
@@ -79,7 +79,7 @@ impl Point {
         }
     }
 
-    /// By the even-odd rule: a ray to the east crosses an odd number of the polygon's edges.
+    /// Whether the point is in a polygon, by the even-odd rule: a ray to the east crosses an odd number of its edges.
     fn is_inside(self, vertices: &[Self]) -> bool {
         sunstar_meter::charge(vertices.len() as u64);
         let is_crossed = |(from, to): &(&Self, &Self)| {
@@ -95,7 +95,7 @@ impl Point {
         self.longitude.abs() <= LONGITUDE.0 && self.latitude.abs() <= LATITUDE.0
     }
 
-    /// Its score.
+    /// The point's score.
     pub(super) fn hash(self) -> u64 {
         interleave(LONGITUDE.cell(self.longitude, BITS), LATITUDE.cell(self.latitude, BITS))
     }
@@ -108,7 +108,7 @@ impl Point {
         std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
     }
 
-    /// In metres, by the haversine formula.
+    /// The distance in metres, by the haversine formula.
     pub(super) fn distance(self, other: Self) -> f64 {
         let (from, to) = (radians(self.latitude), radians(other.latitude));
         let across = libm::sin((radians(other.longitude) - radians(self.longitude)) / 2.0);
@@ -138,7 +138,7 @@ impl Area {
         }
     }
 
-    /// Up to nine disjoint ranges of scores in which to look for its points.
+    /// Up to nine disjoint ranges of scores in which to look for the area's points.
     pub(super) fn cover(&self, centre: Point) -> Vec<Range<u64>> {
         let ([columns, rows], radius) = match *self {
             Self::Circle { radius } => (Extent::around(centre, (radius, radius)), radius),
@@ -191,7 +191,7 @@ impl Axis {
 }
 
 impl Extent {
-    /// The longitudes and latitudes within so many metres of `centre`.
+    /// The longitudes and latitudes within `across` and `along` metres of `centre`.
     fn around(centre: Point, (across, along): (f64, f64)) -> [Self; 2] {
         let extent = |axis, centre: f64, reach: f64| Self {
             axis,
@@ -206,7 +206,7 @@ impl Extent {
         [extent(LONGITUDE, centre.longitude, east), extent(LATITUDE, centre.latitude, north)]
     }
 
-    /// Those of a polygon, and the metres from `centre` to their farthest corner.
+    /// The longitudes and latitudes of a polygon, and the metres from `centre` to their farthest corner.
     fn of_polygon(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
         let extent = |axis: Axis, of: fn(&Point) -> f64| Self {
             axis,
@@ -223,7 +223,7 @@ impl Extent {
         ([columns, rows], distances.fold(0.0, f64::max))
     }
 
-    /// Whether it lies within the centre's cell and its two neighbours, without wrapping around.
+    /// Whether the extent lies within the centre's cell and its two neighbours, without wrapping around.
     fn fits(&self, bits: u32) -> bool {
         let Range { start, end } = self.axis.edges(self.neighbour(0, bits), bits);
         start - (end - start) <= self.low && self.high <= end + (end - start)
@@ -262,7 +262,7 @@ fn radians(degrees: f64) -> f64 {
     degrees * RADIANS_PER_DEGREE
 }
 
-/// For each power of two, alternating runs of so many bits.
+/// For each power of two, a mask of alternating runs of that many bits.
 const STRIPES: [u64; 6] = [
     0x5555_5555_5555_5555,
     0x3333_3333_3333_3333,
@@ -279,7 +279,7 @@ fn interleave(odd: u32, even: u32) -> u64 {
     spread(odd) << 1 | spread(even)
 }
 
-/// The even bits.
+/// Packs the even bits of a hash.
 fn gather(hash: u64) -> u32 {
     let bits =
         (0..5).fold(hash & STRIPES[0], |bits, at| (bits | bits >> (1 << at)) & STRIPES[at + 1]);

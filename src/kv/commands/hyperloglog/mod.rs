@@ -24,7 +24,7 @@ pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
     }
 }
 
-/// Merging one sketch takes about as long as visiting so many elements of a collection.
+/// Merging one sketch takes about as long as visiting this many elements of a collection.
 const MERGE_WORK: usize = 250;
 
 /// Instructions of one pass over a sketch's registers.

@@ -26,16 +26,16 @@ const SPARSE_VALUE_MAX: u8 = 32;
 /// Why a string cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// It has no valid header.
+    /// The string has no valid header.
     Foreign,
-    /// Its runs do not add up to all registers.
+    /// The string's runs do not add up to all registers.
     Corrupt,
 }
 
 /// The registers.
 #[derive(Debug)]
 pub(super) enum Sketch<'a> {
-    /// Index and value of those above zero, by index.
+    /// The index and value of each register above zero, by index.
     Sparse(Vec<(u16, u8)>),
     Dense(Cow<'a, [u8]>),
 }
@@ -74,7 +74,7 @@ impl<'a> Sketch<'a> {
         matches!(self, Self::Dense(_))
     }
 
-    /// Returns the packed registers.
+    /// Converts the sketch to the dense form, and returns the packed registers.
     pub(super) fn make_dense(&mut self) -> &mut Cow<'a, [u8]> {
         if !self.is_dense() {
             let mut packed = vec![0; DENSE_BYTES];

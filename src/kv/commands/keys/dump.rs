@@ -14,7 +14,7 @@ use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 
-/// What a pending entry of a stream takes while it is dumped.
+/// The bytes that a pending entry of a stream takes while it is dumped.
 const PENDING_BYTES: usize = 128;
 
 pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -34,7 +34,7 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let has_state = collection.kind() == Kind::Stream && space.rules().has_consumer_groups();
     let pending = if has_state { pending_in(&collection) } else { 0 };
     work::check(collection.len().max(pending))?;
-    // Two of elements, payload and reply are there at a time.
+    // Of elements, payload and reply, two are in memory at a time.
     space.check_working_memory(2 * plain_size + pending * PENDING_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
     copy.postpone(space.date_ahead());
@@ -117,7 +117,7 @@ fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
                 .map(Decoded::Collection)
                 .ok_or(BAD_FORMAT)
         }
-        // How much it needs is not known, so the call asks for twice the room.
+        // The value's size is not known, so the call asks for twice the room.
         Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
             space.check_room(2 * size_max + 1).and(Err(Failure::TooLarge))
         }

@@ -1,6 +1,5 @@
-//! When keys are gone. What is kept is log time: relative times count from the entry's stamp, and dates become log
-//! time by what the group's log says of the time of day. If that is corrected later, a key lives as long as it was
-//! to live when it was set.
+//! The expiry of keys. Expiries are kept in log time: relative times count from the entry's stamp, and dates are converted by the
+//! offset in the group's log. If that offset is corrected later, a key keeps the lifetime that it was given.
 
 use sunstar_commands::Id;
 
@@ -20,7 +19,7 @@ pub(crate) enum Until {
 }
 
 impl Until {
-    /// As an option of `SET` and `GETEX`.
+    /// The unit that this option of `SET` and `GETEX` names.
     pub(crate) const fn named(name: &[u8]) -> Option<Self> {
         Some(match name {
             b"EX" => Self::InSeconds,
@@ -39,7 +38,7 @@ impl Until {
         matches!(self, Self::InSeconds | Self::InMillis)
     }
 
-    /// The moment meant, in milliseconds of log time; `None` if there is no such number.
+    /// The moment that `number` means, in milliseconds of log time; `None` if that overflows.
     pub(crate) fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
         let millis = if self.in_seconds() { number.checked_mul(1_000)? } else { number };
         if self.is_relative() {
@@ -59,7 +58,7 @@ pub(crate) fn expiry_of(
 ) -> Result<u64, Failure> {
     let number = number::integer(text).ok_or(NOT_AN_INTEGER)?;
     let moment = until.moment(number, space).filter(|_| number > 0);
-    // A date that lies before all log time is past, as others are.
+    // A date before the beginning of log time counts as past, like any other past date.
     let moment = moment.map(|moment| moment.max(1).cast_unsigned());
     moment.ok_or_else(|| invalid_expiry(name))
 }
@@ -89,7 +88,7 @@ pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// When `EXPIRE` is to do something.
+/// The conditions under which `EXPIRE` changes an expiry: `NX`, `XX`, `GT` and `LT`.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
 pub(crate) struct Conditions {
@@ -100,7 +99,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    /// The one that this word names.
+    /// The condition that this word names.
     pub(crate) fn of_word(word: &[u8]) -> Option<Self> {
         Some(word).filter(|word| word.len() == 2).and_then(|word| Self::read(&[word]).ok())
     }
@@ -130,8 +129,7 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// Whether a key of the expiry `held`, 0 for none, may have the expiry `moment`. One without counts as
-    /// staying for ever.
+    /// Whether a key with the expiry `held`, 0 for none, may get the expiry `moment`. A key without one counts as expiring last.
     pub(crate) const fn allow(self, held: i64, moment: i64) -> bool {
         !(self.only_without && held != 0
             || self.only_with && held == 0

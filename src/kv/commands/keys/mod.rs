@@ -1,4 +1,4 @@
-//! Keys whatever they hold.
+//! Commands on keys of any type.
 
 mod dump;
 pub(super) mod lifetimes;
@@ -196,7 +196,7 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// What Redis would call it: by the value alone.
+/// The encoding that Redis would report, judged by the value alone.
 fn encoding(entry: &Entry) -> &'static [u8] {
     const EMBEDDED_MAX: usize = 44;
     if let Some(collection) = entry.collection() {

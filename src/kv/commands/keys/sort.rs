@@ -25,7 +25,7 @@ const COMPARED_BYTES: u64 = 96;
 struct Options<'a> {
     descending: bool,
     alphabetic: bool,
-    /// A `BY` pattern had no `*`.
+    /// A `BY` pattern had no `*`, so the elements are not sorted.
     is_unsorted: bool,
     offset: usize,
     count: Option<usize>,
@@ -61,19 +61,19 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// Whether it reads keys that it does not name.
+/// Whether a `SORT` reads keys that it does not name.
 pub(crate) fn has_patterns(args: Args<'_>) -> bool {
     args.command.keys.iter().any(|keys| keys.pattern(args.all).is_some())
 }
 
-/// Whether it may order a set only because a script calls it, which another group would not know.
+/// Whether a `SORT` may order a set only because a script calls it, which another group would not know.
 pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     space.is_scripted
         && space.rules().orders_distant_sets()
         && args[2..].iter().any(|it| is(it, "BY"))
 }
 
-/// All keys that its patterns name for the elements of its source.
+/// All keys that the patterns of a `SORT` name for the elements of its source.
 pub(crate) fn keys_of_patterns(
     space: &Keyspace<'_>,
     args: Args<'_>,
@@ -89,7 +89,7 @@ pub(crate) fn keys_of_patterns(
     for (key, _) in named {
         sunstar_meter::surcharge(key.len() as u64 / 2);
         bytes += ROW_BYTES + key.len();
-        // The caller copies them once more.
+        // The caller copies the keys once more.
         space.check_working_memory(2 * bytes)?;
         keys.extend(space.check_key_length(&key).is_ok().then_some(key));
     }
@@ -98,14 +98,14 @@ pub(crate) fn keys_of_patterns(
 
 /// A `SORT` whose choice of a few elements depends on its source alone, as two commands.
 pub(crate) struct Halves {
-    /// Replies with those elements.
+    /// The command that replies with the chosen elements.
     pub(crate) choosing: Vec<Vec<u8>>,
-    /// Does the rest, if the source is a list of them.
+    /// The command that does the rest, on a list of the chosen elements in place of the source.
     pub(crate) finishing: Vec<Vec<u8>>,
 }
 
 impl Halves {
-    /// `None` if it sorts by other keys, or may choose more than `count_max` elements.
+    /// Splits a `SORT`. `None` if it sorts by other keys, or may choose more than `count_max` elements.
     pub(crate) fn of(
         space: &Keyspace<'_>,
         args: Args<'_>,
@@ -168,7 +168,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// A set has no order of its own that could be stored, or shown to a script.
+    /// Sorts a set despite `BY nosort`, because a set has no order of its own that could be stored or shown to a script.
     fn order_set(&mut self, space: &Keyspace<'_>, is_set: bool) {
         if self.is_unsorted && is_set && (self.store.is_some() || space.is_scripted) {
             (self.is_unsorted, self.alphabetic, self.by) = (false, true, None);

@@ -1,5 +1,5 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
-//! across groups that holds them run by run (`cross::everywhere`).
+//! across groups that locks them range by range (`cross::everywhere`).
 
 pub(super) mod pages;
 pub(super) mod slots;
@@ -21,11 +21,11 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
 use crate::planted::{Mistake, makes};
 
-/// Beyond so many keys that go one by one, or without room for their journal, a flush in a transaction is left to the protocol across groups, where the last
-/// request needs no journal. A script is not, because it would then run again for each of its steps.
+/// The most keys that a flush in a transaction removes one by one. Beyond that, or without room for their journal, it runs across groups,
+/// where the last request needs no journal. A script does not, because it would then run again for each of its steps.
 const JOURNALED_KEYS: u64 = 250_000;
 
-/// Whether it is such a call of `FLUSHALL` or `FLUSHDB`.
+/// Whether the call is `KEYSPACE FLUSHALL` or `KEYSPACE FLUSHDB`.
 pub(super) fn is_flush(call: Call<'_>) -> bool {
     call.id() == Some(Id::CALL_KEYSPACE)
         && call.args.get(1).is_some_and(|name| is(name, "FLUSHALL") || is(name, "FLUSHDB"))
@@ -39,7 +39,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     }
     let mode = LockMode::of(args.command.reads());
     match &space.run {
-        // That of the primary slot. The others were drained of locks.
+        // Only the primary slot's range needs a lock. The other ranges were drained of locks.
         Some(run) => space.use_all(KeyLock::of_slot(*run.start(), mode))?,
         None if space.tables().has_all_slots() && !makes(Mistake::KeyspaceIgnoresHolds) => {
             space.use_all(KeyLock::of_all(mode))?;
@@ -49,7 +49,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     handler(space, args, reply)
 }
 
-/// `None` if the command is not one on the whole keyspace.
+/// The handler of a command on the whole keyspace; `None` for any other command.
 pub(super) fn handler(id: Id) -> Option<Handler> {
     let handler = match id {
         Id::DBSIZE => size,
@@ -99,7 +99,7 @@ fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     pages::write(next, keys.into_iter().map(|(_, key)| key), reply)
 }
 
-/// As in cluster version 4. The cursor is the next slot.
+/// `SCAN` by whole slots. The cursor is the next slot.
 fn scan_whole_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slots, entries) = scanned(space, args)?;
     check_entries(entries)?;
@@ -194,7 +194,7 @@ fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
     Ok(())
 }
 
-/// It is limited by all entries in reach, and leaves the others in another order.
+/// A flush that is limited by the count of all entries in reach, and leaves the remaining entries in another order than today's.
 fn flush_as_before_version_5(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
@@ -216,7 +216,7 @@ fn flush_as_before_version_5(
     Ok(())
 }
 
-/// Part of the keyspace would pass for all of it, and a script that deletes by pattern would miss keys.
+/// The slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by pattern would miss keys.
 fn all_slots(space: &Keyspace<'_>) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
     let numbers = match &space.run {

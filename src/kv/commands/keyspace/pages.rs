@@ -20,14 +20,14 @@ const ENTRY_WORK: u64 = 20;
 
 /// What one step of a scan has found.
 pub(crate) struct Page<'a> {
-    /// Each with the cursor behind it.
+    /// The keys, each with the cursor after it.
     pub(crate) keys: Vec<(u64, &'a [u8])>,
-    /// 0 at the end.
+    /// The cursor of the next page, or 0 at the end.
     pub(crate) next: u64,
 }
 
 impl<'a> Page<'a> {
-    /// Looks at as many entries as `search` says. It ends with the run of slots, if the call has one.
+    /// Looks at as many entries as `search` says. The page ends with the call's range of slots, if it has one.
     pub(crate) fn read(
         space: &'a Keyspace<'_>,
         cursor: u64,
@@ -62,7 +62,7 @@ pub(crate) fn cursor_of(text: &[u8]) -> Result<u64, Failure> {
     sunstar_commands::cursor::read(text).ok_or(fixed("ERR invalid cursor"))
 }
 
-/// The slot of a cursor, and the place in it. One that was never told may stand for any.
+/// The slot of a cursor, and the place in it. A cursor that no `SCAN` has returned may stand for any.
 pub(crate) fn place_of(cursor: u64) -> (Slot, u32) {
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).ok().and_then(Slot::new);
     let place = u32::try_from(cursor >> SLOT_BITS & u64::from(u32::MAX));

@@ -1,4 +1,4 @@
-//! What is asked of a slot as a whole: of these a front door makes what Redis asks of a whole keyspace.
+//! Calls on a whole slot, from which a gateway builds Redis' commands on the whole keyspace.
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_base::scope::database_of;
@@ -13,22 +13,22 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 use crate::locks::conflicts::has_prepared_writes;
 
-/// Keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
+/// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
 const FLUSHED_MAX: usize = 1_024;
 
-/// Keys that one `SCANSLOT` looks at, at most, about.
+/// About the most keys that one `SCANSLOT` looks at.
 pub(crate) const SCANNED_MAX: u64 = 10_000;
 
 /// What a scan looks for.
 pub(crate) struct Search<'a> {
-    /// Keys to meet, about.
+    /// About how many keys to look at.
     pub(crate) count: u64,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
 }
 
 impl<'a> Search<'a> {
-    /// `[COUNT n] [MATCH pattern] [TYPE type]`.
+    /// Parses `[COUNT n] [MATCH pattern] [TYPE type]`.
     pub(crate) fn read(words: &[&'a [u8]], rules: Rules) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
@@ -55,17 +55,17 @@ impl<'a> Search<'a> {
     }
 }
 
-/// What a scan has met.
+/// The keys that a scan has found.
 #[derive(Default)]
 struct Met<'a> {
     keys: Vec<&'a [u8]>,
     bytes: usize,
-    /// What was looked at: a bucket without keys costs something too.
+    /// How many entries and buckets were looked at. A bucket without keys costs something too.
     steps: u64,
 }
 
 impl<'a> Met<'a> {
-    /// Goes on in a slot from `cursor`, until it ends or there is enough; where to go on, 0 at the end.
+    /// Scans a slot from `cursor`, until it ends or enough is found. Returns the next cursor, or 0 at the end.
     fn scan(
         &mut self,
         space: &'a Keyspace<'_>,
@@ -118,8 +118,8 @@ pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// `SCANSLOTS cursor …`: the same, and on through the slots behind it as far as they are served here. Says
-/// in which slot to go on, and at which cursor there.
+/// `SCANSLOTS cursor …`: like `SCANSLOT`, but goes on through the following slots as far as they are served here. The reply
+/// says in which slot to go on, and at which cursor there.
 pub(crate) fn scan_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     let (tables, mut met) = (space.tables(), Met::default());
@@ -148,24 +148,24 @@ pub(crate) fn cursor_of(text: &[u8]) -> Result<u32, Failure> {
     cursor.ok_or(fixed("ERR invalid cursor"))
 }
 
-/// A slot and those behind it, as far as all of them are served here and no transaction is about to write there.
+/// A slot and those after it, as far as all of them are served here and no transaction is about to write there.
 pub(crate) fn served_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
     (first.number()..)
         .map_while(Slot::new)
         .take_while(|&slot| tables.serves_or_is_claimed(slot) && !has_prepared_writes(tables, slot))
 }
 
-/// Bytes of keys after which a scan does not go on: one bucket's may come on top.
+/// The bytes of keys after which a scan stops. One bucket's keys may come on top.
 const SCAN_BYTES: usize = CALL_REPLY_MAX / 4;
 
-/// `COUNTSLOT`: keys, those included that are due and not removed yet, as in Redis.
+/// `COUNTSLOT`: counts the slot's keys. As in Redis, that includes expired keys which are not removed yet.
 pub(crate) fn count(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(keys_of(space, space.slot));
     Ok(())
 }
 
-/// `COUNTSLOTS n`: of a slot and those behind it, as far as they are served here: the slot behind them, how many
-/// keys there are, and the first n slots that have any.
+/// `COUNTSLOTS n`: counts a slot and those after it, as far as they are served here. Replies with the next slot, the number
+/// of keys, and the first n slots that have any.
 pub(crate) fn count_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let wanted = number::natural(args[1]).ok_or(NOT_AN_INTEGER)?;
     let (tables, mut next) = (space.tables(), space.slot.number());
@@ -220,7 +220,7 @@ pub(crate) fn swap_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// `KEYSSLOT n`: the first so many keys.
+/// `KEYSSLOT n`: the first n keys.
 pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let wanted = number::natural(args[1]).ok_or(fixed("ERR Invalid number of keys"))?;
     let mut bytes = 0;
@@ -251,8 +251,7 @@ pub(crate) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// `FLUSHSLOT`: removes the database's keys, or as many as one entry may; says how many are left. Records of what
-/// clients were told stay.
+/// `FLUSHSLOT`: removes the database's keys, or as many as one entry may, and replies with how many are left. The records of `ONCE` stay.
 pub(crate) fn flush(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slot, stored) = (space.slot, space.stored_database(space.slot));
     if keys_of(space, slot) == space.tables().slot_sums(slot).1 {

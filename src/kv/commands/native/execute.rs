@@ -33,15 +33,15 @@ pub(crate) type Outcome = (Status, i64);
 /// What becomes of an operation's key.
 #[derive(Clone, Copy, Debug)]
 enum Change<'a> {
-    /// Nothing.
+    /// The key stays as it is.
     Keep,
-    /// It is gone.
+    /// The key is removed.
     Remove,
-    /// It holds this.
+    /// The key is set to this value.
     Put(&'a [u8]),
-    /// It holds this number.
+    /// The key is set to this number.
     PutNumber(i64),
-    /// It holds this behind what it held.
+    /// These bytes are appended to the key's value.
     Append(&'a [u8]),
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn execute(tables: &mut SlotTables, operation: &Operation<'_>) -> Out
     execute_at(tables, operation, operation.locate())
 }
 
-/// The same where it is known where its key is.
+/// Like [`execute`], with the location of the key already computed.
 #[inline]
 pub(crate) fn execute_at(
     tables: &mut SlotTables,

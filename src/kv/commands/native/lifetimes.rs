@@ -14,15 +14,15 @@ use crate::calls::arguments::is;
 use crate::calls::words::Arguments;
 use crate::calls::work;
 
-/// Such a call takes fewer instructions, even if it replaces the longest value that an entry holds in its own bytes.
+/// More instructions than such a call takes, even if it replaces the longest value that an entry holds in its own bytes.
 pub(crate) const WORK_MAX: u64 = VALUE_MAX as u64;
 
 /// `SET` with `EX`, `PX` or `NX`, `SETEX`, `PSETEX`, `EXPIRE` or `PEXPIRE`.
 struct Write<'a> {
     key: &'a [u8],
-    /// `None` if only the lifetime changes.
+    /// The new value, or `None` if only the lifetime changes.
     value: Option<&'a [u8]>,
-    /// Above 0; `None` for good.
+    /// The lifetime, above 0, or `None` for no expiry.
     lifetime_ms: Option<i64>,
     only_new: bool,
 }
@@ -36,7 +36,7 @@ pub(crate) fn maybe_execute(
     slot: Slot,
     call: &[u8],
 ) -> Option<ReplyBytes> {
-    // Most other calls are told by the first letters of their name.
+    // The first two letters of the name rule out most other calls.
     let may_be =
         matches!(call.get(4..6)?, b"SE" | b"EX" | b"PS" | b"PE") && call.len() <= VALUE_MAX;
     let is_plain = || tables.serves(slot) && !tables.has_locks() && !tables.recorder().wants_keys();

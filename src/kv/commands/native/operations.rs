@@ -17,7 +17,7 @@ const OPERATION_WORK: u64 = 60;
 pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.encoded(&[RAW]);
     for (position, fields) in operations_of(args).ok_or(MALFORMED)?.into_iter().enumerate() {
-        // A limit, so that it undoes those before it.
+        // The failure is a limit, so that it undoes the operations before it.
         let operation = operation_of(fields).ok_or_else(|| limit(MALFORMED.text().to_owned()))?;
         space.check_key(fields.key).map_err(|failure| limit(failure.text().to_owned()))?;
         space.use_key(fields.key, LockMode::Exclusive)?;
@@ -34,7 +34,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
     Ok(())
 }
 
-/// By the numbers of `OperationKind` in `schema/client.fbs`.
+/// Decodes an operation by the numbers of `OperationKind` in `schema/client.fbs`.
 fn operation_of(fields: stage::Operation<'_>) -> Option<Operation<'_>> {
     let stage::Operation { kind, flags, key, value, expected, .. } = fields;
     let expected = (flags & 1 == 0).then_some(expected);

@@ -30,10 +30,10 @@ use crate::commands::cross::replies::{body_of, number_in, strings_in};
 use crate::commands::keys::sort;
 use crate::state::State;
 
-/// So many members are looked up in one round.
+/// The most members that are looked up in one round.
 const LOOKUPS_MAX: usize = 16_384;
 
-/// What a handler writes has this version. All else on its tables has 0.
+/// The version of the keys that a handler writes. All other keys of its tables have the version 0.
 const WRITTEN: u64 = 1;
 
 /// Tables on which one command runs, at the date of the rehearsal.
@@ -44,7 +44,7 @@ struct Bench<'a> {
     is_scripted: bool,
 }
 
-/// `caller`: the keyspace of the rehearsal.
+/// Runs a command that needs whole values of several slots. `caller`: the keyspace of the rehearsal.
 pub(super) fn combine(
     run: &mut Run,
     caller: &Keyspace<'_>,
@@ -128,7 +128,7 @@ impl Bench<'_> {
         install(self.run, to, parcel, args)
     }
 
-    /// The result is stored in the sources' scratch copy, which is never asked about that key otherwise.
+    /// Runs the command in the sources' scratch copy, and ships the result from there. That copy is never otherwise asked about the target.
     fn store_from_afar(
         &mut self,
         (sources, target): (&[&[u8]], &[u8]),
@@ -144,7 +144,7 @@ impl Bench<'_> {
         install(run, target, parcel, args)
     }
 
-    /// A page of a large source is chosen where that is.
+    /// Runs a `SORT` of a large source. With `LIMIT`, the source's slot chooses the page, so that only the page travels.
     fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
         let is_set = self.ask(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
         let Some(halves) = sort::Halves::of(&self.space(), args, (is_set, LOOKUPS_MAX))? else {
@@ -178,13 +178,13 @@ impl Bench<'_> {
         }
         if matches!(args.id(), Id::SORT | Id::SORT_RO) {
             let named = sort::keys_of_patterns(&self.space(), args)?;
-            // The source is there already, or a page in its place.
+            // The source is in the tables already, or a page in its place.
             let named: Vec<_> =
                 named.iter().map(Vec::as_slice).filter(|it| *it != args[1]).collect();
             self.run.meet(self.database, &named)?;
             named.iter().try_for_each(|key| self.place(key))?;
         }
-        // `GEORADIUS` stores in only one of them, and leaves the others as they are.
+        // `GEORADIUS` stores in only one of its targets, and leaves the others as they are.
         for key in targets.iter().filter(|key| targets.len() > 1 && !sources.contains(key)) {
             self.space().put(key, &[], 0);
         }
@@ -216,7 +216,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Puts all of a key on the bench.
+    /// Copies a key's whole value into these tables.
     fn place(&mut self, key: &[u8]) -> Outcome {
         self.run.bring(key)?;
         let behind = self.run.groups.date().wrapping_sub(self.run.context(key).now_ms());
@@ -226,7 +226,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Puts there what a key has of the members of `base`.
+    /// Copies into these tables only those members of a key that `base` has too.
     fn narrow(&mut self, key: &[u8], base: &[u8]) -> Outcome {
         let (name, kind): (&[u8], _) = match &self.ask(self.database, &[b"TYPE", key])?[..] {
             b"+none\r\n" => return Ok(()),
@@ -261,7 +261,7 @@ fn is_written(entry: Option<&Entry>) -> bool {
     entry.is_some_and(|it| it.meta().version == WRITTEN)
 }
 
-/// `told`: what `SMISMEMBER` or `ZMSCORE` has said of it.
+/// Adds a member to `found` if the reply of `SMISMEMBER` or `ZMSCORE` says that it exists.
 fn include(found: &mut Collection<'_>, member: &[u8], told: &[u8]) -> Result<(), Failure> {
     match told {
         b":1" => _ = found.add(member),

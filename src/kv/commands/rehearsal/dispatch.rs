@@ -18,17 +18,17 @@ use crate::commands::dispatch::run_command;
 use crate::commands::transactions::{exec, once};
 use crate::commands::{keyspace, notifications, scripts};
 
-/// What the keyspace of a rehearsal carries.
+/// The state of a rehearsal's run, which its keyspace carries.
 pub(super) struct Stage {
     pub(super) run: Run,
     pub(super) listing: Listing,
-    /// For the primary to do at the commit, each as an argument.
+    /// The calls that the primary slot runs at the commit, each as an argument.
     pub(super) closing: Vec<u8>,
 }
 
 pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
-        // Without a rehearsal it only checks a command's syntax, on tables without keys.
+        // A keyspace without a rehearsal only checks a command's syntax, on tables without keys.
         _ if space.rehearsal.is_none() || !args.command.accepts(args.len()) => {
             run_command(space, args, reply)
         }
@@ -102,7 +102,7 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     Ok(())
 }
 
-/// Marks of absent keys are in no copy, so the slots themselves say whether a watched key has changed.
+/// Runs `EXEC`. Marks of absent keys are in no copy, so the slots themselves say whether a watched key has changed.
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = number::natural(args[1]).and_then(|it| usize::try_from(it).ok()?.checked_mul(2));
     let (watched, queued) = count.and_then(|it| args[2..].split_at_checked(it)).ok_or(MALFORMED)?;
@@ -131,7 +131,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     exec::exec(space, Args { all, ..args }, reply)
 }
 
-/// Its record is in the primary, which looks at it once more at the commit.
+/// Runs `ONCE`. Its record is in the primary slot, which checks it once more at the commit.
 fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
     let remembered = on_stage(space, |Stage { run, .. }, _| -> Told {

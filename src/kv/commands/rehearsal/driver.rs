@@ -24,10 +24,10 @@ use crate::calls::{whole, work};
 use crate::commands::cross::home::run_call;
 use crate::planted::{Mistake, makes};
 
-/// A call that only reads runs so often before it locks its keys.
+/// How often a call that only reads runs before it locks its keys.
 const UNLOCKED_RUNS: u32 = 2;
 
-/// Each run keeps the locks of those before it. After so many it locks all slots, and then has to succeed.
+/// Each run keeps the locks of those before it. After this many runs the rehearsal locks all slots, and then has to succeed.
 const RUNS_MAX: u32 = 16;
 
 const UNSTEADY: Failure =
@@ -35,7 +35,7 @@ const UNSTEADY: Failure =
 
 /// A call across groups that its gateway runs itself.
 pub struct Rehearsal {
-    /// `None` before its first turn, and after its last.
+    /// The suspended rehearsal. `None` before it is first resumed, and after it has ended.
     task: Option<Task<()>>,
     start: Option<(Vec<u8>, Setting)>,
     link: Link,
@@ -45,17 +45,17 @@ pub struct Rehearsal {
 struct Script<'a> {
     args: Vec<&'a [u8]>,
     sources: BTreeMap<sources::Name, Rc<[u8]>>,
-    /// Those that the call names, and those that the last run has used.
+    /// The keys that the call names, and those that the last run has used.
     keys: Vec<Vec<u8>>,
 }
 
 impl Rehearsal {
-    /// `call`: behind its sources.
+    /// A rehearsal that has not started. `call` may begin with `SOURCES`.
     pub fn new(call: Vec<u8>, setting: Setting) -> Self {
         Self { task: None, start: Some((call, setting)), link: Link::default() }
     }
 
-    /// Lets it go on with the receipts for its last cue, until it needs more or has had a slice of time.
+    /// Resumes the rehearsal with the receipts for its last cue, until it needs more or has used its slice of time.
     pub fn resume(&mut self, receipts: Bodies, situation: Situation) -> Cue {
         let mut mailbox = self.link.0.borrow_mut();
         (mailbox.receipts, mailbox.situation) = (receipts, situation);
@@ -75,12 +75,12 @@ impl Rehearsal {
         self.link.0.borrow_mut().cue.take().unwrap_or(Cue::Pause)
     }
 
-    /// The bytes that it holds, about.
+    /// About how many bytes of memory the rehearsal takes.
     pub fn memory(&self) -> usize {
         self.link.0.borrow().memory
     }
 
-    /// It is not going to be resumed. Returns the bodies of the `ASK`s that release its scratch copies, once.
+    /// Ends the rehearsal for good. Returns, once, the bodies of the `ASK`s that release its scratch copies.
     pub fn release(&mut self, has_committed: bool) -> Bodies {
         let mut leases = self.link.leases();
         if has_committed {
@@ -89,7 +89,7 @@ impl Rehearsal {
         leases.release()
     }
 
-    /// The reply of its last run, once that is done or committed. An error has had no effect. What its scripts have done is
+    /// The reply of the last run, once that is done or committed. An error has had no effect. What the scripts have done is
     /// added to `notes`.
     pub fn into_reply(self, notes: &mut Vec<u8>) -> Option<Result<Vec<u8>, String>> {
         let mut mailbox = self.link.0.borrow_mut();
@@ -151,7 +151,7 @@ fn release_copies(link: &Link) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Has a run's keys compared, and its writes committed. Returns whether that is the end.
+/// Has a run's keys validated, and its writes committed. Returns whether the rehearsal is over.
 fn conclude(
     Stage { mut run, mut closing, .. }: Stage,
     reply: Result<Vec<u8>, Failure>,
@@ -159,7 +159,7 @@ fn conclude(
 ) -> bool {
     let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
     if reply.is_err() && !is_stale {
-        // A limit counts like a reply: only if what has led to it was true.
+        // A limit counts like a reply: only if the values that have led to it were true.
         run.groups.forget_writes();
         closing.clear();
     }
@@ -176,7 +176,7 @@ fn conclude(
 }
 
 impl Script<'_> {
-    /// Fails if it meets a limit.
+    /// Runs the call once. The result is an error only if the call meets a limit.
     fn run(&self, mut run: Run) -> (Stage, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
         let begun = self.fetch(&mut run);
@@ -211,7 +211,7 @@ impl Script<'_> {
         (stage, outcome.map(|()| reply.into_bytes()))
     }
 
-    /// The first round brings the keys that are known, and gives the run its date.
+    /// Does the first round, which fetches the keys that are known and gives the run its date.
     fn fetch(&self, run: &mut Run) -> Result<(), Failure> {
         let setting = &run.groups.setting;
         let slots: Vec<Slot> = match &setting.ranges {

@@ -29,14 +29,14 @@ pub(super) const DESCRIBE: &[u8] = b"DESCRIBE";
 pub(super) const PART: &[u8] = b"PART";
 pub(super) const LIST: &[u8] = b"LIST";
 
-/// What the body of `PREPARE` begins with, unless it is empty and only locks.
+/// The first word of the body of `PREPARE`, unless that is empty and only locks.
 pub(super) const PLAN: &[u8] = b"PLAN";
 pub(super) const PUT: &[u8] = b"PUT";
 
-/// What `COMMIT` does for `ONCE`.
+/// The call by which `COMMIT` stores the reply of a `ONCE`.
 pub(super) const REMEMBER: &[u8] = b"REMEMBER";
 
-/// Bytes of a part of a large value, about.
+/// About how many bytes a part of a large value has.
 pub(super) const PART_BYTES: usize = 512 << 10;
 
 /// The reply to a query.
@@ -46,39 +46,39 @@ pub(super) type Told = Result<Vec<u8>, Failure>;
 #[derive(Clone, Copy)]
 pub(super) struct Header {
     pub(super) context: ExecutionContext,
-    /// The number of the scratch copy, and how many reads that has had.
+    /// The number of the scratch copy, and how many reads of it came before.
     pub(super) scratch: u64,
     pub(super) reads: u32,
-    /// The copy is needed again.
+    /// The slot must keep the copy for a later read.
     pub(super) is_kept: bool,
     /// The queries go on in the next read.
     pub(super) has_more: bool,
 }
 
-/// What precedes the replies in its receipt.
+/// What precedes the replies in the receipt of an `ASK`.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
     pub(super) date: u64,
-    /// How far that is ahead of the slot's time.
+    /// How far the date is ahead of the slot's time.
     pub(super) date_ahead_ms: i64,
     /// The instructions that a call may take in this group, and those that the queries have taken.
     pub(super) work_max: u64,
     pub(super) work: u64,
-    /// The bytes that its reply may have.
+    /// The most bytes that a call's reply may have in this group.
     pub(super) reply_max: u64,
 }
 
-/// A key in all databases.
+/// What a slot reports of one key, in all databases.
 pub(super) struct Description {
     pub(super) sign: u64,
-    /// Changes when a key of its slot goes. It differs between replicas.
+    /// A hash that changes whenever a key of the slot is removed. It differs between replicas.
     pub(super) removals: u64,
-    /// From when to when, in its slot's time, no deadline changes it.
+    /// From when to when, in the slot's time, no expiry changes the key.
     pub(super) window: [u64; 2],
     pub(super) cost: u64,
-    /// How far its slot's time is ahead of that of the slot that was asked.
+    /// How far the time of the key's slot is ahead of that of the slot that was asked.
     pub(super) offset: i64,
-    /// One bit for each database that has it.
+    /// One bit for each database that has the key.
     pub(super) databases: u16,
     /// The whole values, as far as they were asked for.
     pub(super) values: Vec<(u8, Part)>,
@@ -87,13 +87,13 @@ pub(super) struct Description {
 /// A value, or a part of a large one.
 pub(super) struct Part {
     pub(super) expiry: u64,
-    /// Those of its form.
+    /// The flags of the part's form.
     pub(super) flags: u8,
     pub(super) is_last: bool,
     pub(super) bytes: Vec<u8>,
 }
 
-/// The same for two states of a key only if it has not changed between them, or was absent in both.
+/// A key's sign: a hash that is equal for two states of the key only if it has not changed between them, or was absent in both.
 pub(super) fn sign_of(tables: &SlotTables, key: &[u8]) -> u64 {
     sunstar_meter::charge_bytes(40, key.len());
     tables.in_databases(Slot::of_key(key), key).fold(0, |sign, (database, entry)| {
@@ -162,7 +162,7 @@ impl Reading {
 }
 
 impl Description {
-    /// It has the values if they cost no more than `bytes_max` together.
+    /// Describes a key, with its values if they cost no more than `bytes_max` together.
     pub(super) fn of(tables: &SlotTables, asked: Slot, key: &[u8], bytes_max: u64) -> Self {
         let (slot, offsets) = (Slot::of_key(key), tables.offsets());
         let mut all = Self {

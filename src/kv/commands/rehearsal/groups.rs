@@ -18,15 +18,15 @@ use crate::calls::remote::digest_of;
 use crate::calls::work;
 use crate::commands::cross::hold::ExecutionContext;
 
-/// Instructions that a round counts as, so that an endless loop over new keys ends. Under a lock on all slots every other
-/// client waits meanwhile, so there it ends sooner.
+/// The instructions that a round counts as, so that an endless loop over new keys ends. Under a lock on all slots every
+/// other client waits meanwhile, so there a round counts for more.
 const ROUND_WORK: u64 = 200;
 const LOCKED_ROUND_WORK: u64 = 2_000;
 
-/// Bytes of a read besides its queries, at most.
+/// The most bytes of an `ASK` besides its queries.
 const ENVELOPE_BYTES: usize = 160;
 
-/// Ends a run that has to be repeated.
+/// The failure that ends a run which has to be repeated.
 pub(super) const STALE: Failure = Failure::Held;
 
 /// Queries for each of some slots.
@@ -37,20 +37,20 @@ pub(super) type Queries = BTreeMap<Slot, Vec<u8>>;
 pub(super) enum Target {
     /// The slots as they are.
     Slots,
-    /// Their scratch copies, with all that the run has written.
+    /// The slots' scratch copies, with all that the run has written.
     Copies,
 }
 
 pub(super) struct Groups {
     pub(super) link: Link,
     pub(super) setting: Setting,
-    /// By slot or, with ranges, by their first slots.
+    /// The participants by slot or, with ranges, by the first slot of each range.
     all: BTreeMap<Slot, Participant>,
-    /// Those that have writes, in the order of their first.
+    /// The slots that have writes, in the order of their first write.
     pub(super) writers: Vec<Slot>,
     /// The run's date, and the clock that others are compared with.
     date: Option<(u64, Clock)>,
-    /// Of all writes.
+    /// The bytes of all writes.
     pub(super) bytes: usize,
     /// What the groups allow a call.
     pub(super) limits: Limits,
@@ -63,33 +63,33 @@ pub(super) struct Groups {
 #[derive(Default)]
 pub(super) struct Participant {
     clock: Option<Clock>,
-    /// Each as an argument; how many; and the sum of their digests.
+    /// The writes, each as an argument; their count; and the sum of their digests.
     writes: Vec<u8>,
     pub(super) count: u64,
     digest: u64,
-    /// The bytes and the number of those that its scratch copy has.
+    /// The bytes and the count of the writes that the slot's scratch copy has already.
     replayed: (usize, u64),
-    /// Queries that are to precede the others.
+    /// Queries that must precede the next ones, to fill the scratch copy.
     pub(super) loads: Vec<u8>,
     /// While the slot keeps a scratch copy: its number, and how many reads it has had.
     scratch: Option<(u64, u32)>,
-    /// That copy has more than the slot's keys, so it is kept to the end.
+    /// The scratch copy differs from the slot's keys, so it is kept to the end of the run.
     pub(super) is_kept: bool,
-    /// Values that were staged there.
+    /// How many values were staged in the slot.
     pub(super) staged: u32,
 }
 
-/// What a slot has told first of its time.
+/// A slot's time, as its first receipt reported it.
 #[derive(Clone, Copy)]
 struct Clock {
     date: u64,
     date_ahead_ms: i64,
-    /// The gateway's time before and after.
+    /// The gateway's time before and after that round.
     between: [Time; 2],
 }
 
 impl Clock {
-    /// Whether the two may be as close as a transaction allows.
+    /// Whether the two clocks may be as close as a transaction allows.
     fn agrees_with(self, other: Self) -> bool {
         let bounds = |it: Self| it.between.map(|at| i128::from(it.date) - i128::from(at.0 / 1_000));
         let ([most, least], [other_most, other_least]) = (bounds(self), bounds(other));
@@ -98,7 +98,7 @@ impl Clock {
 }
 
 impl Groups {
-    /// `number`: how many runs there were before.
+    /// The slots of a new run. `number`: how many runs there were before.
     pub(super) fn new(link: Link, setting: Setting, number: u32) -> Self {
         let scratches = content_hash::of_words(setting.nonce, &[number.into()]);
         let (all, writers, date, bytes, is_stale) = Default::default();
@@ -119,7 +119,7 @@ impl Groups {
         self.setting.ranges.is_some()
     }
 
-    /// The slot that is asked about this one.
+    /// The slot that is asked about this one: the slot itself, or the first of its range.
     pub(super) fn first_of(&self, slot: Slot) -> Slot {
         self.setting.ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot))
     }
@@ -132,7 +132,7 @@ impl Groups {
         self.all.entry(slot).or_default()
     }
 
-    /// No slot that was asked so far has been read at a later date, unless its clock is wrong.
+    /// Fixes the run's date. No slot that was asked so far has been read at a later date, unless its clock is wrong.
     pub(super) fn choose_date(&mut self) -> u64 {
         let clocks = || self.all.values().filter_map(|it| it.clock);
         let first = self.all.get(&self.setting.home).and_then(|it| it.clock).or(clocks().next());
@@ -145,7 +145,7 @@ impl Groups {
         self.date.map_or(0, |(date, _)| date)
     }
 
-    /// How commands run in a slot whose time is so many milliseconds ahead of that of `slot`.
+    /// The context of commands in a slot whose time is `offset` milliseconds ahead of that of `slot`.
     pub(super) fn context(&self, slot: Slot, offset: i64) -> ExecutionContext {
         let own = self.all.get(&slot).and_then(|it| it.clock);
         let (date, ahead) = own.zip(self.date).map_or((0, 0), |(own, (date, first))| {
@@ -172,7 +172,7 @@ impl Groups {
         }
     }
 
-    /// The run has met a limit, so it is to have no effect.
+    /// Drops the writes, because the run has met a limit and must have no effect.
     pub(super) fn forget_writes(&mut self) {
         for slot in std::mem::take(&mut self.writers) {
             let own = self.participant(slot);
@@ -196,7 +196,7 @@ impl Groups {
         parts.collect()
     }
 
-    /// The slot keeps its scratch copy for the rest of a value, or no longer.
+    /// Records the scratch copy that the slot keeps for the rest of a value, if it keeps one.
     pub(super) fn go_on_with(&mut self, slot: Slot, scratch: Option<(u64, u32)>) {
         if let Some((number, _)) = scratch {
             self.link.leases().begin(slot, number);
@@ -205,7 +205,7 @@ impl Groups {
         own.scratch = own.scratch.or(scratch);
     }
 
-    /// The replies of one slot's scratch copy. Also returns how to go on with that, should the slot have kept it.
+    /// Queries one slot's scratch copy. Also returns the copy's number and count of reads, in case the slot has kept it.
     pub(super) fn ask_copy(
         &mut self,
         slot: Slot,
@@ -216,7 +216,7 @@ impl Groups {
         Ok((replies, (header.scratch, header.reads)))
     }
 
-    /// The replies of each slot.
+    /// Queries slots, and returns the replies of each.
     pub(super) fn ask(
         &mut self,
         target: Target,
@@ -268,7 +268,7 @@ impl Groups {
         Ok(all)
     }
 
-    /// Puts before the queries what the scratch copy lacks.
+    /// Begins the exchange with one slot. What its scratch copy lacks is put before the queries.
     fn begin(&mut self, target: Target, (slot, mut queries): (Slot, Vec<u8>)) -> Exchange {
         self.scratches = self.scratches.wrapping_add(1);
         let (context, fresh) = (self.context(slot, 0), (self.scratches, 0));

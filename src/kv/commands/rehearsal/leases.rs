@@ -10,23 +10,23 @@ use sunstar_txn::rehearsal::Bodies;
 use super::format::Header;
 use crate::commands::cross::hold::ExecutionContext;
 
-/// By the numbers of the copies. A run has at most one in a slot, beside one that gathers the fragments of long queries.
+/// The leases by the number of their copy. A run has at most one in a slot, beside one that gathers the fragments of long queries.
 #[derive(Default)]
 pub(super) struct Leases(BTreeMap<u64, Lease>);
 
 struct Lease {
     slot: Slot,
-    /// The run's plan names the copy, so it goes when the slot is prepared.
+    /// The run's plan names the copy, so the slot frees it at the prepare.
     is_planned: bool,
 }
 
 impl Leases {
-    /// The slot may keep this copy from now on.
+    /// Records that the slot may keep this copy from now on.
     pub(super) fn begin(&mut self, slot: Slot, scratch: u64) {
         self.0.insert(scratch, Lease { slot, is_planned: false });
     }
 
-    /// The slot has not kept this copy.
+    /// Records that the slot has not kept this copy.
     pub(super) fn end(&mut self, scratch: u64) {
         self.0.remove(&scratch);
     }
@@ -35,7 +35,7 @@ impl Leases {
         self.0.entry(scratch).and_modify(|lease| lease.is_planned = true);
     }
 
-    /// All slots of the plan are prepared.
+    /// Forgets the copies of the plan, once all its slots are prepared.
     pub(super) fn end_planned(&mut self) {
         self.0.retain(|_, lease| !lease.is_planned);
     }

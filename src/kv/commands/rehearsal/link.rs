@@ -11,38 +11,38 @@ use sunstar_txn::rehearsal::{Bodies, Cue};
 use super::leases::Leases;
 use crate::calls::failure::Failure;
 
-/// So much memory is never counted, so ordinary calls run however full the gateway is.
+/// The memory that a rehearsal may always take, so ordinary calls run however full the gateway is.
 const FREE_BYTES: usize = 4 << 20;
 
-/// What stays the same for a rehearsal.
+/// The parameters that stay the same throughout a rehearsal.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// That of its transaction. Its random numbers follow from it.
+    /// The nonce of the transaction, which seeds the call's random numbers.
     pub nonce: u64,
-    /// Tells the date if the call names no key.
+    /// The primary slot. It gives the date if the call names no key.
     pub home: Slot,
-    /// If all slots are locked for it: how they are cut.
+    /// The ranges, if all slots are locked for the rehearsal.
     pub ranges: Option<SlotRanges>,
     /// The gateway's `proto-max-bulk-len`.
     pub string_max: usize,
-    /// Bytes of a read, at most.
+    /// The most bytes of one read.
     pub call_max: usize,
     /// The cluster version in force. Groups may not know the requests of a later one.
     pub version: ClusterVersion,
 }
 
-/// What a gateway tells its rehearsal whenever that goes on.
+/// What a gateway tells its rehearsal each time that it resumes it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Situation {
-    /// By the gateway's own clock.
+    /// The time by the gateway's own clock.
     pub now: Time,
-    /// Whether its transaction holds anything.
+    /// Whether the transaction has any locks.
     pub has_locks: bool,
-    /// Bytes that it may take beyond those that it has.
+    /// The bytes that the rehearsal may take beyond those that it has.
     pub room: usize,
 }
 
-/// What both sides leave for each other.
+/// What the rehearsal and its gateway leave for each other.
 #[derive(Default)]
 pub(super) struct Mailbox {
     pub(super) cue: Option<Cue>,
@@ -51,12 +51,12 @@ pub(super) struct Mailbox {
     /// The bytes that the rehearsal has, and may have.
     pub(super) memory: usize,
     pub(super) memory_max: usize,
-    /// From the end of a run on. An error has had no effect.
+    /// The reply, once a run has ended. An error has had no effect.
     pub(super) reply: Option<Result<Vec<u8>, String>>,
     /// What the scripts of that run have done.
     pub(super) notes: Vec<u8>,
     pub(super) leases: Leases,
-    /// Nobody waits for it any more.
+    /// Nobody waits for the rehearsal any more.
     pub(super) is_cancelled: bool,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Mailbox {
 pub(super) struct Link(pub(super) Rc<RefCell<Mailbox>>);
 
 impl Link {
-    /// Returns when the gateway has done that.
+    /// Suspends the rehearsal until the gateway has done what `cue` asks.
     pub(super) fn wait(&self, cue: Cue) -> Result<Bodies, Failure> {
         self.0.borrow_mut().cue = Some(cue);
         meter::pause();

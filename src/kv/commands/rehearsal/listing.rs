@@ -24,18 +24,18 @@ use crate::commands::cross::replies::strings_in;
 use crate::commands::keyspace::pages;
 use crate::commands::keyspace::slots::{SCANNED_MAX, Search};
 
-/// So many keys are fetched together, and so many are looked through for the one that is used.
+/// How many keys are fetched together, and how many listed keys are searched for the one that a command uses.
 const FETCHED_KEYS: usize = 2_048;
 const SEARCHED_KEYS: usize = 16_384;
 
-/// The copies are given up when they are so many.
+/// The gateway drops its copies of keys when it has this many.
 const KEPT_KEYS: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct Listing {
-    /// The database and the options of the scan that was read ahead, and the cursor that its script was told last.
+    /// The database and the options of the scan that was read ahead, and the last cursor that the script got.
     scan: (Vec<u8>, u64),
-    /// The keys that follow, each with the cursor behind it, and the cursor behind all.
+    /// The keys that were read ahead, each with the cursor after it, and the cursor after all of them.
     ahead: VecDeque<(u64, Vec<u8>)>,
     next: u64,
     /// How many entries the last round has looked at.
@@ -45,7 +45,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    /// `call`: the command, or `KEYSPACE` with it.
+    /// Runs a command on the whole keyspace. `call`: the command, or `KEYSPACE` with it.
     pub(super) fn run(
         &mut self,
         run: &mut Run,
@@ -132,7 +132,7 @@ impl Listing {
         Ok(())
     }
 
-    /// A command is about to use these keys. If the first was told and is not met yet, those behind it are fetched too.
+    /// Prefetches for a command on these keys. If the first was listed and is not fetched yet, the keys listed after it are fetched too.
     pub(super) fn fetch_with(&mut self, run: &mut Run, keys: &[&[u8]]) -> Outcome {
         if self.told.is_empty() || run.has_met(keys[0]) {
             return Ok(());

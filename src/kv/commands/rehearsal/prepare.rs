@@ -1,5 +1,5 @@
-//! `PREPARE` and `COMMIT`: a slot locks the keys of a rehearsal, and compares them and its writes' replies with what that
-//! has found. If anything differs it keeps the locks, so the next run finds these keys as they will be at its commit.
+//! `PREPARE` and `COMMIT`: a slot locks the keys of a rehearsal, and compares them and the replies of its writes with what the rehearsal
+//! saw. If anything differs the slot keeps the locks, so the next run finds these keys as they will be at its commit.
 
 use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
@@ -26,22 +26,22 @@ use crate::commands::cross::{holding, home, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{Mistake, makes};
 
-/// More than any node holds, and too little to make a sum of sizes overflow.
+/// A cap on the announced cost of a value: more than any node holds, and too little to make a sum of sizes overflow.
 const ANNOUNCED_MAX: u64 = 1 << 56;
 
-/// What a rehearsal has done in one slot, or in one run.
+/// What a rehearsal has done in one slot, or in one range.
 #[derive(Default)]
 struct Plan<'a> {
-    /// `None` if the slot is only to be locked.
+    /// The context of the writes. `None` if the slot is only to be locked.
     context: Option<ExecutionContext>,
-    /// Of the writes' replies.
+    /// The digest of the writes' replies.
     digest: u64,
-    /// Each key as an argument, behind its sign.
+    /// Each key that was used, as an argument after its sign.
     signs: &'a [u8],
     writes: &'a [u8],
 }
 
-/// What the home does besides, if it commits.
+/// What only the primary slot does, if the transaction commits.
 struct Ending<'a> {
     writers: Vec<Slot>,
     closing: Vec<Vec<&'a [u8]>>,
@@ -102,7 +102,7 @@ fn settle(
     ending: Option<Ending<'_>>,
     reply: &mut Reply,
 ) -> Outcome {
-    // They are in the call, and are copied into the hold.
+    // The writes take memory twice: in the call, and in the record.
     let (bytes, terms) = (2 * plan.writes.len(), proposal.terms.ok_or(MALFORMED)?);
     space.check_working_memory(bytes)?;
     hold.circumstances = plan.context.unwrap_or(hold.circumstances);
@@ -145,7 +145,7 @@ fn settle(
     holding::keep(space, &hold, before..before + growth)
 }
 
-/// Adds a part to a staged value. Returns false if those before it are gone, because somebody has ended the hold.
+/// Adds a part to a staged value. Returns false if the earlier parts are gone, because a resolver has aborted the transaction.
 fn stage(
     space: &mut Keyspace<'_>,
     nonce: u64,
@@ -169,7 +169,7 @@ fn stage(
 }
 
 impl<'a> Plan<'a> {
-    /// The rehearsal is done with its scratch copy, so that goes.
+    /// Decodes a plan, and frees the scratch copy that the rehearsal no longer needs.
     fn read(space: &Keyspace<'_>, body: &[&'a [u8]]) -> Option<Self> {
         let [PLAN, mut head, signs, writes] = *body else {
             return matches!(body, [] | [PUT, ..]).then(Self::default);
@@ -179,7 +179,7 @@ impl<'a> Plan<'a> {
         Some(Self { context: Some(context), digest, signs, writes })
     }
 
-    /// Executes the writes, and returns whether all is as it was in the rehearsal. They take their keys even if it is not.
+    /// Executes the writes, and returns whether keys and replies are as in the rehearsal. The keys are locked even if they are not.
     fn compare(&self, space: &mut Keyspace<'_>, how: (Owed, bool)) -> Result<bool, Failure> {
         let (mut signs, mut is_same) = (self.signs, true);
         while let Some((sign, key)) = take_word(&mut signs).zip(take_argument(&mut signs)) {
@@ -210,7 +210,7 @@ impl<'a> Plan<'a> {
 }
 
 impl Ending<'_> {
-    /// Whether another copy of its `ONCE` has come first.
+    /// Whether another copy of the transaction's `ONCE` has run first.
     fn is_settled(&self, space: &Keyspace<'_>) -> bool {
         self.closing.iter().any(|call| {
             matches!(call[..], [REMEMBER, token, sequence, _] if once::is_settled(space, token, sequence))

@@ -32,52 +32,52 @@ use crate::commands::cross::transfers::CARRY;
 use crate::commands::dispatch::run_command;
 use crate::state::State;
 
-/// Bringing this part of the longest call, which is 8 KiB, takes about as long as a round. The simulator shortens calls, and
-/// so takes small values the way of large ones.
+/// Fetching the longest call's size divided by this, which is 8 KiB, takes about as long as a round. The simulator shortens
+/// calls, and so treats small values like large ones.
 const ROUNDS_PER_CALL: u64 = 448;
 
-/// The values that one round brings may have so many bytes, or else so many each.
+/// The values that one round fetches may have `FETCHED_BYTES` together, or else `FETCHED_EACH` each.
 const FETCHED_BYTES: u64 = 8 << 20;
 const FETCHED_EACH: u64 = 256;
 
 /// The memory for what is known of a key, beside its name.
 const KNOWN_BYTES: usize = 128;
 
-/// A write is in the run, in its plan, and in the call that carries it.
+/// How many copies of a write are in memory: in the run, in its plan, and in the call that carries it.
 const WRITE_COPIES: usize = 3;
 
-/// The gateway's own room bounds these tables, so a call has nothing beyond it.
+/// The gateway's own room bounds these tables, so a call gets no further memory for its journal.
 const LIMITS: Limits = Limits { journal_max: 0, ..Limits::STANDARD };
 
 pub(super) struct Run {
     pub(super) groups: Groups,
     keys: BTreeMap<Vec<u8>, Known>,
-    /// What `keys` take.
+    /// The memory that `keys` takes.
     key_bytes: usize,
-    /// Of the keys that are here. Each has the times of its slot.
+    /// The copies of the keys that are here. Each has the times of its slot.
     copies: State,
-    /// One bit for each database in which it has looked for a key.
+    /// One bit for each database in which the run has looked for a key.
     databases: u16,
-    /// By how much its writes have made the data grow.
+    /// By how much the run's writes have made the data grow.
     pub(super) growth: i64,
     /// Numbers the reads, so that their random numbers differ.
     reads: u64,
-    /// The commands that it executes now are the parts of one on several slots, so a push among them brings no data.
+    /// The present commands are the parts of one command on several slots, so a push among them brings no new data.
     pub(super) is_carrying: bool,
 }
 
 struct Known {
-    /// As it was found.
+    /// The key's sign, removals and databases, as the run first found them.
     sign: u64,
     removals: u64,
     databases: u16,
-    /// Its slot's time is so much ahead of that of the slot which is asked about it.
+    /// How far the time of the key's slot is ahead of that of the slot which is asked about it.
     offset: i64,
-    /// A command has used it. Others were only fetched ahead.
+    /// A command has used the key. Other keys were only prefetched.
     is_used: bool,
-    /// Its slot's scratch copy has it, or is about to get it.
+    /// The scratch copy of the key's slot has the key, or is about to get it.
     is_loaded: bool,
-    /// Unless it is here: what it costs, and the rounds that it has taken.
+    /// If the gateway has no copy of the key: what the key costs, and the rounds that its commands have taken.
     distant: Option<(u64, u64)>,
 }
 
@@ -106,7 +106,7 @@ pub(super) fn space_on(state: &mut State, dispatcher: Handler, room: usize) -> K
     space
 }
 
-/// Runs `work`, which carries a value. Its bytes are paid for, so its elements do not count.
+/// Runs `work`, which transfers a value. Its bytes are paid for already, so its elements do not count as work.
 pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
     let before = meter::used();
     let result = work();
@@ -121,12 +121,12 @@ impl Run {
         Self { groups, keys, key_bytes, copies, databases, growth, reads, is_carrying: false }
     }
 
-    /// Gives up its copies.
+    /// Frees the run's copies of keys.
     pub(super) fn into_groups(self) -> Groups {
         self.groups
     }
 
-    /// The bytes that it may take beside what it has.
+    /// The bytes that the run may take beside what it has.
     pub(super) fn room(&self) -> usize {
         let copies = size(self.copies.tables.bytes());
         self.groups.link.room_beside(copies + self.key_bytes + WRITE_COPIES * self.groups.bytes)
@@ -151,12 +151,12 @@ impl Run {
         self.keys.contains_key(key)
     }
 
-    /// What a key that it has met costs, unless that is here.
+    /// The cost of a key that the run has met, unless the gateway has a copy of it.
     pub(super) fn distant_cost(&self, key: &[u8]) -> Option<u64> {
         self.keys[key].distant.map(|(cost, _)| cost)
     }
 
-    /// How commands run on a key that it has met.
+    /// The context of commands on a key that the run has met.
     pub(super) fn context(&self, key: &[u8]) -> ExecutionContext {
         self.groups.context(self.groups.slot_of(key), self.keys[key].offset)
     }
@@ -165,7 +165,7 @@ impl Run {
         self.keys.iter().filter(|(_, it)| it.is_used).map(|(key, _)| key)
     }
 
-    /// With all slots locked no key needs its sign, and the scratch copies can tell of each again.
+    /// Drops the copies of keys. With all slots locked no key needs its sign, and the scratch copies can describe each again.
     pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
             (self.keys, self.key_bytes, self.copies) =
@@ -203,7 +203,7 @@ impl Run {
         Ok(())
     }
 
-    /// The same for a command that uses them.
+    /// Fetches keys like [`Self::fetch`], and marks them as used by a command.
     pub(super) fn meet(&mut self, database: u8, keys: &[&[u8]]) -> Outcome {
         if !keys.iter().all(|key| self.has_met(key)) {
             self.fetch(keys, Queries::new())?;
@@ -275,7 +275,7 @@ impl Run {
         Ok(told)
     }
 
-    /// Writes draw random numbers by their place among those of their slot.
+    /// The ordinal from which a command draws random numbers. A write's is its place among the writes of its slot.
     fn next_ordinal(&mut self, key: &[u8], writes: bool) -> u64 {
         self.reads += 1;
         if writes { self.groups.participant(self.groups.slot_of(key)).count } else { !self.reads }
@@ -293,7 +293,7 @@ impl Run {
         self.check_room(0)
     }
 
-    /// The scratch copy of their slot is to have these keys before its next query.
+    /// Has the scratch copy of the keys' slot load them before its next query.
     fn load(&mut self, keys: &[&[u8]]) {
         let own = self.groups.participant(self.groups.slot_of(keys[0]));
         for key in keys {
@@ -305,7 +305,7 @@ impl Run {
         }
     }
 
-    /// The replies of the scratch copy that has these keys.
+    /// Queries the scratch copy that has these keys.
     pub(super) fn ask_about(
         &mut self,
         keys: &[&[u8]],
@@ -336,7 +336,7 @@ impl Run {
         Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
     }
 
-    /// Has a key here from now on, whatever its size.
+    /// Copies a key to the gateway, whatever its size.
     pub(super) fn bring(&mut self, key: &[u8]) -> Outcome {
         let Some(cost) = self.distant_cost(key) else { return Ok(()) };
         self.check_room(size(cost))?;
@@ -360,7 +360,7 @@ impl Run {
         Ok(())
     }
 
-    /// Puts what a slot has told of a key in the place of its copy.
+    /// Replaces the gateway's copy of a key by what its slot has reported.
     fn take_in(&mut self, key: &[u8], found: &Description) -> Outcome {
         self.send_away(key, found.cost);
         if found.is_whole() {
@@ -370,7 +370,7 @@ impl Run {
         self.check_room(0)
     }
 
-    /// From now on only its slot's scratch copy has a key, which costs about so much.
+    /// Drops the gateway's copy of a key of about this `cost`. From now on only its slot's scratch copy has the key.
     pub(super) fn send_away(&mut self, key: &[u8], cost: u64) {
         let (slot, distant) = (Slot::of_key(key), &mut self.known(key).distant);
         if distant.replace((cost, distant.map_or(0, |(_, rounds)| rounds))).is_none() {
@@ -394,7 +394,7 @@ impl Run {
         })
     }
 
-    /// What a key that is here holds.
+    /// The value of a key of which the gateway has a copy.
     pub(super) fn entry(&mut self, database: u8, key: &[u8]) -> Option<Entry> {
         self.on_copies(key, |space| space.in_database(database, |space| space.entry(key).cloned()))
     }

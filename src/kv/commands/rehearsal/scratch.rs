@@ -1,7 +1,7 @@
-//! `ASK`: a slot tells a rehearsal of its keys, and executes its commands on a scratch copy of them.
+//! `ASK`: a slot describes its keys to a rehearsal, and executes its commands on a scratch copy of them.
 //!
 //! A large value shares its nodes with its copy, so a command costs there what it costs on the key. A rehearsal that
-//! holds a run of slots gets a copy of all tables.
+//! has locked a range of slots gets a copy of all tables.
 
 use std::ops::RangeInclusive;
 
@@ -38,20 +38,20 @@ use crate::locks::conflicts::Conflict;
 use crate::state::State;
 use crate::state::scratches::Scratch;
 
-/// What ends a read whose rehearsal has to run again. Its receipt is empty.
+/// The failure that ends a read whose rehearsal has to run again. The read's receipt is empty.
 const STALE: Failure = Failure::Elsewhere;
 
-/// One read.
+/// One `ASK` that is being answered.
 struct Asking<'a> {
     header: Header,
     scratch: &'a mut Scratch,
-    /// The slots that the rehearsal holds from this one on, if it uses the whole keyspace.
+    /// The range that the rehearsal has locked from this slot on, if it uses the whole keyspace.
     run: Option<RangeInclusive<Slot>>,
-    /// Of the commands so far.
+    /// The instructions that the commands have taken so far.
     work: u64,
 }
 
-/// `args`: the transaction, the body and, if it holds a run, the last slot of that.
+/// Answers an `ASK`. `has_range`: the rehearsal says that it has locked a range from this slot on.
 pub(crate) fn ask(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     if !space.rules().has_rehearsals() {
         return Err(unknown_command(&[b"ASK"]));
@@ -109,7 +109,7 @@ fn keep(space: &Keyspace<'_>, header: Header, scratch: Box<Scratch>) {
 }
 
 impl Asking<'_> {
-    /// The receipt. It ends with the first query that meets a limit.
+    /// Runs the queries, and returns the receipt. It ends with the first query that meets a limit.
     fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Told {
         let joined;
         let mut queries = match &self.scratch.fragments[..] {
@@ -151,7 +151,7 @@ impl Asking<'_> {
         let (slot, tables) = (space.slot, space.tables());
         let told = match *query {
             [FETCH, key, bytes_max] => {
-                // The commands on it run on a copy, and which database they use is not known here.
+                // Counts as a use for eviction in every database: the commands run on a copy, and their database is not known here.
                 if tables.notes_use() {
                     for (database, _) in tables.in_databases(Slot::of_key(key), key) {
                         let name = Name { database, ..Name::of_key(key) };
@@ -195,7 +195,7 @@ impl Asking<'_> {
                     let Some(write) = take_argument(&mut writes) else { break };
                     space.begin_work();
                     self.on_copy(space, |copy| execute(copy, ordinal, write)).map_err(|it| {
-                        // It has succeeded before.
+                        // The write has succeeded before, so an error means that a key has changed.
                         if it.is_limit() { it } else { STALE }
                     })?;
                 }
@@ -254,7 +254,8 @@ impl Asking<'_> {
         result
     }
 
-    /// Empty if the key is not there. From cluster version 6 on, the cost of the whole value follows the part.
+    /// The next part of a key's value; empty if the key does not exist. From cluster version 6 on, the cost of the whole
+    /// value follows the part.
     fn next_part(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
         space.tables().spare_key(Slot::of_key(key), key);
         let (at, mut bytes) = (self.scratch.export.take().unwrap_or_default(), Vec::new());
@@ -283,14 +284,14 @@ pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) ->
     Ok(reply.into_bytes())
 }
 
-/// It goes on behind a lock, so that the rehearsal waits for all its keys at once.
+/// Describes a key. The read goes on past a lock, so that the rehearsal waits for all its keys at once.
 fn describe(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Told {
     space.check_key(key)?;
     _ = space.use_key(key, LockMode::Shared);
     Ok(Description::of(space.tables(), space.slot, key, bytes_max).to_bytes())
 }
 
-/// Meets what is due of a key by the read's own clock. The read then counts only once the log has got as far.
+/// Touches what has expired of a key by the read's own clock. The read then counts only once the log has reached that time.
 fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
     let (slot, tables) = (space.slot, space.tables());
     for (_, entry) in tables.in_databases(slot, key).filter(|it| !tables.is_gone(slot, it.1)) {
@@ -298,7 +299,7 @@ fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
     }
 }
 
-/// The next cursor, and each key behind its own.
+/// Encodes a page of `SCAN`: the next cursor, and each key after its own cursor.
 fn list(space: &Keyspace<'_>, cursor: u64, search: &Search<'_>) -> Told {
     let Page { keys, next } = Page::read(space, cursor, search)?;
     let mut bytes = next.to_le_bytes().to_vec();

@@ -18,20 +18,20 @@ const OK: &[u8] = b"+OK\r\n";
 
 /// Where a value is.
 pub(super) enum Source<'a> {
-    /// At the gateway, with the time by which its deadlines go.
+    /// The value is at the gateway. The number is the time by which its deadlines go.
     Here(Option<Entry>, u64),
-    /// In the scratch copy of the first key's slot, under this database and key.
+    /// The value is in the scratch copy of the first key's slot, under this database and key.
     There(&'a [u8], (u8, &'a [u8])),
 }
 
-/// A value as its slot is to be told of it.
+/// A value as it is sent to its new slot.
 #[derive(Default)]
 pub(super) struct Parcel {
-    /// The time of the slot that it has come from, and its expiry there.
+    /// The time of the slot that the value has come from, and its expiry there.
     times: [u64; 2],
     form: Vec<u8>,
     value: Vec<u8>,
-    /// Of all its parts.
+    /// The bytes of all the value's parts.
     bytes: u64,
 }
 
@@ -99,7 +99,7 @@ pub(super) fn vacate(run: &mut Run, (database, key): (u8, &[u8]), args: Args<'_>
     write(run, (database, key), &[VACATE, key], args)
 }
 
-/// The reply is known, so a key that is not here costs no round.
+/// Adds a request to the plan. Its reply is known, so a key without a copy at the gateway costs no round.
 fn write(run: &mut Run, (database, key): (u8, &[u8]), head: &[&[u8]], args: Args<'_>) -> Outcome {
     let request = Scope::of(database).around(&call_of(head.iter().chain(args.all)));
     if run.distant_cost(key).is_some() {

@@ -49,7 +49,8 @@ fn echo(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-/// What is the same on every replica. Scripts look here for the version of Redis, and whether they run on a master.
+/// `INFO`, with only the fields that are the same on every replica. Scripts look here for the version of Redis, and whether
+/// they run on a master.
 fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     const SECTIONS: [(&str, &str); 3] = [
         ("server", "# Server\r\nredis_version:7.4.0\r\nserver_name:sunstar\r\n"),
@@ -63,7 +64,7 @@ fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-/// As in Redis a script does not wait, and counts no replica.
+/// `WAIT` and `WAITAOF`. As in Redis a script does not wait, and counts no replica.
 fn wait(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     args[1..].iter().try_for_each(|word| number::natural(word).map(drop).ok_or(NOT_AN_INTEGER))?;
     if args.id() == Id::WAITAOF {
@@ -80,7 +81,7 @@ fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     Ok(())
 }
 
-/// The entry's time, which stands still while the script runs.
+/// `TIME`: the entry's date, which stands still while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     space.remote.iter_mut().for_each(|remote| remote.has_told_time = true);
     let millis = space.date();

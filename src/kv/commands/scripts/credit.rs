@@ -11,23 +11,23 @@ use crate::calls::keyspace::Keyspace;
 /// Bytes that Lua takes for one byte of a reply, if its elements are short.
 const BYTES_PER_REPLY_BYTE: u64 = 10;
 
-/// The replies earn so many times the group's size at most, and so many bytes.
+/// Replies earn a script at most `STATE_COPIES_MAX` times the group's size, and at most `MEMORY_MAX` bytes.
 const STATE_COPIES_MAX: u64 = 4;
 const MEMORY_MAX: u64 = 2 << 30;
 
 /// A removal earns this share of a call's work: 8,000 instructions, or about twenty simple commands.
 const REMOVALS_PER_CALL: u64 = 50_000;
 
-/// Less is not worth telling the interpreter.
+/// The smallest credits that are worth passing to the interpreter.
 const MEMORY_STEP: u64 = 1 << 20;
 const REMOVALS_PER_STEP: u64 = 64;
 
 /// What one script has earned.
 pub(super) struct Account {
-    /// Not taken yet.
+    /// The credit that the interpreter has not taken yet.
     due: Credit,
     memory_left: u64,
-    /// Whether that is less than the replies could earn, because the call has no more room.
+    /// Whether `memory_left` is less than the replies could earn, because the call has no more room.
     is_cut: bool,
     /// What a removal earns, and all that removals have earned. The latter never exceeds the work done, so a script that
     /// stops removing ends as soon as any other.
@@ -54,7 +54,7 @@ impl Account {
         }
     }
 
-    /// A command has given a reply of so many bytes.
+    /// Credits the script for a command whose reply has `reply_bytes`.
     pub(super) fn note_command(&mut self, space: &Keyspace<'_>, reply_bytes: usize) {
         let memory = (BYTES_PER_REPLY_BYTE * reply_bytes as u64).min(self.memory_left);
         self.memory_left -= memory;

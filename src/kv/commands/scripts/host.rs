@@ -36,17 +36,17 @@ enum Uncallable {
 
 pub(super) struct Host<'h, 'k> {
     pub(super) space: &'h mut Keyspace<'k>,
-    /// `None`: everything is permitted.
+    /// The rights of the script's user, or `None` if everything is permitted.
     pub(super) grants: Option<Grants<'h>>,
-    /// Their size: each key is compared with all of them.
+    /// The size of `grants`. Each key is compared with all of them, which counts as work.
     pub(super) grants_bytes: usize,
     pub(super) may_write: bool,
-    /// The ID of its client, and whether `MONITOR` wants its commands, as its call says.
+    /// The ID of the script's client, and whether `MONITOR` wants the script's commands.
     pub(super) client: &'h [u8],
     pub(super) is_monitored: bool,
     /// The limit that a command has met, which has ended the script.
     pub(super) limit: Option<Failure>,
-    /// From cluster version 4 on.
+    /// The script's credit, from cluster version 4 on.
     pub(super) account: Option<Account>,
 }
 
@@ -181,7 +181,7 @@ impl Host<'_, '_> {
         if command.accepts(all.len()) { Ok(Args { command, all }) } else { Err(Uncallable::Arity) }
     }
 
-    /// `is_called`: the script does not just ask, so a denial is for `ACL LOG`.
+    /// Checks the user's rights for a command. `is_called`: the script runs it rather than just asks, so a denial goes to `ACL LOG`.
     fn check_rights(&self, args: Args<'_>, is_called: bool) -> Outcome {
         let Some(grants) = &self.grants else { return Ok(()) };
         let is_nested = matches!(args.id(), Id::CALL_MEMORY | Id::CALL_OBJECT);
@@ -255,7 +255,7 @@ impl Host<'_, '_> {
             | Id::ZDIFFSTORE
             | Id::ZUNION
             | Id::ZUNIONSTORE => (ELEMENT_COST, u64::MAX),
-            // These seldom look at every element.
+            // These commands seldom look at every element.
             Id::SINTER
             | Id::SINTERCARD
             | Id::SINTERSTORE
@@ -293,7 +293,7 @@ impl Host<'_, '_> {
     }
 }
 
-/// The limits before cluster version 4, of a command whose arguments have so many `bytes`.
+/// Checks the limits before cluster version 4 for a command whose arguments have this many `bytes`.
 fn check_first_sizes(args: Args<'_>, bytes: usize) -> Outcome {
     if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
         return Err(Failure::TooLarge);

@@ -23,7 +23,7 @@ use crate::calls::{Args, Outcome, number};
 use crate::planted::{Mistake, makes};
 use crate::state::script_notes::Stop;
 
-/// Instructions of a script before cluster version 4.
+/// The most instructions of a script before cluster version 4.
 const FIRST_WORK_MAX: usize = 50_000_000;
 
 /// In cluster version 3, a script that itself returns an error that begins so counts as having exceeded a limit. Entries
@@ -35,7 +35,7 @@ const RUN_WORK: u64 = 500;
 
 /// `RUN` and `RUN_RO`, with `flags grants function source numkeys key* arg*`.
 pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    // The arguments are in the call and in the interpreter.
+    // The arguments take memory twice: in the call and in the interpreter.
     let bytes = reply.copied() + 2 * args.iter().map(|it| it.len()).sum::<usize>();
     space.check_working_memory(bytes)?;
     space.holding(bytes, |space| interpret(space, args, reply))

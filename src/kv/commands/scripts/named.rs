@@ -9,7 +9,7 @@ use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::state::sources::name_of;
 
-/// For a call that is not checked by [`is_missing`] first, because it was staged.
+/// The error for a missing source in a staged call, which [`is_missing`] could not check first.
 const NOT_KEPT: Failure =
     fixed("NOSCRIPT the group does not have the source: send it with the call");
 
@@ -54,7 +54,7 @@ fn take(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), Failure> {
         };
         space.sources.insert(*name, source);
     }
-    // Only now, because they may displace those that the call names.
+    // The new sources are stored only now, because they may displace those that the call names.
     for name in new {
         let source = space.sources[&name].clone();
         if space.is_in_entry() {

@@ -15,18 +15,18 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
-/// Hashes from SHA-1 to source: of `SCRIPT LOAD`, and of `EVAL`.
+/// The records that map SHA-1 to source: one for `SCRIPT LOAD`, and one for `EVAL`.
 const LOADED: &[u8] = b"$loaded";
 const EVALUATED: &[u8] = b"$evaluated";
 
-/// Programs that put their data into the source must not fill the memory. Redis 7.4 has the same count.
+/// The most scripts that are cached for `EVAL`, as in Redis 7.4. Programs that put their data into the source must not fill the memory.
 const EVALUATED_MAX: usize = 500;
 const EVALUATED_BYTES_MAX: usize = 16 << 20;
 
-/// A name, the source, then the names of its functions.
+/// A function library: its name, its source, then the names of its functions.
 type Library<'a> = Vec<&'a [u8]>;
 
-/// Whether a backup's record is one of these.
+/// Whether a backup's record belongs to the registry.
 pub(crate) fn is_record(name: &[u8], form: Form) -> bool {
     match form {
         Form::String => name == LIBRARIES,
@@ -115,7 +115,7 @@ fn keep(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Repl
     Ok(())
 }
 
-/// `quote`: Redis words the same error in two ways.
+/// Adds libraries under a policy of `FUNCTION RESTORE`. `quote` is there because Redis words the same error in two ways.
 fn add_libraries(
     space: &mut Keyspace<'_>,
     policy: &[u8],

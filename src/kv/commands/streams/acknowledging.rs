@@ -43,7 +43,7 @@ pub(super) fn release(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
             stream.put_group(args[2], &group);
         }
     })?;
-    // A waiter with `CLAIM` can have them at once.
+    // A waiter with `CLAIM` can have the released entries at once.
     space.note_created(args[1], Stream);
     reply.count(released);
     Ok(())
@@ -52,11 +52,11 @@ pub(super) fn release(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 #[derive(Default)]
 struct Release<'a> {
     ids: &'a [&'a [u8]],
-    /// The last delivery does not count.
+    /// `SILENT`: the last delivery does not count.
     is_silent: bool,
     /// The new count of deliveries.
     count: Option<u64>,
-    /// Entries that are not pending become so.
+    /// `FORCE`: entries that are not pending become so.
     is_forced: bool,
 }
 

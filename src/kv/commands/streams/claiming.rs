@@ -13,27 +13,27 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 
-/// `XAUTOCLAIM` looks at so many pending entries for each that it may return.
+/// How many pending entries `XAUTOCLAIM` looks at for each that it may return.
 const ATTEMPTS: usize = 10;
 
-/// Its `COUNT` by default, and the highest that Redis takes.
+/// The default `COUNT` of `XAUTOCLAIM`, and the highest that Redis takes.
 const DEFAULT_COUNT: usize = 100;
 const COUNT_MAX: usize = usize::MAX >> 5;
 
 /// How entries are taken over.
 #[derive(Default)]
 struct Claim {
-    /// Only those that have been idle for so long.
+    /// Only entries that have been idle for this long are taken.
     idle_ms: i64,
     /// The date of the delivery, unless it is the present one.
     time_ms: Option<i64>,
     /// The new count of deliveries.
     count: Option<u64>,
-    /// Entries that are not pending become so.
+    /// `FORCE`: entries that are not pending become so.
     is_forced: bool,
     /// `JUSTID`, which counts as no delivery.
     omits_fields: bool,
-    /// The group has read up to here at least.
+    /// `LASTID`: the group has read at least up to this ID.
     last: StreamId,
 }
 
@@ -89,7 +89,7 @@ impl Claim {
         Ok(Self { idle_ms, ..Self::default() })
     }
 
-    /// Those of `XCLAIM`.
+    /// Parses the options of `XCLAIM`.
     fn read_options(&mut self, mut rest: &[&[u8]], date_ms: u64) -> Outcome {
         let integer = |option: &str, text| {
             number::integer(text)
@@ -117,7 +117,7 @@ impl Claim {
         Ok(())
     }
 
-    /// The options of `XAUTOCLAIM`. Returns its count.
+    /// Parses the options of `XAUTOCLAIM`, and returns its count.
     fn read_count(&mut self, mut rest: &[&[u8]]) -> Result<usize, Failure> {
         const BAD_COUNT: &str = "ERR COUNT must be > 0";
         let mut count = DEFAULT_COUNT;

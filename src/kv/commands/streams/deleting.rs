@@ -49,7 +49,7 @@ pub(super) fn acknowledge_and_delete(
     delete_each(space, (args[1], Some(args[2])), &args[3..], reply)
 }
 
-/// With the name of a group, only the IDs that are pending there count as found.
+/// Removes entries by a policy. With the name of a consumer group, only the IDs that are pending there count as found.
 fn delete_each(
     space: &mut Keyspace<'_>,
     (key, name): (&[u8], Option<&[u8]>),
@@ -104,7 +104,7 @@ fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(Policy, &'a [&'a [u8]])
     Ok((policy.unwrap_or_default(), ids.ok_or(fixed("ERR IDS option is required"))?))
 }
 
-/// `counts`: whether the rules count removed entries.
+/// Updates the stream's header for deleted entries. `counts`: whether the rules count removed entries.
 fn note_deleted(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
     let Some(&highest) = ids.iter().max() else { return };
     let Header { last, deleted, removed } = stream.header();

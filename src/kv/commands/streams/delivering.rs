@@ -26,7 +26,7 @@ struct Reader<'a> {
     group: &'a [u8],
     consumer: &'a [u8],
     date_ms: u64,
-    /// What all streams share without `COUNT`, unless that has a lower bound of its own.
+    /// The bytes that all streams share without `COUNT`, unless the query has a lower bound of its own.
     room: usize,
 }
 
@@ -57,7 +57,7 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             if space.rules().bounds_repeated_arguments() {
                 work::check(0)?;
             }
-            // A stream that is named again is read as the first time has left it.
+            // A stream that is named again is read as its first read has left it.
             shares[unmarked..at].iter().try_for_each(|share| reader.mark(space, share))?;
             (unmarked, shares[at].group) = (at, reader.group_in(space, shares[at].key)?);
         }
@@ -234,7 +234,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Free memory has a say only through `room`: a transaction across groups runs the command twice, to the same end.
+    /// Whether another entry fits the share. Free memory has a say only through `room`: a transaction across groups runs
+    /// the command twice, and needs the same result.
     fn takes_more(&self, share: &Share<'_>, entries: &Reply) -> bool {
         share.count < self.query.count && entries.len() < self.query.bytes_max(self.room)
     }
@@ -263,7 +264,7 @@ impl<'a> Reader<'a> {
 }
 
 impl Share<'_> {
-    /// With `CLAIM`, an entry also tells its `past`: how long it was idle, and how often it was delivered.
+    /// Writes an entry. With `CLAIM`, its `past` follows: how long it was idle, and how often it was delivered.
     fn write(
         &mut self,
         (id, fields): (StreamId, Option<EntryFields<'_>>),

@@ -18,7 +18,7 @@ const NEEDS_KEY: Failure = fixed(
      to create an empty stream automatically.",
 );
 
-/// So many IDs of a consumer that is deleted are held at a time.
+/// How many pending IDs of a deleted consumer are in memory at a time.
 const BATCH: usize = 4_096;
 
 /// `CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
@@ -123,7 +123,7 @@ fn edit(
     Ok(())
 }
 
-/// Those of `CREATE` and `SETID`.
+/// The options of `CREATE` and `SETID`.
 #[derive(Default)]
 struct Options {
     makes_stream: bool,
@@ -158,7 +158,7 @@ impl Options {
     ) -> Result<(StreamId, Option<u64>), Failure> {
         let counters = stream.counters();
         let last = match (args[4], args.id()) {
-            // Only repeated options make so many.
+            // Only repeated options make this many arguments.
             _ if args.len() > 8 => return Err(bad_subcommand(args)),
             (b"$", _) => counters.header.last,
             (b"-", Id::XGROUP_SETID) => StreamId::ZERO,

@@ -43,14 +43,14 @@ impl NewId {
     }
 }
 
-/// `ms-sequence`, or `ms` with the default sequence.
+/// Parses `ms-sequence`, or `ms` with the default sequence.
 pub(super) fn read(text: &[u8], default_sequence: u64) -> Result<StreamId, Failure> {
     let mut numbers = text.splitn(2, |&byte| byte == b'-').map(number);
     let ms = numbers.next().ok_or(INVALID)??;
     Ok(StreamId::new(ms, numbers.next().unwrap_or(Ok(default_sequence))?))
 }
 
-/// IDs of single entries.
+/// Parses the IDs of single entries.
 pub(super) fn read_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
     texts.iter().map(|text| read(text, 0)).collect()
 }

@@ -103,7 +103,7 @@ impl Full<'_> {
 
     fn write_group(&self, name: &[u8], group: &Group, reply: &mut Reply) -> Outcome {
         let stream = self.stream;
-        // Redis 8.8 brought this field with `XNACK`. Only those who use that see it.
+        // Redis 8.8 brought this field with `XNACK`, so only groups that have released entries show it.
         let released = group.owned_count(stream, ConsumerId::NOBODY);
         reply.map(7 + usize::from(released > 0));
         field("name", reply).element(name)?;

@@ -10,7 +10,7 @@ use crate::calls::{Args, Outcome};
 
 pub(super) const NO_KEY: Failure = fixed("ERR no such key");
 
-/// Bytes of an argument that an error repeats, at most.
+/// The most bytes of an argument that an error repeats.
 const SHOWN_MAX: usize = 1_024;
 
 /// The date in milliseconds. Deliveries are dated like IDs, so they mean the same in any slot, backup or payload.
@@ -24,7 +24,7 @@ pub(super) fn announce(space: &mut Keyspace<'_>, key: &[u8], event: &'static str
     space.tables_mut().recorder_mut().add_key((b't', event), database, key);
 }
 
-/// The command has changed only what no client sees, so it sends no keyspace event.
+/// Suppresses the command's keyspace event, because it has changed only what no client sees.
 pub(super) fn withhold_event(space: &mut Keyspace<'_>) {
     let recorder = space.tables_mut().recorder_mut();
     let touches = recorder.replace_touches(None);

@@ -9,7 +9,7 @@ use crate::calls::keyspace::Keyspace;
 
 pub(super) struct Member {
     pub(super) group: Group,
-    /// It is seen at the present date.
+    /// The consumer, with the present date as its `seen_ms`.
     pub(super) consumer: Consumer,
 }
 
@@ -46,24 +46,24 @@ impl Member {
         Ok(result)
     }
 
-    /// A first delivery to it, now.
+    /// A first delivery to this consumer, at the present date.
     pub(super) const fn delivery(&self) -> Delivery {
         Delivery { owner: self.consumer.id, time_ms: self.consumer.seen_ms, count: 1 }
     }
 
-    /// It has been given entries.
+    /// Records that the consumer has been given entries.
     pub(super) const fn note_active(&mut self) {
         self.consumer.active_ms = Some(self.consumer.seen_ms);
     }
 }
 
-/// `new` takes the place of `old`, and adds to its count.
+/// The update by which `new` replaces `old`, and adds to its count.
 pub(super) fn redelivered(old: Delivery, new: Delivery) -> Update {
     let count = old.count.saturating_add(new.count).min(i64::MAX.cast_unsigned());
     Update::Set(Delivery { count, ..new })
 }
 
-/// Whether an entry has been idle for so long at this date. One that was released always has.
+/// Whether an entry has been idle for `idle_ms` at this date. An entry that was released always has.
 pub(super) fn is_idle(delivery: Delivery, idle_ms: i64, date_ms: u64) -> bool {
     delivery.owner == ConsumerId::NOBODY
         || date_ms.saturating_sub(delivery.time_ms).cast_signed() >= idle_ms

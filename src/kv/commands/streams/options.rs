@@ -9,7 +9,7 @@ use crate::calls::arguments::{integer, is};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
 use crate::calls::{Args, Outcome};
 
-/// Those of `XADD` and `XTRIM`.
+/// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
 pub(super) struct Options {
     pub(super) keep: Option<Keep>,
@@ -26,15 +26,15 @@ pub(super) enum Keep {
     From(StreamId),
 }
 
-/// What removing an entry has to do with the groups.
+/// What removing an entry means for the consumer groups.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Policy {
-    /// Its ID stays pending wherever it is.
+    /// The entry's ID stays pending wherever it is.
     #[default]
     KeepReferences,
-    /// It counts as acknowledged in all groups.
+    /// The entry counts as acknowledged in all groups.
     DeleteReferences,
-    /// It stays unless all groups have read and acknowledged it.
+    /// The entry stays unless all groups have read and acknowledged it.
     Acknowledged,
 }
 
@@ -50,7 +50,7 @@ impl Policy {
 }
 
 impl Options {
-    /// Also returns what follows the ID.
+    /// Parses the options, and also returns the arguments after the ID.
     pub(super) fn read(args: Args<'_>, rules: Rules) -> Result<(Self, &[&[u8]]), Failure> {
         let (mut options, mut rest, adds) =
             (Self::default(), &args.all[2..], args.id() == Id::XADD);

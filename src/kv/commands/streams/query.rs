@@ -8,19 +8,19 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, number};
 use crate::commands::collections::pops::deadline_after;
 
-/// Without `COUNT`, the streams share about so many bytes. Otherwise a reader that is far behind could never catch up.
+/// Without `COUNT`, the streams share about this many bytes. Otherwise a reader that is far behind could never catch up.
 const UNCOUNTED_BYTES: usize = 64 << 20;
 
 #[derive(Default)]
 pub(super) struct Query<'a> {
-    /// Entries of each stream, at most.
+    /// The most entries of each stream.
     pub(super) count: usize,
     pub(super) deadline: Option<u64>,
     /// The names of the group and the consumer.
     pub(super) reader: Option<[&'a [u8]; 2]>,
     /// `NOACK`: new entries do not become pending.
     pub(super) forgets: bool,
-    /// `CLAIM`: pending entries that have been idle so long come first.
+    /// `CLAIM`: pending entries that have been idle for this long come first.
     pub(super) idle_ms: Option<u64>,
     pub(super) keys: &'a [&'a [u8]],
     pub(super) ids: &'a [&'a [u8]],
@@ -42,7 +42,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// After so many bytes of one stream no entry is added, given `room` for all streams.
+    /// The bytes of one stream after which no entry is added, given `room` for all streams.
     pub(super) fn bytes_max(&self, room: usize) -> usize {
         if self.count < usize::MAX {
             usize::MAX
@@ -51,7 +51,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Returns how many words it has.
+    /// Parses one option, and returns how many words it has.
     fn read_option(
         &mut self,
         space: &Keyspace<'_>,

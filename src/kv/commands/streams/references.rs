@@ -1,4 +1,4 @@
-//! What a stream's groups have to say when entries are removed.
+//! How a stream's consumer groups protect or forget the entries that are removed.
 
 use std::ops::Range;
 
@@ -13,9 +13,9 @@ use crate::calls::{Outcome, work};
 
 /// The groups of a stream, as far as a policy cares for them.
 pub(super) struct References {
-    /// Those that keep what they have yet to read or acknowledge.
+    /// The groups that keep entries which they have yet to read or acknowledge.
     protecting: Vec<Group>,
-    /// Those that forget what is removed.
+    /// The groups that forget the entries which are removed.
     forgetting: Vec<Group>,
 }
 
@@ -104,7 +104,7 @@ impl References {
         Ok(reached)
     }
 
-    /// These entries are being removed.
+    /// Has the groups forget these entries, which are being removed.
     pub(super) fn forget(&self, stream: &mut Collection<'_>, ids: &[StreamId]) -> Outcome {
         self.forgetting.iter().try_for_each(|group| {
             group.acknowledge(stream, ids);

@@ -22,11 +22,11 @@ const BLOCK_ENTRIES: usize = 100;
 const BLOCK_BYTES: usize = 4_096;
 const DEFAULT_LIMIT: usize = 100 * BLOCK_ENTRIES;
 
-/// What a node of Redis takes besides names and values, and each entry in it.
+/// The bytes that a node of Redis takes besides names and values, and those of each entry in it.
 const NODE_OVERHEAD: usize = 15;
 const ENTRY_OVERHEAD: usize = 8;
 
-/// So many IDs are held at a time while the groups forget them.
+/// How many IDs are in memory at a time while the groups forget them.
 const BATCH: usize = 4_096;
 
 /// `XTRIM`.
@@ -48,7 +48,7 @@ pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// Returns how many entries it has removed.
+/// Trims a stream, and returns how many entries it has removed.
 pub(super) fn apply(
     stream: &mut Collection<'_>,
     options: &Options,
@@ -65,7 +65,7 @@ pub(super) fn apply(
     let mut count = match policy {
         _ if !options.is_approximate => excess,
         Policy::KeepReferences => in_blocks(excess.min(limit)),
-        // Redis looks at each entry then, and only the limit goes by nodes.
+        // Under the other policies Redis looks at each entry, and only the limit goes by nodes.
         _ => excess.min(in_blocks(limit.min(excess + BLOCK_ENTRIES))),
     };
     let references = References::of(stream, policy);
@@ -97,7 +97,7 @@ pub(super) fn block_count(stream: &Collection<'_>) -> usize {
     first.map_or(0, |it| all.len().div_ceil(block_length(it.fields)))
 }
 
-/// The ranks to remove before cluster version 5, when every block had 100 entries.
+/// The ranks that a trim removes. Every block has 100 entries.
 pub(super) fn first_excess(stream: &Collection<'_>, options: &Options) -> Range<usize> {
     let Some(keep) = options.keep else { return 0..0 };
     let all = stream.entries();
@@ -108,7 +108,7 @@ pub(super) fn first_excess(stream: &Collection<'_>, options: &Options) -> Range<
     all.start..all.start + count
 }
 
-/// The same, unless they are too many.
+/// Like [`first_excess`], but fails if the entries are too many for one command.
 pub(super) fn checked_first_excess(
     stream: &Collection<'_>,
     options: &Options,

@@ -25,7 +25,7 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// `name` is in upper case.
+    /// The comparison of this name, which is in upper case.
     pub(super) const fn named(name: &[u8]) -> Option<Self> {
         Some(match name {
             b"IFEQ" => Self { by_digest: false, wants_equal: true },
@@ -36,7 +36,8 @@ impl Comparison {
         })
     }
 
-    /// A missing value equals nothing. As in Redis, only a digest's length is checked, and only if there is a value.
+    /// Whether the comparison is true. A missing value equals nothing. As in Redis, only a digest's length is checked, and
+    /// only if there is a value.
     pub(super) fn holds(self, value: Option<Text<'_>>, operand: &[u8]) -> Result<bool, Failure> {
         let is_equal = match value {
             None => false,
@@ -56,7 +57,7 @@ pub(super) fn digest(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// Redis reports a missing key first, then its type, and only then a bad condition.
+/// `DELEX`. Redis reports a missing key first, then its type, and only then a bad condition.
 pub(super) fn delex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let holds = match (&args[2..], space.entry(args[1])) {
         ([], _) => true,

@@ -13,7 +13,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::keys::lifetimes::{Until, expiry_of};
 
-/// Beyond all decimals, and beyond their default bounds.
+/// A number beyond all decimals, and beyond their default bounds.
 const INFINITY: i128 = i128::MAX;
 
 /// What is counted. Both kinds are computed as `i128`: a decimal by its [`Decimal::units`].
@@ -28,7 +28,7 @@ struct Options<'a> {
     increment: Option<(Kind, i128)>,
     lower: Option<&'a [u8]>,
     upper: Option<&'a [u8]>,
-    /// A sum beyond a bound becomes that bound. Otherwise it changes nothing.
+    /// `SATURATE`: a sum beyond a bound becomes that bound. Otherwise it changes nothing.
     saturates: bool,
     until: Option<(Until, &'a [u8])>,
     persists: bool,
@@ -115,7 +115,7 @@ impl<'a> Options<'a> {
 }
 
 impl Kind {
-    /// `role`: what an error calls the number.
+    /// Parses a number of this kind. `role`: what an error calls the number.
     fn read(self, text: &[u8], role: &str) -> Result<i128, Failure> {
         let (number, expected) = match self {
             Self::Integer => (number::integer(text).map(i128::from), "an integer or out of range"),

@@ -5,7 +5,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 
-/// Pairs of bytes that are compared, at most: what takes some ten milliseconds and 16 MiB.
+/// The most pairs of bytes that are compared, which takes some ten milliseconds and 16 MiB.
 const CELLS_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +40,7 @@ impl Options {
     }
 }
 
-/// A run of bytes that both have: where it begins in each, and how long it is.
+/// A run of bytes that both values have: where it begins in each, and how long it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
     first: usize,
@@ -67,7 +67,7 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         reply.count(total);
         return Ok(());
     }
-    // From the last run to the first.
+    // The matches are ordered from the last to the first.
     let matches = lengths.matches(first, second);
     if !options.ranges {
         let runs = matches.iter().rev();
@@ -95,10 +95,10 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     Ok(())
 }
 
-/// How long the longest common subsequence of any two beginnings is.
+/// The length of the longest common subsequence of each pair of prefixes.
 struct Lengths {
     cells: Vec<u32>,
-    /// Cells of one row: one for each beginning of the second value.
+    /// The cells of one row: one for each prefix of the second value.
     row: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Whole values and ranges of them.
+//! Commands on strings: whole values and ranges of them.
 
 mod comparison;
 mod increx;
@@ -113,7 +113,7 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::read(space, args, 2)?;
     if space.is_amended() && space.value(args[1])?.is_none() {
-        // Whatever its expiry was to be.
+        // An absent key gives null, even if the expiry is invalid.
         reply.maybe_text(space.look_up_value(args[1])?);
         return Ok(());
     }
@@ -171,13 +171,13 @@ fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     Ok(())
 }
 
-/// The first and the last of `length` things that are meant by two numbers, each counted from the end if
-/// it is below 0; `None` if there are none.
+/// The first and the last index among `length` that `start` and `end` mean, each counted from the end if it is negative;
+/// `None` if the range is empty.
 pub(super) fn range_of((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
     if start < 0 && end < 0 && start > end { None } else { nearest_range((start, end), length) }
 }
 
-/// The same where a number before the first thing means that one, whatever the other number is.
+/// Like [`range_of`], but a number before the first index means that index, whatever the other number is.
 pub(super) fn nearest_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
     let count = i64::try_from(length).expect("fits into memory");
     let from_end = |at: i64| if at < 0 { at.saturating_add(count).max(0) } else { at };

@@ -35,7 +35,7 @@ pub(super) fn count_decimal(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    // `None`: it is infinite.
+    // `None` stands for an infinite number.
     let read = |text: &[u8]| match Decimal::read(text) {
         None if !(space.is_amended() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
         number => Ok(number),

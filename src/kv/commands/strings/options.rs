@@ -66,7 +66,7 @@ impl<'a> Options<'a> {
         if *self.condition.get_or_insert(condition) == condition { Ok(()) } else { Err(SYNTAX) }
     }
 
-    /// The expiry in log time, if one is given. `name`: of the command, for an error.
+    /// The expiry in log time, if one is given. `name`: the command's name, for an error.
     pub(super) fn expiry(&self, space: &Keyspace<'_>, name: &[u8]) -> Result<Option<u64>, Failure> {
         self.until.map(|(until, [_, number])| expiry_of(space, until, number, name)).transpose()
     }

@@ -11,10 +11,10 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 
-/// `TTL` and its kin compute with signed numbers.
+/// The latest expiry, because `TTL` and its kin compute with signed numbers.
 const EXPIRY_MAX: u64 = i64::MAX.cast_unsigned();
 
-/// The checked arguments of such a command.
+/// The checked arguments of `MSET`, `MSETNX` or `MSETEX`.
 pub(crate) struct Assignments<'a> {
     /// Keys and their values.
     pub(crate) pairs: &'a [[&'a [u8]; 2]],

@@ -2,7 +2,7 @@
 
 use crate::calls::keyspace::Keyspace;
 
-/// Sets a key until `expiry`. Without one, it `keeps` the expiry that it has, or stays for good.
+/// Sets a key until `expiry`. Without one, the key `keeps` the expiry that it has, or gets none.
 #[inline]
 pub(super) fn store(
     space: &mut Keyspace<'_>,
@@ -17,7 +17,7 @@ pub(super) fn store(
     }
 }
 
-/// Sets a key that may be gone at once.
+/// Sets a key with an expiry, or removes it if that has passed.
 pub(super) fn put_until(space: &mut Keyspace<'_>, (key, value): (&[u8], &[u8]), expiry: u64) {
     if expiry <= space.now_ms() {
         space.remove(key);

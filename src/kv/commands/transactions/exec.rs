@@ -22,8 +22,8 @@ use crate::calls::{Args, Outcome, named_keys, number, whole};
 use crate::commands::cross::elsewhere;
 use crate::planted::{Mistake, makes};
 
-/// Before cluster version 4, no more of a transaction's commands are executed once their replies have so many bytes. The
-/// last may bring a value and the words around it.
+/// Before cluster version 4, a transaction executes no more commands once their replies have this many bytes. The last one
+/// may add a value and its framing.
 const REPLIES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
 
 pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -62,7 +62,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         match run_queued(space, call, reply) {
             Ok(()) => {}
             Err(Failure::Held) if space.remote.is_none() => {
-                // It waits for all its keys at once.
+                // The transaction waits for all its keys at once.
                 for args in queued.iter().filter_map(|call| arguments_of(call)) {
                     named_keys::of_command(&args, space.usage.keys.get_mut());
                 }
@@ -83,7 +83,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// As Redis words it when it executes none of a transaction.
+/// Words a limit as Redis does when it executes none of a transaction.
 fn discarded(limit: Failure) -> Failure {
     limit.reworded(|text| {
         let cause = text.strip_prefix("ERR ").unwrap_or(text);

@@ -6,7 +6,7 @@
 //! record  of one token in one slot: state, floor, (sequence, reply)*
 //! ```
 //!
-//! What a client was told is kept in the slot of the command, as a record among its keys: it is in every
+//! A command's reply is kept in the slot of the command, as a record among its keys: it is in every
 //! snapshot, counts in the hash, and moves with the slot. A copy of the command finds it wherever the slot is.
 //!
 //! | the sequence | answer |
@@ -39,17 +39,17 @@ use crate::calls::{Args, Outcome, number};
 /// How long a token is good for, in milliseconds of log time.
 const LIFETIME_MS: u64 = 24 * 3_600_000;
 
-/// How far a token may be ahead of the log's time: another group opened it, whose leader's clock may have been,
-/// even by hours. One that nobody opened is to be no good for longer than for twice its life.
+/// How far a token may be ahead of the log's time: another group opened it, whose leader's clock may have been ahead, even
+/// by hours. A forged token is thus valid for at most twice the usual lifetime.
 const AHEAD_MS: u64 = LIFETIME_MS;
 
-/// Sequences that one record remembers.
+/// The most sequences that one record remembers.
 const SEQUENCES_MAX: usize = 128;
 
-/// Bytes of replies that one record remembers.
+/// The most bytes of replies that one record remembers.
 const REPLIES_MAX: usize = 64 << 10;
 
-/// Records of one slot.
+/// The most records of one slot.
 const RECORDS_MAX: u64 = 16_384;
 
 /// What blocking commands reply if they find nothing and cannot wait, the longer one first.
@@ -118,7 +118,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// What is kept of the reply that begins at this byte.
+/// What a record keeps of the reply that begins at the byte `start`.
 pub(crate) fn to_remember(reply: &Reply, start: usize) -> Cow<'_, [u8]> {
     if reply.len() - start > REPLIES_MAX { TOO_LONG.into() } else { reply.since(start) }
 }
@@ -147,9 +147,9 @@ pub(crate) fn session(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// A token that was never given before and never will be: no other command of any log has this place.
+/// Replies with a new token, which is unique because no other command of any log has this command's place.
 fn open(space: &Keyspace<'_>, reply: &mut Reply) {
-    /// Commands of one entry, at most: its bytes leave no room for more.
+    /// More commands than the bytes of one entry can hold.
     const POSITIONS: u128 = 1 << 24;
     let (group, place) = (space.origin.group, space.origin.place);
     let number = u128::from(place.index.0) * POSITIONS + u128::from(place.position);
@@ -215,7 +215,7 @@ fn end_of(space: &Keyspace<'_>, token: &[u8]) -> Result<u64, Failure> {
         let ahead = opened - now;
         return Err(worded(format!("ERR invalid session: it begins {ahead} ms from now")));
     }
-    // At that moment it still is good: what is due goes only after it.
+    // The token is valid through the last millisecond of its lifetime.
     let ends = opened.saturating_add(LIFETIME_MS + 1);
     if ends <= now { Err(EXPIRED) } else { Ok(ends) }
 }
@@ -229,12 +229,12 @@ fn check_room(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
     Ok(())
 }
 
-/// What one token's client was told in one slot.
+/// The replies that one token's client has had in one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Record {
-    /// Nothing is executed for it any more.
+    /// The session was closed, so nothing is executed for it any more.
     is_closed: bool,
-    /// Nothing at or below it is executed any more.
+    /// No sequence at or below the floor is executed any more.
     floor: u64,
     /// Sequences, ascending, each with its first reply.
     told: Vec<(u64, Vec<u8>)>,
@@ -246,7 +246,7 @@ impl Record {
         Self::decode(entry.value()).expect("a record is as it was written")
     }
 
-    /// Remembers one more, and drops the lowest as far as there is no room for them.
+    /// Remembers a reply, and drops the lowest sequences for which there is no room any more.
     fn remember(&mut self, sequence: u64, reply: &[u8]) {
         let at = self.told.partition_point(|(told, _)| *told < sequence);
         self.told.insert(at, (sequence, reply.to_vec()));

@@ -1,4 +1,4 @@
-//! What tells whether a key has changed: told when a client watches it, and compared by its `EXEC`.
+//! The *sign* of a key, which shows whether it has changed. A client gets it from `WATCH`, and its `EXEC` compares it.
 //!
 //! ```text
 //! VERSION k ──▶ its sign, or null: it is not there
@@ -7,9 +7,9 @@
 //! UNWATCH (k sign)*  ──▶ no EXEC will come
 //! ```
 //!
-//! A sign is the version of the key, or the mark that its absence has (`marks`). No sign comes back after it was
-//! another: versions name the group and the entry of a change, marks their command's place in it too.
-//! Outside database 0 it begins with the database and its stored number, which `SWAPDB` changes. That of a hash ends
+//! A sign is the version of the key, or the mark that its absence has (`marks`). No sign ever comes back:
+//!  versions name the group and the entry of a change, marks their command's place in it too.
+//! Outside database 0 it begins with the database and its stored number, which `SWAPDB` changes. A hash's sign ends
 //! with the number of fields that are due and not removed yet, if there are any.
 
 use sunstar_base::scope::database_of;
@@ -20,10 +20,10 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 
-/// The sign of a key that was changed while it was being watched: it equals none.
+/// The sign of a key that was changed in the very entry that watches it. It equals no other sign.
 const CHANGING: &str = "-";
 
-/// What the cluster's first version told of a key that was not there.
+/// The sign of an absent key in the cluster's first version.
 const WAS_ABSENT: &[u8] = b"0";
 
 /// `VERSION`: the sign of each key, null for one that is not there.
@@ -43,11 +43,11 @@ pub(crate) fn version(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// `WATCH`: the same for keys that were not there. Those that are not there now get marks.
+/// `WATCH`: the sign of each key. A key that does not exist gets a mark.
 pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        // What changes within this entry is no other version than what changed in it before.
+        // A later change within this entry would give the key the same version as an earlier one has.
         let is_changing = version_of(space, key) == Some(space.tables().moment().version);
         if !space.has(key) {
             space.mark(key);
@@ -58,7 +58,7 @@ pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     Ok(())
 }
 
-/// `UNWATCH`: clients that were told these signs have forgotten them.
+/// `UNWATCH`: the clients that got these signs no longer watch the keys.
 pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (pairs, rest) = args[1..].as_chunks::<2>();
     if !rest.is_empty() {
@@ -71,7 +71,7 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// A client that was told this sign has forgotten it.
+/// Releases the mark of a key that a client with this sign no longer watches.
 pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
     space.in_database(database_in(told), |space| {
         if !space.has(key) && sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told) {
@@ -80,7 +80,7 @@ pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
     });
 }
 
-/// Whether nothing has happened to a key since it had the sign `told`.
+/// Whether a key still has this sign, so that nothing has happened to it.
 pub(crate) fn is_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],

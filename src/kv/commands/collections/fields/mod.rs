@@ -21,7 +21,7 @@ const HEXPIRE: Label = (b'h', "hexpire");
 const HPERSIST: Label = (b'h', "hpersist");
 const HSET: Label = (b'h', "hset");
 
-/// Replies for one field.
+/// The replies for one field.
 const NO_FIELD: i64 = -2;
 const NO_DEADLINE: i64 = -1;
 const UNCHANGED: i64 = 0;
@@ -116,7 +116,7 @@ pub(super) fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     })?;
     space.named_events = match lifetime {
         Some(Lifetime::Until(_)) => &[HSET, HEXPIRE],
-        // In a step of its own, so that watchers and listeners learn of a key that has come and gone.
+        // The fields go in a second edit, so that watchers and listeners learn of a key that has come and gone.
         Some(Lifetime::Over) => {
             space
                 .edit(args[1], Hash, |hash| pairs.iter().for_each(|[it, _]| _ = hash.remove(it)))?;

@@ -30,15 +30,15 @@ pub(super) enum Lifetime {
     Over,
 }
 
-/// Of the `HEXPIRE` family.
+/// The arguments of the `HEXPIRE` family.
 pub(super) struct Expire<'a> {
-    /// In the slot's time.
+    /// The deadline, in the slot's time.
     pub(super) moment: i64,
     pub(super) conditions: Conditions,
     pub(super) fields: Words<'a>,
 }
 
-/// Of `HGETEX` and `HSETEX`.
+/// The arguments of `HGETEX` and `HSETEX`.
 #[derive(Default)]
 pub(super) struct Options<'a> {
     pub(super) lifetime: Option<Lifetime>,
@@ -127,7 +127,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// The place of the lifetime, unless one was given.
+    /// The place for the lifetime. Fails if an earlier option has given one.
     const fn vacancy(&mut self, sets: bool) -> Result<&mut Option<Lifetime>, Failure> {
         match self.lifetime {
             None => Ok(&mut self.lifetime),
@@ -141,7 +141,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Takes `numfields` and so many fields, or pairs.
+/// Takes `numfields` and that many fields, or pairs.
 fn take_items<'a>(words: &mut Words<'a>, are_pairs: bool) -> Result<Words<'a>, Failure> {
     let [count, _, ..] = **words else { return Err(TOO_FEW) };
     let count = at_least(1, count, "ERR invalid number of fields")?;

@@ -1,4 +1,4 @@
-//! `CLAIM`: a pipeline's lock, which closes whole slots to everybody but pipelines on other keys.
+//! `CLAIM` of cluster version 4: a pipeline's lock, which closes whole slots to everybody but pipelines on other keys.
 
 use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_store::table::records::claim_name;
@@ -12,7 +12,7 @@ use crate::calls::reply::Reply;
 use crate::commands::cross::answers::tell;
 use crate::locks::leases::LEASE_MS;
 
-/// `CLAIM`.
+/// Locks those of the keys that are free, and answers with the others.
 pub(crate) fn claim(
     space: &mut Keyspace<'_>,
     mut nonce: &[u8],
@@ -22,13 +22,13 @@ pub(crate) fn claim(
     let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
     let stakes = locked_keys_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
-    // The holder of a run may remove all records of its slots.
+    // A transaction that has locked a range may remove all records of its slots.
     let can_keep = tables.held_range(space.slot..=space.slot).is_none();
     let is_free = |it: &LockedKey| {
         can_keep && tables.serves_or_is_claimed(it.slot()) && !tables.is_key_claimed(*it)
     };
     let (mut granted, refused): (Vec<_>, _) = stakes.into_iter().partition(is_free);
-    // The second claim in a slot shuts out a third. Claims that overlap without end would never let other clients in.
+    // The second pipeline in a slot shuts out a third. Locks that overlap without end would never let other clients in.
     for stake in granted.iter_mut().filter(|it| tables.is_claimed(it.slot())) {
         *stake = LockedKey::whole(stake.slot());
     }

@@ -17,7 +17,7 @@ use crate::state::State;
 
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
-    // Redis 7.2 counted its destination as read, so entries of that time asked for it.
+    // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of that time asked for it.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
     for keys in args.command.keys {
         for key in keys.find(args.len(), |at| args[at]).map(|at| args[at]) {
@@ -28,7 +28,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         }
     }
     if targets.len() > 1 {
-        // `GEORADIUS` stores in only one of them.
+        // `GEORADIUS` stores in only one of its targets.
         sources.extend(targets.iter().map(|key| key.to_vec()));
     }
     let mut state = empty_state(space);
@@ -51,7 +51,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     Ok(())
 }
 
-/// Copies keys into `state`. Returns whether none had to be guessed.
+/// Copies keys into `state`. Returns whether their slots had replied for all of them.
 fn bring(
     space: &mut Keyspace<'_>,
     state: &mut State,

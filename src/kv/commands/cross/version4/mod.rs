@@ -1,4 +1,9 @@
-//! What only clusters of version 4 ask for, and the Rust client between slots. Such entries replay as they ran.
+//! What transactions across groups did in cluster version 4. Logs of that version replay by this code for ever.
+//!
+//! | Module | Needed by |
+//! |---|---|
+//! | `slot_locks`, `commit` | version 4 alone |
+//! | `values`, `combining` | version 4; later, only a Rust client's transaction with a command on whole values of several slots |
 
 pub(super) mod claims;
 pub(super) mod guests;

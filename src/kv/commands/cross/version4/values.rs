@@ -20,22 +20,22 @@ use crate::commands::cross::workbench::check_syntax;
 /// A later date might overflow in the time of another slot, and so lie in the past.
 const LAST_DATE: i64 = i64::MAX - (1 << 48);
 
-/// Two slots are asked at different moments. So their clocks seem to differ by up to so many milliseconds, and by one more
-/// for each so many bytes that travel.
+/// Two slots are asked at different moments. So their clocks seem to differ by up to `TRANSIT_MS`, and by one millisecond
+/// more per `BYTES_PER_MS` of the value.
 const TRANSIT_MS: i64 = 1_000;
 const BYTES_PER_MS: usize = 4 << 10;
 
-/// Whatever the cause, a key loses no more than this part of its lifetime.
+/// Whatever the cause, a key loses no more than its lifetime divided by this.
 const LOST_PART: i64 = 32;
 
 pub(super) struct Value {
-    /// Of `DUMP`.
+    /// The value as `DUMP` returns it.
     payload: Vec<u8>,
-    /// When it expires, or 0.
+    /// The date at which the value expires, or 0.
     date: i64,
-    /// The milliseconds that it has left, if it expires and the rules carry them.
+    /// The milliseconds that the value has left, if it expires and the rules carry lifetimes.
     lifetime: Option<i64>,
-    /// The date at its source, if it has fields that expire.
+    /// The date in the value's former slot, if it has fields that expire.
     sent_at: Option<i64>,
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// What a key holds, unless that has to be guessed.
+/// The value of a key. The outer `None`: its slot has not replied yet.
 #[expect(clippy::option_option, reason = "a guess, a key that is not there, or a value")]
 pub(super) fn fetch(
     space: &mut Keyspace<'_>,
