@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use fastrand::Rng;
 use sunstar_base::{Micros, Time};
-use sunstar_txn::encoding::take_argument;
-use sunstar_txn::{NO_FENCE, Step, Transaction};
+use sunstar_txn::envelope::transaction_step;
+use sunstar_txn::{NO_FENCE, Step};
 
 use super::network::{Network, Side, Way, Wire};
 
@@ -73,6 +73,5 @@ impl Ambushes {
 fn has_step(bytes: &[u8], step: Step) -> bool {
     let head = step.head();
     let at = bytes.windows(head.len()).position(|it| it == head);
-    let named = at.and_then(|at| take_argument(&mut &bytes[at + head.len()..]));
-    named.and_then(|mut it| Transaction::take(&mut it)).is_some_and(|it| it.fence != NO_FENCE)
+    at.and_then(|at| transaction_step(&bytes[at..])).is_some_and(|(_, it)| it.fence != NO_FENCE)
 }

@@ -1,5 +1,5 @@
 //! Transactions across groups, without I/O: the messages of two-phase commit (`schema/across.md`), and the [`coordinator`]
-//! that gateways and the Rust client run. The state machine executes the steps.
+//! that gateways and the Rust client run. The state machine decodes the steps with [`envelope`], and executes them.
 //!
 //! ```text
 //! coordinator ──TRY call, receipts──▶ primary slot ──▶ Needs: these requests must be answered by other slots
@@ -23,6 +23,7 @@ mod answer;
 pub mod coordinator;
 pub mod dating;
 pub mod encoding;
+pub mod envelope;
 pub mod locks;
 mod planted;
 mod reads;

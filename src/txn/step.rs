@@ -131,11 +131,15 @@ impl Step {
         if take_argument(&mut &*call) == Some(LOCKS) {
             return true;
         }
-        let step =
-            call.strip_prefix(HEAD).and_then(|mut rest| Self::named(take_argument(&mut rest)?));
-        step.is_some_and(|step| {
+        Self::split(call).is_some_and(|(step, _)| {
             !matches!(step, Self::Local | Self::Peek | Self::Stamp | Self::Age | Self::Past)
         })
+    }
+
+    /// The step that an encoded call begins with, and the bytes after its name.
+    pub(crate) fn split(call: &[u8]) -> Option<(Self, &[u8])> {
+        let mut rest = call.strip_prefix(HEAD)?;
+        Some((Self::named(take_argument(&mut rest)?)?, rest))
     }
 }
 

@@ -68,7 +68,7 @@ pub(crate) const ORDERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("src/serial", &[]),
-    ("src/txn", &["coordinator"]),
+    ("src/txn", &["envelope", "coordinator"]),
     (
         "src/server",
         &[

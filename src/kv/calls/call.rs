@@ -3,7 +3,8 @@
 use sunstar_base::Slot;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{Command, Flags, Id};
-use sunstar_txn::{READS, ReadKeys};
+use sunstar_txn::ReadKeys;
+use sunstar_txn::envelope::{Envelope, Words};
 
 use super::arguments::Args;
 use super::failure::{Outcome, unknown_command};
@@ -81,11 +82,11 @@ impl<'a> Call<'a> {
 impl Keyspace<'_> {
     /// If a call begins with `READS`: notes from now on what its scripts read. Returns the rest.
     #[inline]
-    pub(crate) fn maybe_note_reads<'a, 'b>(&mut self, args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
-        match args {
-            [READS, _, ..] if self.rules().reports_read_keys() => {
+    pub(crate) fn maybe_note_reads<'a>(&mut self, args: Words<'a>) -> Words<'a> {
+        match Envelope::read(args) {
+            Some(Envelope::Reads(call)) if self.rules().reports_read_keys() => {
                 self.read_keys = Some(ReadKeys::default());
-                &args[1..]
+                call
             }
             _ => args,
         }

@@ -6,7 +6,8 @@ use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Located, Name};
-use sunstar_txn::{CROSS, EACH, READS, WITHIN};
+use sunstar_txn::CROSS;
+use sunstar_txn::envelope::Envelope;
 
 use super::arguments::Args;
 use super::number;
@@ -59,18 +60,19 @@ pub(crate) fn of_command(mut all: &[&[u8]], locks: &mut Vec<KeyLock>) -> bool {
 
 /// Calls `visit` for each key of the commands in a call.
 pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
-    let calls = match unscoped(args) {
-        [] => return,
-        [EACH, calls @ ..] => calls,
-        [b"EXEC", watched, rest @ ..] => {
+    let all = unscoped(args);
+    let calls = match (Envelope::read(all), all) {
+        (Some(Envelope::Each(calls)), _) => calls,
+        (Some(envelope), _) => {
+            return visit_keys(envelope.wrapped_call().unwrap_or_default(), visit);
+        }
+        (_, []) => return,
+        (_, [b"EXEC", watched, rest @ ..]) => {
             let watched = number::natural(watched).and_then(|it| usize::try_from(it).ok());
             rest.get(watched.unwrap_or(0).saturating_mul(2)..).unwrap_or_default()
         }
-        [READS, call @ ..]
-        | [b"ONCE", _, _, _, call @ ..]
-        | [CROSS, WITHIN, _, call @ ..]
-        | [CROSS, b"LOCAL" | b"PEEK" | b"AGE", call @ ..] => return visit_keys(call, visit),
-        all => {
+        (_, [b"ONCE", _, _, _, call @ ..]) => return visit_keys(call, visit),
+        _ => {
             let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
             return command
                 .into_iter()

@@ -5,8 +5,9 @@ use sunstar_base::scope::Scope;
 use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
+use sunstar_txn::CROSS;
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::{CROSS, EACH, READS, RUNS, Step, WITHIN};
+use sunstar_txn::envelope::{Envelope, StepCall};
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -45,27 +46,13 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
     let what = match all {
         _ if depth > DEPTH_MAX => "...".to_owned(),
         [] => "a malformed call".to_owned(),
-        [SOURCES | RUNS, _, call @ ..]
-        | [CROSS, b"LOCAL", call @ ..]
-        | [READS, call @ ..]
-        | [CROSS, WITHIN, _, call @ ..]
-        | [b"BLOCK", b"START", _, call @ ..] => inner(call),
+        _ if let Some(envelope) = Envelope::read(all) => describe_envelope(&envelope, all, depth),
+        [SOURCES, _, call @ ..] | [b"BLOCK", b"START", _, call @ ..] => inner(call),
         [b"ONCE", _, _, _, call @ ..] => format!("ONCE {}", inner(call)),
         [b"BLOCK", step, _, call @ ..] if *step != b"PUSH" => {
             format!("BLOCK {}: {}", shown(step), inner(call))
         }
-        [CROSS, step, _, _, call @ ..]
-            if matches!(Step::named(step), Some(Step::Try | Step::TryHolding)) =>
-        {
-            format!("CROSS {}: {}", shown(step), inner(call))
-        }
-        [CROSS, b"HOLD", _, requests, ..] => format!("CROSS HOLD: {}", describe_all(requests)),
-        [CROSS, step @ b"PREPARE", _, body, ..] | [CROSS, step @ b"COMMIT", _, _, _, body, ..] => {
-            let writes = arguments_of(body).and_then(|it| it.get(3).copied());
-            format!("CROSS {}: {}", shown(step), describe_all(writes.unwrap_or_default()))
-        }
-        [name @ (CROSS | STAGE | b"BLOCK"), step, ..] => format!("{} {}", shown(name), shown(step)),
-        [EACH, calls @ ..] => describe_each(calls.iter().copied(), depth),
+        [name @ (STAGE | b"BLOCK"), step, ..] => format!("{} {}", shown(name), shown(step)),
         [b"EXEC", watched, rest @ ..] => {
             let watched = str::from_utf8(watched).ok().and_then(|it| it.parse::<usize>().ok());
             let calls = rest.iter().skip(watched.unwrap_or(usize::MAX).saturating_mul(2));
@@ -74,6 +61,22 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
         [name, ..] => describe_command(all).unwrap_or_else(|| shown(name)),
     };
     in_database(what, scope)
+}
+
+/// Describes an envelope. `all`: the arguments that it was decoded from.
+fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> String {
+    let content = match *envelope {
+        _ if let Some(call) = envelope.wrapped_call() => return describe_call(call, depth + 1),
+        Envelope::Each(calls) => return describe_each(calls.iter().copied(), depth),
+        Envelope::Step(StepCall::Try { call, .. }) => describe_call(call, depth + 1),
+        Envelope::Step(StepCall::Hold(_, requests, _)) => describe_all(requests),
+        Envelope::Step(StepCall::Prepare(_, body, _) | StepCall::Commit { body, .. }) => {
+            describe_all(arguments_of(body).and_then(|it| it.get(3).copied()).unwrap_or_default())
+        }
+        Envelope::Step(_) => return list(all.iter().take(2).map(|word| shown(word)), " "),
+        _ => return shown(all[0]),
+    };
+    format!("CROSS {}: {content}", shown(all[1]))
 }
 
 /// Describes the requests of a prepared slot.

@@ -7,8 +7,8 @@ use std::cell::Cell;
 
 use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
 use sunstar_kv::{Machine, Operation};
-use sunstar_txn::encoding::take_argument;
-use sunstar_txn::{CROSS, Step, Transaction};
+use sunstar_txn::Step;
+use sunstar_txn::envelope::transaction_step;
 use sunstar_wire::client::{Request, parse_request};
 use sunstar_wire::frame::{self, FrameKind};
 
@@ -122,10 +122,8 @@ pub(crate) fn apply_empty(machine: &mut Machine, index: Index, term: Term, times
 /// The transaction's nonce, if `operation` is one of the steps that any node may send to finish a
 /// transaction.
 fn transaction_ended_by(operation: Operation<'_>) -> Option<u64> {
-    let Operation::Call { mut call, .. } = operation else { return None };
-    take_argument(&mut call).filter(|&name| name == CROSS)?;
-    let step = Step::named(take_argument(&mut call)?)?;
-    let transaction = Transaction::take(&mut take_argument(&mut call)?)?;
+    let Operation::Call { call, .. } = operation else { return None };
+    let (step, transaction) = transaction_step(call)?;
     matches!(step, Step::Run | Step::Drop | Step::Resolve | Step::Forget)
         .then_some(transaction.nonce)
 }
@@ -134,6 +132,7 @@ fn transaction_ended_by(operation: Operation<'_>) -> Option<u64> {
 mod tests {
     use sunstar_base::call::call_of;
     use sunstar_base::{Sequence, SessionId, Slot};
+    use sunstar_txn::Transaction;
     use sunstar_wire::client::{self as wire, OperationKind, RequestBuilder, encode_open_session};
 
     use super::*;

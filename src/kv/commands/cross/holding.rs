@@ -9,6 +9,7 @@ use sunstar_commands::{Flags, Id};
 use sunstar_meter::Terms;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_txn::encoding::take_argument;
+use sunstar_txn::envelope::Extent;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{refuse, tell};
@@ -32,13 +33,13 @@ use crate::planted::{Mistake, makes};
 pub(crate) const DRAWS_APART: u32 = 40;
 
 /// `HOLD`: prepares these requests in this slot, or in the range from here to `last`. They replace the transaction's earlier ones.
-pub(super) fn hold(
+pub(crate) fn hold(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
-    (requests, last): (&[u8], Option<Slot>),
+    (requests, extent): (&[u8], Extent),
     reply: &mut Reply,
 ) -> Outcome {
-    let Some(hold) = admit(space, proposal, last, reply)? else { return Ok(()) };
+    let Some(hold) = admit(space, proposal, extent, reply)? else { return Ok(()) };
     grant(space, (proposal, hold), requests, reply)
 }
 
@@ -46,11 +47,15 @@ pub(super) fn hold(
 pub(crate) fn admit(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
-    last: Option<Slot>,
+    extent: Extent,
     reply: &mut Reply,
 ) -> Result<Option<Hold>, Failure> {
-    if let Some(last) = last {
-        return admit_to_run(space, proposal, last, reply);
+    match extent {
+        Extent::Slot => {}
+        Extent::Range(last) if last >= space.slot => {
+            return admit_to_run(space, proposal, last, reply);
+        }
+        _ => return Err(MALFORMED),
     }
     match Hold::of(space, &proposal.transaction) {
         Ok(own) => Ok(Some(Hold::new(space, proposal.transaction, own.as_ref()))),
@@ -236,16 +241,12 @@ fn is_request(call: Call<'_>, has_run: bool) -> bool {
         })
 }
 
-/// `RUN` or `DROP`. Either may come twice, or after the other.
-pub(super) fn release(space: &mut Keyspace<'_>, transaction: &Transaction, runs: bool) -> Outcome {
-    if runs {
-        return run_held(space, transaction);
-    }
+/// `DROP`: releases the transaction's locks here. It may come twice, or after `RUN`.
+pub(crate) fn abort(space: &mut Keyspace<'_>, transaction: &Transaction) {
     if let Ok(Some(hold)) = Hold::of(space, transaction) {
         hold.remove(space);
         transfers::unstage(space, transaction.nonce);
     }
-    Ok(())
 }
 
 /// Executes the writes that this transaction has prepared here, if any. No limit applies to them, nor to serving the

@@ -8,10 +8,12 @@ use sunstar_base::call::arguments_of;
 use sunstar_store::table::records::{FENCE, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
-use sunstar_txn::{Answer, EACH, NO_FENCE, RUNS, SlotRanges, Transaction};
+use sunstar_txn::envelope::{Envelope, Extent};
+use sunstar_txn::{Answer, NO_FENCE, SlotRanges, Transaction};
 
-use super::answers::{begin_committed, refuse, tell};
+use super::answers::{begin_committed, tell};
 use super::hold::Hold;
+use super::holding::admit;
 use super::proposal::{Proposal, validity_of};
 use super::transfers;
 use crate::calls::failure::{Failure, MALFORMED};
@@ -22,7 +24,6 @@ use crate::calls::usage::Usage;
 use crate::calls::wait::Attempt;
 use crate::calls::{Outcome, whole};
 use crate::commands::blocking::Owed;
-use crate::locks::conflicts::Conflict;
 use crate::planted::{Mistake, makes};
 
 /// One run of a transaction's call at its primary.
@@ -43,7 +44,7 @@ struct Work<'a> {
 }
 
 /// `TRY` and `TRYHOLD`: runs the call, and commits it if the receipts answer all its requests.
-pub(super) fn attempt(
+pub(crate) fn attempt(
     space: &mut Keyspace<'_>,
     (mut proposal, keeps_hold): (Proposal, bool),
     (receipts, call): (&[u8], &[&[u8]]),
@@ -56,10 +57,7 @@ pub(super) fn attempt(
         return tell(reply, &Answer::Aborted);
     }
     proposal.transaction.fence = fence;
-    let mut hold = match Hold::of(space, &proposal.transaction) {
-        Ok(own) => Hold::new(space, proposal.transaction, own.as_ref()),
-        Err(busy) => return refuse(space, &busy, Conflict::with_hold(space.slot), reply),
-    };
+    let Some(mut hold) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
     proposal.date(space, &mut hold);
     let start = space.state_mut().savepoint();
     hold.remove(space);
@@ -105,12 +103,12 @@ pub(super) fn attempt(
 impl<'a> Work<'a> {
     fn open(self, space: &Keyspace<'_>) -> Result<(Box<Remote>, &'a [&'a [u8]]), Failure> {
         let mut remote = Box::new(Remote::new(self.receipts).ok_or(MALFORMED)?);
-        let call = match self.call {
-            [RUNS, firsts, call @ ..] if !call.is_empty() => {
+        let call = match Envelope::read(self.call) {
+            Some(Envelope::Ranges(firsts, call)) => {
                 remote.runs = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
                 call
             }
-            call => call,
+            _ => self.call,
         };
         Ok((remote, call))
     }
@@ -192,8 +190,8 @@ pub(crate) fn decide(
 
 /// Runs the call of one client, or those of several.
 pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
-    match call {
-        [EACH, calls @ ..] => run_each(space, calls, reply),
+    match Envelope::read(call) {
+        Some(Envelope::Each(calls)) => run_each(space, calls, reply),
         _ => space.call(call, reply),
     }
 }
@@ -219,7 +217,7 @@ fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Out
 }
 
 /// `RESOLVE`: returns the transaction's decision, and aborts the transaction if it has neither a decision nor a lease.
-pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
+pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
     if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
@@ -243,7 +241,7 @@ pub(super) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
 }
 
 /// `FORGET`: removes the decision, once every slot has executed its writes.
-pub(super) fn forget(space: &mut Keyspace<'_>, transaction: &Transaction) {
+pub(crate) fn forget(space: &mut Keyspace<'_>, transaction: &Transaction) {
     space.record_cursor(&decision_name(transaction.nonce)).remove();
 }
 

@@ -13,13 +13,14 @@ pub(super) mod everywhere;
 pub(super) mod hold;
 pub(crate) mod holding;
 pub(super) mod home;
+pub(super) mod local;
 pub(super) mod peeking;
 pub(super) mod pipelines;
 pub(super) mod proposal;
 pub(super) mod replies;
 mod requests;
-pub(super) mod steps;
+
 pub(crate) mod traces;
 pub(super) mod transfers;
-mod version4;
+pub(super) mod version4;
 mod workbench;

@@ -5,12 +5,11 @@
 //! a lock that is left behind just lapses.
 
 use sunstar_store::indexes::{KeyLock, Lock, LockKind};
-use sunstar_txn::encoding::take_word;
+use sunstar_txn::Answer;
 use sunstar_txn::locks::TAKEN;
-use sunstar_txn::{Answer, CROSS, WITHIN};
 
 use crate::calls::Outcome;
-use crate::calls::failure::{Failure, MALFORMED, fixed};
+use crate::calls::failure::{Failure, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::blocking::has_watchers;
@@ -54,30 +53,20 @@ pub(crate) fn take(
 }
 
 /// `RELEASE`: releases a pipeline's lock.
-pub(super) fn release(space: &mut Keyspace<'_>, mut nonce: &[u8], reply: &mut Reply) -> Outcome {
-    let (nonce, tables) = (take_word(&mut nonce).ok_or(MALFORMED)?, space.tables());
-    let lock = leases::owned(tables, space.slot, LockKind::Pipeline, nonce);
-    if let Some(name) =
-        lock.map(|it| it.name.clone()).or_else(|| tables.name_of_claim(nonce, space.slot))
-    {
+pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64) {
+    let lock = leases::owned(space.tables(), space.slot, LockKind::Pipeline, nonce);
+    let name = lock.map(|it| it.name.clone());
+    if let Some(name) = name.or_else(|| space.tables().name_of_claim(nonce, space.slot)) {
         space.record_cursor(&name).remove();
     }
-    reply.ok();
-    Ok(())
 }
 
-/// `IN`: lets the call use the keys of a pipeline's lock. The caller leaves the slot afterwards.
-#[inline]
-pub(crate) fn enter<'a, 'b>(
-    space: &mut Keyspace<'_>,
-    args: &'a [&'b [u8]],
-) -> Result<&'a [&'b [u8]], Failure> {
-    match *args {
-        [CROSS, WITHIN, mut nonce, _, ..] if space.rules().has_holds() => {
-            let is_in = enter_lock(space, take_word(&mut nonce).ok_or(MALFORMED)?);
-            if is_in || makes(Mistake::LapsedClaimEntered) { Ok(&args[3..]) } else { Err(LAPSED) }
-        }
-        _ => Ok(args),
+/// `IN`: lets the call use the keys of the pipeline's lock with this nonce. The caller leaves the slot afterwards.
+pub(crate) fn enter(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
+    if enter_lock(space, nonce) || makes(Mistake::LapsedClaimEntered) {
+        Ok(())
+    } else {
+        Err(LAPSED)
     }
 }
 

@@ -1,7 +1,9 @@
 //! A transaction as its steps name it, and what follows for its locks and its date in one slot.
 
+use sunstar_base::Rules;
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_txn::dating::{Terms, Timing, Validity};
+use sunstar_txn::envelope::Header;
 use sunstar_txn::locks::ticket_of;
 use sunstar_txn::{Answer, Transaction};
 
@@ -31,12 +33,8 @@ pub(crate) enum Refusal {
 }
 
 impl Proposal {
-    pub(crate) fn read(space: &Keyspace<'_>, mut bytes: &[u8]) -> Option<Self> {
-        let transaction = Transaction::take(&mut bytes)?;
-        Some(Self {
-            transaction,
-            terms: Terms::take(&mut bytes).filter(|_| space.rules().has_transaction_terms()),
-        })
+    pub(crate) fn of(Header { transaction, terms }: Header, rules: Rules) -> Self {
+        Self { transaction, terms: terms.filter(|_| rules.has_transaction_terms()) }
     }
 
     pub(crate) fn is_woken(&self) -> bool {

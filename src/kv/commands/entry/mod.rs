@@ -5,18 +5,19 @@ pub(crate) mod draft;
 mod lock_calls;
 mod stage;
 mod staged_rights;
+mod steps;
 
 use sunstar_base::Slot;
 use sunstar_base::eviction::UNTOUCHED;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
-use sunstar_txn::locks::LOCKS;
-use sunstar_txn::{CROSS, Step};
+use sunstar_txn::Step;
+use sunstar_txn::envelope::{Envelope, StepCall, Words};
 
 use super::blocking;
-use super::cross::{peeking, pipelines, steps};
+use super::cross::{local, peeking, pipelines};
 use super::dispatch::run_command;
 use super::native::operations;
-use super::rehearsal::{prepare, scratch};
+use super::rehearsal::scratch;
 use super::scripts::named;
 use crate::api::allowance::Shortage;
 use crate::api::command::Status;
@@ -98,37 +99,45 @@ fn answer_read(
     {
         return (Status::Ok, piece);
     }
-    if let [CROSS, b"ASK", ref rest @ ..] = args[..] {
-        let outcome = scratch::ask(&mut space, rest, &mut reply);
-        if outcome.is_ok() {
-            stage::hold_reply(&space, &mut reply);
-        }
-        return conclude(&space, outcome, reply);
+    let mut envelope = Envelope::read(args);
+    if let Some(Envelope::Step(step @ (StepCall::Ask(..) | StepCall::Malformed(Some(Step::Ask))))) =
+        &envelope
+    {
+        let outcome = scratch::ask(&mut space, step, &mut reply);
+        return conclude_read(&space, outcome, reply);
     }
     if named::is_missing(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
     let rest = args.strip_prefix(&[UNTOUCHED]);
     space.touches = rest.is_none_or(<[_]>::is_empty);
-    let args = rest.filter(|_| !space.touches).unwrap_or(args);
-    let args = named::enter(&mut space, args).and_then(|args| pipelines::enter(&mut space, args));
-    let (step, args) = match args.and_then(|args| step_of(&space, args)) {
-        _ if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) => {
-            return conclude(&space, Err(space.meet(Conflict::with_hold(slot))), reply);
+    let inner = named::enter(&mut space, rest.filter(|rest| !rest.is_empty()).unwrap_or(args));
+    let opened = inner.and_then(|inner| {
+        if inner.len() < args.len() {
+            envelope = Envelope::read(inner);
         }
-        Ok(found) => found,
-        Err(failure) => return conclude(&space, Err(failure), reply),
+        enter_pipeline(&mut space, inner, &mut envelope)
+    });
+    if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) {
+        return conclude(&space, Err(space.meet(Conflict::with_hold(slot))), reply);
+    }
+    let step = match &envelope {
+        Some(Envelope::Step(step)) if space.rules().has_holds() => Some(step),
+        _ => None,
     };
-    let args = match (step, args) {
-        (Some(Step::Past), [known, call @ ..]) if !call.is_empty() => {
-            match pipelines::find_earlier(&space, known) {
+    let args = match (opened, step) {
+        (Err(failure), _) => return conclude(&space, Err(failure), reply),
+        (Ok(args), None) => args,
+        (_, Some(StepCall::Local(call))) => space.maybe_note_reads(call),
+        (_, Some(StepCall::Peek(call) | StepCall::Stamp(call) | StepCall::Age(call))) => call,
+        (_, Some(StepCall::Past { earlier, call })) => {
+            match earlier.map_or(Ok(None), |earlier| pipelines::find_earlier(&space, earlier)) {
                 Ok(None) => call,
                 Ok(Some(answer)) => return (Status::Ok, answer),
                 Err(failure) => return conclude(&space, Err(failure), reply),
             }
         }
-        (Some(Step::Local), _) => space.maybe_note_reads(args),
-        _ => args,
+        _ => return conclude(&space, Err(MALFORMED), reply),
     };
     let call = Call::resolve(&space, args);
     if !call.reads() {
@@ -136,34 +145,31 @@ fn answer_read(
     }
     space.begin_work();
     let mut outcome = match step {
-        None | Some(Step::Past) => call.run_by(run_command, &mut space, &mut reply),
-        Some(Step::Local) => steps::divert(&mut space, call, &mut reply).map(drop),
-        Some(Step::Age) => peeking::age(&mut space, call, &mut reply),
-        Some(step) => peeking::peek(&mut space, call, step == Step::Peek, &mut reply),
+        Some(StepCall::Local(_)) => local::divert(&mut space, call, &mut reply).map(drop),
+        Some(StepCall::Age(_)) => peeking::age(&mut space, call, &mut reply),
+        Some(StepCall::Peek(_)) => peeking::peek(&mut space, call, true, &mut reply),
+        Some(StepCall::Stamp(_)) => peeking::peek(&mut space, call, false, &mut reply),
+        _ => call.run_by(run_command, &mut space, &mut reply),
     };
     if space.is_whole() {
         outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
     }
-    if outcome.is_ok() {
-        stage::hold_reply(&space, &mut reply);
-    }
-    conclude(&space, outcome, reply)
+    conclude_read(&space, outcome, reply)
 }
 
-/// The step of a transaction across groups that a read is, if any, and its command.
+/// Enters the pipeline's lock that an `IN` envelope names. Returns the call within, and leaves its envelope in `envelope`.
 #[inline]
-fn step_of<'a, 'b>(
-    space: &Keyspace<'_>,
-    args: &'a [&'b [u8]],
-) -> Result<(Option<Step>, &'a [&'b [u8]]), Failure> {
-    match args {
-        [CROSS, rest @ ..] if space.rules().has_holds() => match steps::read(rest)? {
-            (step @ (Step::Local | Step::Peek | Step::Stamp | Step::Age | Step::Past), call) => {
-                Ok((Some(step), call))
-            }
-            _ => Err(MALFORMED),
-        },
-        _ => Ok((None, args)),
+fn enter_pipeline<'a>(
+    space: &mut Keyspace<'_>,
+    args: Words<'a>,
+    envelope: &mut Option<Envelope<'a>>,
+) -> Result<Words<'a>, Failure> {
+    match *envelope {
+        Some(Envelope::Step(StepCall::Within { nonce, call })) if space.rules().has_holds() => {
+            *envelope = Envelope::read(call);
+            pipelines::enter(space, nonce.ok_or(MALFORMED)?).map(|()| call)
+        }
+        _ => Ok(args),
     }
 }
 
@@ -176,23 +182,19 @@ fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) 
 
 fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let args = named::enter(space, args)?;
-    let args = pipelines::enter(space, args)?;
+    let mut envelope = Envelope::read(args);
+    let args = enter_pipeline(space, args, &mut envelope)?;
     // These calls have no rows in the table of commands, so that no other call can contain them.
-    let outcome = match args {
-        [STAGE, ..] if space.rules().has_long_values() => {
-            stage::step(space, args, carry_out, reply)
+    let rules = space.rules();
+    let outcome = match (&envelope, args) {
+        (Some(Envelope::Step(step)), _) if rules.has_holds() => steps::run(space, step, reply),
+        (Some(Envelope::Locks(call)), _) if rules.locks_keys() => {
+            lock_calls::run(space, call, reply)
         }
-        [CROSS, b"PREPARE", rest @ ..] if space.rules().has_rehearsals() => {
-            prepare::prepare(space, rest, reply)
-        }
-        [CROSS, b"COMMIT", rest @ ..] if space.rules().has_rehearsals() => {
-            prepare::commit(space, rest, reply)
-        }
-        [CROSS, rest @ ..] if space.rules().has_holds() => steps::step(space, rest, reply),
-        [LOCKS, rest @ ..] if space.rules().locks_keys() => lock_calls::run(space, rest, reply),
+        (_, [STAGE, ..]) if rules.has_long_values() => stage::step(space, args, carry_out, reply),
         _ if space.tables().is_held(space.slot) => Err(space.meet(Conflict::with_hold(space.slot))),
-        [OPERATIONS, ..] if space.rules().has_long_values() => operations::run(space, args, reply),
-        [b"BLOCK", _, _, _, ..] if space.rules().has_blocking_commands() => {
+        (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
+        (_, [b"BLOCK", _, _, _, ..]) if rules.has_blocking_commands() => {
             let outcome = blocking::block(space, args, reply);
             // Blocking commands only move elements, and one that is given back must not be refused.
             space.brings_data = false;
@@ -207,6 +209,14 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
         blocking::serve(space);
     }
     outcome
+}
+
+#[inline]
+fn conclude_read(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
+    if outcome.is_ok() {
+        stage::hold_reply(space, &mut reply);
+    }
+    conclude(space, outcome, reply)
 }
 
 fn conclude(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {

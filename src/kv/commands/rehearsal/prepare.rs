@@ -9,7 +9,8 @@ use sunstar_store::table::Meta;
 use sunstar_store::table::records::staged_value_name;
 use sunstar_txn::Answer;
 use sunstar_txn::dating::Validity;
-use sunstar_txn::encoding::{slots_of, take, take_argument, take_slot, take_word};
+use sunstar_txn::encoding::{slots_of, take, take_argument, take_word};
+use sunstar_txn::envelope::Extent;
 use sunstar_txn::rehearsal::CHANGED;
 
 use super::format::{PLAN, PUT, REMEMBER, digest_of_write, sign_of};
@@ -47,15 +48,18 @@ struct Ending<'a> {
     closing: Vec<Vec<&'a [u8]>>,
 }
 
-/// `PREPARE transaction body [last]`.
-pub(crate) fn prepare(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let [named, body, last @ ..] = args else { return Err(MALFORMED) };
-    let proposal = Proposal::read(space, named).ok_or(MALFORMED)?;
+/// `PREPARE`: locks and validates one slot's part of a plan, or stores a part of a value.
+pub(crate) fn prepare(
+    space: &mut Keyspace<'_>,
+    proposal: &Proposal,
+    (body, extent): (&[u8], Extent),
+    reply: &mut Reply,
+) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
     let plan = Plan::read(space, &body).ok_or(MALFORMED)?;
-    let Some(hold) = admit(space, &proposal, last, reply)? else { return Ok(()) };
+    let Some(hold) = holding::admit(space, proposal, extent, reply)? else { return Ok(()) };
     let [PUT, head, &[flags], part] = body[..] else {
-        return settle(space, (&proposal, hold), &plan, None, reply);
+        return settle(space, (proposal, hold), &plan, None, reply);
     };
     hold.remove(space);
     holding::keep(space, &hold, 0..0)?;
@@ -63,11 +67,15 @@ pub(crate) fn prepare(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Repl
     tell(reply, &Answer::Receipt(if is_staged { &[] } else { CHANGED }))
 }
 
-/// `COMMIT transaction writers closing body [last]`.
-pub(crate) fn commit(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let &[named, writers, mut closing, body, ref last @ ..] = args else { return Err(MALFORMED) };
-    let proposal = Proposal::read(space, named).filter(|it| it.transaction.home == space.slot);
-    let (proposal, writers) = proposal.zip(slots_of(writers)).ok_or(MALFORMED)?;
+/// `COMMIT`: validates the primary slot's part of a plan, executes it, and decides the transaction.
+pub(crate) fn commit(
+    space: &mut Keyspace<'_>,
+    proposal: &Proposal,
+    [writers, mut closing, body]: [&[u8]; 3],
+    extent: Extent,
+    reply: &mut Reply,
+) -> Outcome {
+    let writers = slots_of(writers).ok_or(MALFORMED)?;
     let plan = Plan::read(space, &arguments_of(body).unwrap_or_default()).ok_or(MALFORMED)?;
     let fence = home::fence_of(space);
     if proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
@@ -76,23 +84,8 @@ pub(crate) fn commit(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply
     }
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
     let ending = Ending { writers, closing: closing.collect() };
-    let Some(hold) = admit(space, &proposal, last, reply)? else { return Ok(()) };
-    settle(space, (&proposal, hold), &plan, Some(ending), reply)
-}
-
-fn admit(
-    space: &mut Keyspace<'_>,
-    proposal: &Proposal,
-    last: &[&[u8]],
-    reply: &mut Reply,
-) -> Result<Option<Hold>, Failure> {
-    let last = match *last {
-        [] => None,
-        [mut last, ..] => {
-            Some(take_slot(&mut last).filter(|&it| it >= space.slot).ok_or(MALFORMED)?)
-        }
-    };
-    holding::admit(space, proposal, last, reply)
+    let Some(hold) = holding::admit(space, proposal, extent, reply)? else { return Ok(()) };
+    settle(space, (proposal, hold), &plan, Some(ending), reply)
 }
 
 fn settle(

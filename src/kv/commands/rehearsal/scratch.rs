@@ -15,6 +15,7 @@ use sunstar_store::slots::{Moment, SlotTables};
 use sunstar_store::table::{Located, Name, cost_of};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
+use sunstar_txn::envelope::{Extent, StepCall};
 
 use super::format::{
     ASIDE, CHECK, DESCRIBE, Description, FETCH, Header, LIST, LOAD, PART, Part, RECALL, REPLAY,
@@ -26,15 +27,13 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
-use crate::commands::cross::answers::{refuse, tell};
-use crate::commands::cross::hold::Hold;
-use crate::commands::cross::holding::DRAWS_APART;
+use crate::commands::cross::answers::tell;
+use crate::commands::cross::holding::{DRAWS_APART, admit};
 use crate::commands::cross::proposal::Proposal;
 use crate::commands::cross::transfers;
 use crate::commands::keyspace::pages::Page;
 use crate::commands::keyspace::slots::Search;
 use crate::commands::transactions::{once, watch};
-use crate::locks::conflicts::Conflict;
 use crate::state::State;
 use crate::state::scratches::Scratch;
 
@@ -51,26 +50,23 @@ struct Asking<'a> {
     work: u64,
 }
 
-/// Answers an `ASK`. `has_range`: the rehearsal says that it has locked a range from this slot on.
-pub(crate) fn ask(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+/// Answers an `ASK`, which may be malformed.
+pub(crate) fn ask(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Reply) -> Outcome {
     if !space.rules().has_rehearsals() {
         return Err(unknown_command(&[b"ASK"]));
     }
-    let &[named, mut body, ref last @ ..] = args else { return Err(MALFORMED) };
-    let (proposal, header) =
-        Proposal::read(space, named).zip(Header::take(&mut body)).ok_or(MALFORMED)?;
+    let StepCall::Ask(named, mut body, extent) = *step else { return Err(MALFORMED) };
+    let proposal = Proposal::of(named, space.rules());
+    let header = Header::take(&mut body).ok_or(MALFORMED)?;
     if header.reads == 0 {
         // This is also how a gateway releases a copy, which no lock may delay.
         space.state().scratches.borrow_mut().take(header.scratch);
     }
-    let mut hold = match Hold::of(space, &proposal.transaction) {
-        Ok(own) => Hold::new(space, proposal.transaction, own.as_ref()),
-        Err(busy) => return refuse(space, &busy, Conflict::with_hold(space.slot), reply),
-    };
+    let Some(mut hold) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
     let kept = space.state().scratches.borrow_mut().take(header.scratch);
     let mut scratch = kept.unwrap_or_default();
     let mut receipt = Err(STALE);
-    if scratch.reads == header.reads && hold.last.is_some() != last.is_empty() {
+    if scratch.reads == header.reads && hold.last.is_none() == (extent == Extent::Slot) {
         let run = hold.last.map(|last| space.slot..=last);
         let mut asking = Asking { header, scratch: &mut scratch, run, work: 0 };
         let usage;

@@ -10,7 +10,7 @@ use sunstar_base::call::arguments_of;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, SessionId, Slot, WallTime};
 use sunstar_kv::{self as kv, Machine};
-use sunstar_txn::locks::LOCKS;
+use sunstar_txn::envelope::waiter_id;
 use sunstar_wire::client::WriteBatch;
 
 use crate::messages::requests::Origin;
@@ -84,5 +84,5 @@ pub(super) fn suspend(machine: &mut Machine, batch: &WriteBatch<'_>) {
 }
 
 fn id_in(call: &[u8]) -> Option<&[u8]> {
-    if let [b"BLOCK" | LOCKS, _, id, ..] = arguments_of(call)?[..] { Some(id) } else { None }
+    waiter_id(&arguments_of(call)?)
 }

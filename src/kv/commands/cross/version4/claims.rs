@@ -2,7 +2,6 @@
 
 use sunstar_base::locked_key::{LockedKey, locked_keys_of};
 use sunstar_store::table::records::claim_name;
-use sunstar_txn::encoding::take_word;
 use sunstar_txn::{Answer, CLAIMED_MAX};
 
 use crate::calls::Outcome;
@@ -15,11 +14,10 @@ use crate::locks::leases::LEASE_MS;
 /// Locks those of the keys that are free, and answers with the others.
 pub(crate) fn claim(
     space: &mut Keyspace<'_>,
-    mut nonce: &[u8],
+    nonce: u64,
     stakes: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    let nonce = take_word(&mut nonce).ok_or(MALFORMED)?;
     let stakes = locked_keys_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
     // A transaction that has locked a range may remove all records of its slots.

@@ -1,69 +1,19 @@
-//! Runs the steps of `CROSS` that are part of an entry.
+//! `LOCAL`: tries a call in one group, in the hope that it needs no transaction across groups.
 
-use sunstar_base::Slot;
-use sunstar_txn::encoding::take_slot;
-use sunstar_txn::{Answer, STRAYED, Step};
+use sunstar_txn::{Answer, STRAYED};
 
 use super::answers::{begin_committed, tell};
-use super::proposal::Proposal;
-use super::version4::claims;
-use super::{holding, home, pipelines};
+use super::holding;
 use crate::calls::Outcome;
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED};
+use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::keyspace;
 use crate::locks::conflicts::Conflict;
 
-pub(crate) fn step(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    let (step, args) = read(args)?;
-    match (step, args) {
-        (Step::Local, _) => return local(space, args, reply),
-        (Step::Claim, [nonce, slots]) if !space.rules().locks_keys() => {
-            return claims::claim(space, nonce, slots, reply);
-        }
-        (Step::Release, [nonce]) => return pipelines::release(space, nonce, reply),
-        _ => {}
-    }
-    let (named, args) = args.split_first().map(|(named, rest)| (*named, rest)).ok_or(MALFORMED)?;
-    let proposal @ Proposal { transaction, .. } = Proposal::read(space, named).ok_or(MALFORMED)?;
-    let is_home = transaction.home == space.slot;
-    match (step, args) {
-        (Step::Try | Step::TryHolding, [receipts, call @ ..]) if is_home && !call.is_empty() => {
-            home::attempt(space, (proposal, step == Step::TryHolding), (receipts, call), reply)
-        }
-        (Step::Hold, [requests]) => holding::hold(space, &proposal, (requests, None), reply),
-        (Step::Hold, &[requests, mut last]) => {
-            let is_apart = |last: &Slot| !(space.slot..=*last).contains(&transaction.home);
-            let last = take_slot(&mut last).filter(|&last| last >= space.slot).filter(is_apart);
-            holding::hold(space, &proposal, (requests, Some(last.ok_or(MALFORMED)?)), reply)
-        }
-        (Step::Run | Step::Drop, []) => {
-            holding::release(space, &transaction, step == Step::Run)?;
-            reply.ok();
-            Ok(())
-        }
-        (Step::Resolve, []) if is_home => tell(reply, &home::resolve(space, &transaction)),
-        (Step::Forget, []) if is_home => {
-            home::forget(space, &transaction);
-            reply.ok();
-            Ok(())
-        }
-        _ => Err(MALFORMED),
-    }
-}
-
-/// The step, and its arguments.
-pub(crate) fn read<'a, 'b>(args: &'a [&'b [u8]]) -> Result<(Step, &'a [&'b [u8]]), Failure> {
-    match args {
-        [name, rest @ ..] if !rest.is_empty() => Ok((Step::named(name).ok_or(MALFORMED)?, rest)),
-        _ => Err(MALFORMED),
-    }
-}
-
 /// `LOCAL`: executes a call, unless it meets a key that is in another group or is locked.
-fn local(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(crate) fn run(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     if space.tables().is_held(space.slot) {
         return Err(space.meet(Conflict::with_hold(space.slot)));
     }

@@ -1,0 +1,154 @@
+//! Calls as coordinators and gateways encode them, and as logs have stored them.
+
+use sunstar_base::call::{arguments_of, call_of};
+
+use super::*;
+use crate::dating::Validity;
+
+const SLOT: Slot = Slot::new(0x1234).expect("below the count");
+const TRANSACTION: Transaction =
+    Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
+const TERMS: Terms = Terms {
+    ticket: 6,
+    is_woken: true,
+    is_shared: true,
+    date: 7,
+    age: 8,
+    is_confirmed: false,
+    validity: Validity { locked_at: 9, expiry: 10, is_dated: true },
+};
+const HEADER: Header = Header { transaction: TRANSACTION, terms: Some(TERMS) };
+const GET: Words<'_> = &[b"GET", b"k"];
+const SEVEN: &[u8] = &7_u64.to_le_bytes();
+const EIGHT: &[u8] = &8_u64.to_le_bytes();
+const LAST: &[u8] = &[0x34, 0x12];
+
+fn assert_decodes(head: Vec<u8>, rest: Words<'_>, expected: Envelope<'_>) {
+    let call = [head, call_of(rest)].concat();
+    assert_eq!(Envelope::read(&arguments_of(&call).unwrap()), Some(expected));
+}
+
+fn named(step: Step) -> Vec<u8> {
+    step.on_terms(&TRANSACTION, &TERMS)
+}
+
+#[test]
+fn every_step_comes_back() {
+    let attempt =
+        |header, locks_primary| StepCall::Try { header, locks_primary, receipts: b"r", call: GET };
+    let commit = |extent| StepCall::Commit {
+        header: HEADER,
+        writers: b"w",
+        closing: b"c",
+        body: b"b",
+        extent,
+    };
+    let without_terms = Header { terms: None, ..HEADER };
+    let cases: [(Vec<u8>, Words<'_>, StepCall<'_>); 20] = [
+        (Step::Local.head(), GET, StepCall::Local(GET)),
+        (Step::Peek.head(), GET, StepCall::Peek(GET)),
+        (Step::Stamp.head(), GET, StepCall::Stamp(GET)),
+        (Step::Age.head(), GET, StepCall::Age(GET)),
+        (Step::Past.head(), &[b"", b"GET", b"k"], StepCall::Past { earlier: Some(b""), call: GET }),
+        (Step::Within.of_claim(7), GET, StepCall::Within { nonce: Some(7), call: GET }),
+        (Step::Release.of_claim(7), &[], StepCall::Release(7)),
+        (Step::Claim.of_claim(7), &[b"keys"], StepCall::Claim(7, b"keys")),
+        (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
+        (named(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
+        (named(Step::Hold), &[b"r"], StepCall::Hold(HEADER, b"r", Extent::Slot)),
+        (named(Step::Hold), &[b"r", LAST], StepCall::Hold(HEADER, b"r", Extent::Range(SLOT))),
+        (named(Step::Ask), &[b"b"], StepCall::Ask(HEADER, b"b", Extent::Slot)),
+        (named(Step::Prepare), &[b"b", LAST], StepCall::Prepare(HEADER, b"b", Extent::Range(SLOT))),
+        (named(Step::Commit), &[b"w", b"c", b"b"], commit(Extent::Slot)),
+        (named(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(Extent::Malformed)),
+        (Step::Run.of(&TRANSACTION), &[], StepCall::Run(TRANSACTION)),
+        (Step::Drop.of(&TRANSACTION), &[], StepCall::Drop(TRANSACTION)),
+        (Step::Resolve.of(&TRANSACTION), &[], StepCall::Resolve(TRANSACTION)),
+        (Step::Forget.of(&TRANSACTION), &[], StepCall::Forget(TRANSACTION)),
+    ];
+    for (head, rest, step) in cases {
+        assert_decodes(head, rest, Envelope::Step(step));
+    }
+    assert_eq!(transaction_step(&named(Step::Hold)), Some((Step::Hold, TRANSACTION)));
+}
+
+#[test]
+fn every_call_of_the_lock_table_comes_back() {
+    let cases: [(Verb, Words<'_>, LockCall<'_>); 7] = [
+        (Verb::Queue, &[SEVEN, b"keys"], LockCall::Queue(7, b"keys")),
+        (Verb::Await, &[SEVEN, b"keys"], LockCall::Await(7, b"keys")),
+        (Verb::Leave, &[SEVEN], LockCall::Leave(7)),
+        (
+            Verb::Take,
+            &[SEVEN, EIGHT, b"k", b"r"],
+            LockCall::Take { nonce: 7, ticket: 8, keys: b"k", recurring: b"r" },
+        ),
+        (
+            Verb::Watch,
+            &[b"id", SEVEN, EIGHT, b"GET", b"k"],
+            LockCall::Watch { id: b"id", since: 7, left_ms: 8, command: GET },
+        ),
+        (
+            Verb::Watch,
+            &[b"id", b"", EIGHT, b"ONCE", b"t", b"1"],
+            LockCall::WatchOnce { id: b"id", left_ms: 8, token: b"t", sequence: b"1" },
+        ),
+        (Verb::Unwatch, &[b"id"], LockCall::Unwatch(b"id")),
+    ];
+    for (verb, args, call) in cases {
+        assert_decodes(verb.call(args), &[], Envelope::Locks(call));
+    }
+}
+
+#[test]
+fn logged_bytes_keep_their_meaning() {
+    let hold = b"\x05\0\0\0CROSS\x04\0\0\0HOLD\x49\0\0\0\
+        \x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\x34\x12\x05\
+        \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
+        \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
+    assert_eq!(named(Step::Hold), hold);
+    assert_decodes(
+        hold.to_vec(),
+        &[b"r"],
+        Envelope::Step(StepCall::Hold(HEADER, b"r", Extent::Slot)),
+    );
+
+    let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
+    assert_eq!(Verb::Leave.call(&[SEVEN]), leave);
+    assert_decodes(leave.to_vec(), &[], Envelope::Locks(LockCall::Leave(7)));
+
+    assert_decodes(b"\x04\0\0\0RUNS\x01\0\0\0f".to_vec(), GET, Envelope::Ranges(b"f", GET));
+    assert_decodes(b"\x04\0\0\0EACH".to_vec(), GET, Envelope::Each(GET));
+    assert_decodes(b"\x05\0\0\0READS".to_vec(), GET, Envelope::Reads(GET));
+
+    let steps = "LOCAL PEEK STAMP TRY TRYHOLD HOLD RUN DROP RESOLVE FORGET CLAIM IN RELEASE AGE PAST ASK PREPARE COMMIT";
+    for (number, name) in steps.split(' ').enumerate() {
+        assert_eq!(Step::named(name.as_bytes()).map(|step| step as usize), Some(number), "{name}");
+    }
+    for (number, name) in "QUEUE AWAIT LEAVE TAKE WATCH UNWATCH".split(' ').enumerate() {
+        assert_eq!(Verb::named(name.as_bytes()).map(|verb| verb as usize), Some(number), "{name}");
+    }
+}
+
+#[test]
+fn a_malformed_call_is_no_ordinary_command() {
+    let cases: [(Step, Vec<u8>, Words<'_>); 7] = [
+        (Step::Local, Step::Local.head(), &[]),
+        (Step::Within, Step::Within.of_claim(7), &[]),
+        (Step::Release, Step::Release.head(), &[b"short"]),
+        (Step::Try, named(Step::Try), &[b"r"]),
+        (Step::Hold, named(Step::Hold), &[b"r", LAST, b"more"]),
+        (Step::Ask, Step::Ask.head(), &[b"short", b"b"]),
+        (Step::Run, Step::Run.of(&TRANSACTION), &[b"more"]),
+    ];
+    for (step, head, rest) in cases {
+        assert_decodes(head, rest, Envelope::Step(StepCall::Malformed(Some(step))));
+    }
+    assert_decodes(Vec::new(), &[CROSS], Envelope::Step(StepCall::Malformed(None)));
+    assert_decodes(Vec::new(), &[LOCKS, b"STEAL"], Envelope::Locks(LockCall::Malformed(None)));
+    let malformed = Envelope::Locks(LockCall::Malformed(Some(Verb::Leave)));
+    assert_decodes(Verb::Leave.call(&[b"short"]), &[], malformed);
+
+    let ordinary: [Words<'_>; 4] = [GET, &[b"cross", b"LOCAL"], &[READS], &[RUNS, b"f"]];
+    assert_eq!(ordinary.map(Envelope::read), [None; 4]);
+}
