@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::signal::{self, Signal};
+
 use super::wait::Wait;
 use crate::api::allowance::Shortage;
 
@@ -30,8 +32,7 @@ pub(crate) enum Failure {
 pub(crate) const SYNTAX: Failure = fixed("ERR syntax error");
 pub(crate) const NOT_AN_INTEGER: Failure = fixed("ERR value is not an integer or out of range");
 pub(crate) const NOT_A_FLOAT: Failure = fixed("ERR value is not a valid float");
-pub(crate) const WRONG_TYPE: Failure =
-    fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
+pub(crate) const WRONG_TYPE: Failure = fixed(signal::WRONG_TYPE);
 pub(crate) const CROSS_SLOT: Failure =
     fixed("CROSSSLOT Keys in request don't hash to the same slot");
 pub(crate) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call");
@@ -75,6 +76,11 @@ impl Failure {
         if matches!(self, Self::NoRoom(_) | Self::Held) { self } else { limit(words(self.text())) }
     }
 
+    /// What the failure means to its caller, if it has come from another slot as the text of a reply.
+    pub(crate) fn signal(&self) -> Option<Signal<'_>> {
+        Signal::read(self.text().as_bytes())
+    }
+
     /// The text of the error reply.
     pub(crate) fn text(&self) -> &str {
         match self {
@@ -113,7 +119,7 @@ pub(crate) fn unknown_command(arguments: &[&[u8]]) -> Failure {
         shown.extend(["'", &argument, "' "]);
     }
     let name = text(arguments[0], SHOWN_MAX);
-    worded(format!("ERR unknown command '{name}', with args beginning with: {shown}"))
+    worded(signal::unknown_command(&name, &shown))
 }
 
 /// The error for a subcommand that does not exist.

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::{call_of, exec_head, push_argument};
+use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 
@@ -215,7 +216,7 @@ fn step_outcome(
     match outcome {
         Ok(answer) => match &answer.value[..] {
             // The group checks the rights of a call that travels in pieces.
-            value if value.starts_with(b"-NOPERM") => {
+            value if Signal::in_reply(value) == Some(Signal::Denied) => {
                 Err(Failure::Refused(TransactionError::NeedsAllRights))
             }
             [b'-', text @ .., b'\r', b'\n'] => {

@@ -1,5 +1,6 @@
 //! Work that takes rounds of calls.
 
+use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time};
 
 use super::result::TransactionError;
@@ -58,7 +59,7 @@ pub(super) fn reply_of(outcome: Result<Answer, ClientError>) -> Result<Reply, Tr
 
 /// What the error means that one of the transaction's own calls was answered with.
 pub(super) fn refusal(text: String) -> TransactionError {
-    if text.starts_with("ERR unknown command") {
+    if matches!(Signal::read(text.as_bytes()), Some(Signal::UnknownCommand { .. })) {
         TransactionError::ClusterTooOld
     } else {
         TransactionError::Failed(text)

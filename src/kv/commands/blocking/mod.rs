@@ -23,9 +23,9 @@ mod reservations;
 mod returns;
 mod watchers;
 
-use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::Scope;
+use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 
@@ -90,7 +90,7 @@ fn take_step(
         (b"RETURN", _) if !may_return => return Err(SYNTAX),
         (b"START", None) => return start(space, name, command, reply),
         (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
-            return Err(fixed("UNCERTAIN the wait was interrupted, and its outcome is forgotten"));
+            return Err(fixed(signal::WAIT_FORGOTTEN));
         }
         (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => {
             return renew(space, name, waiter, reply);
@@ -263,9 +263,7 @@ fn run(
         Failure::Held | Failure::NoRoom(_) => return Err(failure),
         // The gateway goes on waiting across groups, and `$` must keep its meaning.
         Failure::Elsewhere if space.rules().hands_back_waits() => {
-            let mut words = vec![failure.text().to_owned()];
-            words.extend(space.positions.iter().map(ToString::to_string));
-            reply.error(&words.join(" "));
+            reply.error(&signal::slot_elsewhere(&space.positions));
         }
         _ => reply.error(failure.text()),
     }

@@ -10,8 +10,7 @@ use sunstar_meter as meter;
 use crate::calls::failure::{Failure, fixed};
 use crate::calls::{Outcome, number, work};
 
-const DENIED: Failure =
-    fixed("NOPERM No permissions to run this command, or to access one of its keys");
+const DENIED: Failure = fixed(sunstar_base::signal::DENIED);
 
 /// Checks the rights for a staged call. Only commands on keys, alone, in a transaction or in `ONCE`, and native operations
 /// can be permitted.

@@ -1,6 +1,7 @@
 //! `OPERATIONS`: native operations that no frame takes as they are, all or none of them (`schema/values.md`).
 
-use sunstar_base::stage::{self, ABORTED, RAW, operations_of};
+use sunstar_base::signal::batch_aborted;
+use sunstar_base::stage::{self, RAW, operations_of};
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
 
@@ -25,7 +26,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
         meter::charge_bytes(OPERATION_WORK, fields.key.len() + fields.expected.len());
         let (status, number) = execute(space.tables_mut(), &operation);
         if !status.is_done() {
-            return Err(limit(format!("{ABORTED} {position} {}", status.code())));
+            return Err(limit(batch_aborted(position, status.code())));
         }
         reply.encoded(&[status.code()]);
         reply.encoded(&number.to_le_bytes());

@@ -8,6 +8,7 @@ mod host;
 pub(super) mod named;
 pub(super) mod registry;
 
+use sunstar_base::signal::Signal;
 use sunstar_commands::grants::Grants;
 use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT, MONITORED};
 use sunstar_lua::{Exceeded, Invocation, Source};
@@ -25,10 +26,6 @@ use crate::state::script_notes::Stop;
 
 /// The most instructions of a script before cluster version 4.
 const FIRST_WORK_MAX: usize = 50_000_000;
-
-/// In cluster version 3, a script that itself returns an error that begins so counts as having exceeded a limit. Entries
-/// of that version replay by this rule, so these bytes stay however Sunstar words its own errors.
-const FEIGNED_OVERRUN: &[u8] = b"-ERR Script exceeded";
 
 /// Instructions to begin and end a script.
 const RUN_WORK: u64 = 500;
@@ -98,7 +95,8 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         space.brings_data = brought_data;
     }
     let has_overrun = match &result {
-        Ok(reply) => !is_whole && reply.starts_with(FEIGNED_OVERRUN),
+        // Cluster version 3 also counted a script that only returned such an error.
+        Ok(reply) => !is_whole && Signal::in_reply(reply) == Some(Signal::ScriptExceeded),
         Err(exceeded) => command_limit.is_none() && !matches!(exceeded, Exceeded::Reply(_)),
     };
     let runs_again = matches!(command_limit, Some(Failure::Held | Failure::NoRoom(_)));

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use sunstar_base::signal::Signal;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, EntryFields, Group, Update};
@@ -93,7 +94,7 @@ pub(crate) fn check_apart(
     let reader = Reader::of(space, args)?;
     for (key, id) in reader.query.keys.iter().zip(reader.query.ids) {
         match ask(space, &[b"XPENDING", key, reader.group, b"-", b"+", b"0"]) {
-            Err(Failure::Error(text)) if text.starts_with("NOGROUP") => {
+            Err(failure) if failure.signal() == Some(Signal::NoConsumerGroup) => {
                 return Err(no_group([key, reader.group], CONTEXT));
             }
             outcome => outcome?,

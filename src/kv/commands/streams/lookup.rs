@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::signal::no_consumer_group;
 use sunstar_store::collection::{Collection, Group};
 
 use crate::calls::failure::{Failure, fixed, fixed_limit, worded};
@@ -43,13 +44,17 @@ pub(super) fn group_of_subcommand(
 ) -> Result<Group, Failure> {
     stream.group(args[3]).ok_or_else(|| {
         let [key, group] = [args[2], args[3]].map(shown);
-        worded(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
+        worded(no_consumer_group(format_args!(
+            "No such consumer group '{group}' for key name '{key}'"
+        )))
     })
 }
 
 pub(super) fn no_group(names: [&[u8]; 2], context: &str) -> Failure {
     let [key, group] = names.map(shown);
-    worded(format!("NOGROUP No such key '{key}' or consumer group '{group}'{context}"))
+    worded(no_consumer_group(format_args!(
+        "No such key '{key}' or consumer group '{group}'{context}"
+    )))
 }
 
 /// Refuses the name for a new group or consumer if it is too long.

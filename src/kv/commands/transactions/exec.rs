@@ -10,6 +10,7 @@
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
+use sunstar_base::signal::transaction_discarded;
 use sunstar_commands::Id;
 use sunstar_store::indexes::LockMode;
 
@@ -69,7 +70,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
                 return Err(Failure::Held);
             }
             Err(failure) if failure.is_limit() && space.is_whole() => {
-                return Err(discarded(failure));
+                return Err(failure.reworded(transaction_discarded));
             }
             Err(failure) => {
                 reply.truncate(start);
@@ -77,18 +78,10 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             }
         }
         if space.is_whole() {
-            whole::check_reply(space, reply).map_err(discarded)?;
+            whole::check_reply(space, reply).map_err(|it| it.reworded(transaction_discarded))?;
         }
     }
     Ok(())
-}
-
-/// Words a limit as Redis does when it executes none of a transaction.
-fn discarded(limit: Failure) -> Failure {
-    limit.reworded(|text| {
-        let cause = text.strip_prefix("ERR ").unwrap_or(text);
-        format!("EXECABORT Transaction discarded because of: {cause}")
-    })
 }
 
 fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {

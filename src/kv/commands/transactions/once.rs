@@ -25,6 +25,7 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::signal::{REPLY_FORGOTTEN, SEQUENCE_FORGOTTEN};
 use sunstar_commands::{Flags, Id};
 use sunstar_store::encoding::{CutShort, Reader};
 
@@ -58,9 +59,6 @@ const NOTHING: [&[u8]; 2] = [b"*-1\r\n", b"_\r\n"];
 const EXPIRED: Failure = fixed("SESSION_EXPIRED the session has ended; open another one");
 const CLOSED: Failure = fixed("SESSION_EXPIRED the session was closed; open another one");
 const BAD_TOKEN: Failure = fixed("ERR invalid session: ask for one with SESSION OPEN");
-const BELOW: Failure = fixed(
-    "UNCERTAIN the result of this sequence is not remembered any more; it was not executed this time",
-);
 const TOO_MANY: Failure =
     fixed_limit("ERR too many sessions have records in this slot; not executed");
 
@@ -87,7 +85,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Ok(());
     }
     if sequence <= record.floor {
-        return Err(BELOW);
+        return Err(fixed(SEQUENCE_FORGOTTEN));
     }
     check_room(space, token)?;
     let start = reply.len();
@@ -120,7 +118,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 /// What a record keeps of the reply that begins at the byte `start`.
 pub(crate) fn to_remember(reply: &Reply, start: usize) -> Cow<'_, [u8]> {
-    if reply.len() - start > REPLIES_MAX { TOO_LONG.into() } else { reply.since(start) }
+    if reply.len() - start > REPLIES_MAX { REPLY_FORGOTTEN.into() } else { reply.since(start) }
 }
 
 /// Keeps the reply of a command that has run elsewhere, under a sequence that is not [settled](is_settled).
@@ -284,10 +282,6 @@ impl Record {
 }
 
 const RECORD_FORMAT: u8 = 1;
-
-/// In the place of a reply that is too long to be remembered.
-const TOO_LONG: &[u8] =
-    b"-UNCERTAIN it was executed once, but its reply was too long to be remembered\r\n";
 
 #[cfg(test)]
 mod tests {
