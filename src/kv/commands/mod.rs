@@ -30,6 +30,7 @@ mod geo;
 mod hyperloglog;
 mod keys;
 mod keyspace;
+pub(crate) mod legacy;
 mod load;
 pub(crate) mod native;
 mod notifications;

@@ -1,7 +1,6 @@
 //! Each family against what Redis 7.4 says, and two machines that come to the same state by different ways.
 
 mod blocking;
-mod claims;
 mod collections;
 mod commits;
 mod consumer_groups;
@@ -17,6 +16,7 @@ mod recorded;
 mod repeats;
 mod scopes;
 mod scripts;
+mod slot_locks;
 mod stage;
 mod states;
 mod stream_versions;

@@ -6,16 +6,16 @@
 use sunstar_base::Slot;
 use sunstar_commands::Id;
 
+use super::legacy::{combining, values};
 use super::replies::{body_of, bulk_in, number_in};
 use super::requests::{ask, ask_at};
 use super::transfers::CARRY;
-use super::version4::{guests, values};
 use super::workbench::check_syntax;
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE};
 use crate::calls::keyspace::Keyspace;
+use crate::calls::legacy::guesses;
 use crate::calls::reply::Reply;
-use crate::calls::version4::guesses;
 use crate::calls::wait::Attempt;
 use crate::calls::{Args, Handler, Outcome};
 use crate::commands::keys::sort;
@@ -36,10 +36,10 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         space.remote.iter_mut().for_each(|remote| remote.needs_home = true);
     }
     match args.id() {
-        _ if sorts_here => guests::run(space, args, reply),
+        _ if sorts_here => combining::run(space, args, reply),
         _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
         Id::RENAME | Id::RENAMENX | Id::COPY => values::copy(space, args, reply),
-        id => taken_apart(id).unwrap_or(guests::run)(space, args, reply),
+        id => taken_apart(id).unwrap_or(combining::run)(space, args, reply),
     }?;
     if reply.len() == start {
         reply.null();

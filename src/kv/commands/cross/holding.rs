@@ -15,7 +15,7 @@ use sunstar_txn::{Answer, Transaction};
 use super::answers::{refuse, tell};
 use super::hold::{ExecutionContext, Hold};
 use super::proposal::{Proposal, Refusal, validity_of};
-use super::transfers;
+use super::{legacy, transfers};
 use crate::api::allowance::Room;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit};
@@ -274,7 +274,7 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
             if is_unlimited {
                 run_committed(space, call, writes.is_empty())?;
             } else {
-                run_as_in_version_4(space, call);
+                legacy::commit::run(space, call);
             }
         }
         Ok(())
@@ -315,17 +315,4 @@ pub(super) fn flush_without_limits(
     let outcome = call.run(space, reply);
     space.tables_mut().begin_journal();
     outcome
-}
-
-/// Executes a committed write as cluster version 4 did. In a range of slots it has the limits of version 3, and is lost if it meets one.
-fn run_as_in_version_4(space: &mut Keyspace<'_>, call: Call<'_>) {
-    if space.run.is_none() {
-        space.begin_work();
-    } else if makes(Mistake::CommitMeetsLimit) {
-        work::begin(u64::MAX, &Terms { elements_max: 2, ..work::FIRST_TERMS });
-    } else {
-        work::begin(u64::MAX, &work::FIRST_TERMS);
-    }
-    let mut reply = space.inner_reply(Vec::new());
-    _ = call.run(space, &mut reply);
 }

@@ -20,7 +20,7 @@ pub(super) mod proposal;
 pub(super) mod replies;
 mod requests;
 
+pub(super) mod legacy;
 pub(crate) mod traces;
 pub(super) mod transfers;
-pub(super) mod version4;
 mod workbench;

@@ -6,8 +6,8 @@ use sunstar_base::scope::Scope;
 
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
+use crate::calls::legacy::guesses::Request;
 use crate::calls::remote::digest_of;
-use crate::calls::version4::guesses::Request;
 
 /// The reply to a request, or `None` if the primary slot has no receipt for it yet. A script then gets a guess.
 pub(super) type Told = Option<Vec<u8>>;

@@ -7,8 +7,8 @@ use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::cross::answers::tell;
+use crate::commands::cross::legacy::slot_locks;
 use crate::commands::cross::proposal::Proposal;
-use crate::commands::cross::version4::claims;
 use crate::commands::cross::{holding, home, local, pipelines};
 use crate::commands::rehearsal::prepare;
 
@@ -19,7 +19,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Rep
     match *step {
         StepCall::Local(call) => return local::run(space, call, reply),
         StepCall::Claim(nonce, keys) if !rules.locks_keys() => {
-            return claims::claim(space, nonce, keys, reply);
+            return slot_locks::lock(space, nonce, keys, reply);
         }
         StepCall::Try { header, locks_primary, receipts, call }
             if header.transaction.home == slot =>

@@ -1,7 +1,9 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
 //! across groups that locks them range by range (`cross::everywhere`).
 
+pub(super) mod legacy;
 pub(super) mod pages;
+mod reach;
 pub(super) mod slots;
 
 use sunstar_base::limits::DATABASES;
@@ -12,10 +14,11 @@ use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
 use self::pages::Page;
-use self::slots::{SCANNED_MAX, Search, keys_of, live_keys};
+use self::reach::{all_slots, check_entries, entries_in_reach, is_in_reach, write_keys};
+use self::slots::{Search, keys_of, live_keys};
 use crate::calls::arguments::is;
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED, fixed, fixed_limit};
+use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
@@ -91,52 +94,12 @@ fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !space.rules().scans_within_slots() || space.run.is_some() {
-        return scan_whole_slots(space, args, reply);
+        return legacy::scan(space, args, reply);
     }
     let (cursor, search) = (pages::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     all_slots(space).map(drop)?;
     let Page { keys, next } = Page::read(space, cursor, &search)?;
     pages::write(next, keys.into_iter().map(|(_, key)| key), reply)
-}
-
-/// `SCAN` by whole slots. The cursor is the next slot.
-fn scan_whole_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (slots, entries) = scanned(space, args)?;
-    check_entries(entries)?;
-    reply.array(2);
-    reply.bulk(
-        slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
-    );
-    write_keys(space, slots.into_iter(), &Search::read(&args[2..], space.rules())?, reply)
-}
-
-/// The slots that a `SCAN` takes, and how many entries they have.
-pub(super) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>, u64), Failure> {
-    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
-    let (mut slots, mut entries) = (Vec::new(), 0);
-    // Across groups each step of a scan costs two rounds.
-    let count = if space.run.is_some() { SCANNED_MAX } else { search.count };
-    for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
-        slots.push(slot);
-        entries += space.tables().slot_sums(slot).1 as u64;
-        if entries >= count {
-            break;
-        }
-    }
-    Ok((slots, entries))
-}
-
-fn write_keys(
-    space: &Keyspace<'_>,
-    slots: impl Iterator<Item = Slot>,
-    search: &Search<'_>,
-    reply: &mut Reply,
-) -> Outcome {
-    let found: Vec<_> =
-        slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
-    work::check(0)?;
-    reply.array(found.len());
-    found.iter().try_for_each(|entry| reply.element(entry.key()))
 }
 
 fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -145,7 +108,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
         changes.add_any();
     }
     if !space.rules().meters_flushes() || makes(Mistake::CommitMeetsLimit) {
-        return flush_as_before_version_5(space, args, reply);
+        return legacy::flush(space, args, reply);
     }
     let own = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
@@ -192,56 +155,4 @@ fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
         }
     }
     Ok(())
-}
-
-/// A flush that is limited by the count of all entries in reach, and leaves the remaining entries in another order than today's.
-fn flush_as_before_version_5(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
-    check_entries(entries_in_reach(space))?;
-    let own = space.scope;
-    for database in (0..DATABASES).filter(|&it| it == own.database || args.id() == Id::FLUSHALL) {
-        for slot in all_slots(space)? {
-            while space.tables().keys_in(slot, database) > 0 {
-                work::check(0)?;
-                space.within(slot, Scope::of(database), |it| {
-                    slots::flush(it, args, &mut Reply::default())
-                })?;
-            }
-        }
-    }
-    reply.ok();
-    Ok(())
-}
-
-/// The slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by pattern would miss keys.
-fn all_slots(space: &Keyspace<'_>) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
-    let error = "ERR a script can use the whole keyspace only if one group has all slots";
-    let numbers = match &space.run {
-        Some(run) => run.start().number()..run.end().number() + 1,
-        None => match space.check_all_slots() {
-            Ok(()) => 0..SLOT_COUNT,
-            Err(Failure::Held) => return Err(Failure::Held),
-            Err(_) => return Err(fixed_limit(error)),
-        },
-    };
-    Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
-}
-
-fn is_in_reach(space: &Keyspace<'_>, slot: Slot) -> bool {
-    space.run.as_ref().is_none_or(|run| run.contains(&slot))
-}
-
-fn entries_in_reach(space: &Keyspace<'_>) -> u64 {
-    if space.run.is_none() {
-        return space.tables().keys();
-    }
-    let slots = Slot::all().filter(|&slot| is_in_reach(space, slot));
-    slots.map(|slot| space.tables().slot_sums(slot).1 as u64).sum()
-}
-
-fn check_entries(entries: u64) -> Outcome {
-    work::check(usize::try_from(entries).unwrap_or(usize::MAX))
 }

@@ -1,29 +1,23 @@
 //! `redis.call`: which commands a script may run, and what each adds to its count of instructions.
 //!
 //! From cluster version 4 on that is nothing, because commands pay the meter of the call themselves. Before, it is an
-//! estimate by the command.
+//! estimate (`legacy`).
 
 use std::mem;
 
-use sunstar_base::limits::{CALL_MAX, LONG_CALL_MAX, LONG_KEY_MAX, VALUE_MAX};
+use sunstar_base::limits::{LONG_CALL_MAX, LONG_KEY_MAX};
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{Denial, KeyAccess, Need, denial_of_pattern};
 use sunstar_commands::script_notes::{Note, shown};
 use sunstar_commands::{Command, Flags, Id, InScripts};
 use sunstar_lua::Credit;
 
-use super::builtins::{self, ELEMENT_COST};
 use super::credit::Account;
-use crate::calls::failure::{Failure, fixed, fixed_limit, worded};
+use super::legacy::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
+use crate::calls::failure::{Failure, fixed, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
-
-/// Instructions that take about as long as a simple command.
-const COMMAND_COST: u64 = 100;
-
-/// Bytes that are copied or hashed in the time of one instruction.
-const BYTES_PER_INSTRUCTION: u64 = 8;
 
 const NON_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
 
@@ -139,10 +133,10 @@ impl Host<'_, '_> {
                 return Err(Failure::TooLarge);
             }
         } else {
-            check_first_sizes(args, bytes)?;
+            legacy::check_sizes(args, bytes)?;
         }
         if !self.space.rules().meters_calls() {
-            *work += bytes as u64 / BYTES_PER_INSTRUCTION + self.work_of(args);
+            *work += bytes as u64 / BYTES_PER_INSTRUCTION + legacy::work_of(self.space, args);
         }
         if let Some(keys) = &mut self.space.read_keys
             && args.command.has(Flags::READONLY)
@@ -230,76 +224,4 @@ impl Host<'_, '_> {
             worded(format!("ERR ACL failure in script: {reason}"))
         })
     }
-
-    /// Work that shows neither in the arguments nor in the reply, estimated from the content alone.
-    fn work_of(&self, args: Args<'_>) -> u64 {
-        let space = &*self.space;
-        // What a collection's element costs, and how many bytes of a string cost one instruction.
-        let (element_cost, bytes) = match args.id() {
-            Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SCAN => {
-                return builtins::work_of(space, args);
-            }
-            Id::LCS => {
-                let lengths = args.keys().map(|key| space.length(key).unwrap_or(0) as u64);
-                return lengths.product::<u64>() / 2;
-            }
-            Id::PFCOUNT | Id::PFDEBUG | Id::PFMERGE => return 10_000 * args.len() as u64,
-            Id::LINSERT | Id::LPOS | Id::LREM => (1, u64::MAX),
-            Id::SDIFF
-            | Id::SDIFFSTORE
-            | Id::SORT
-            | Id::SORT_RO
-            | Id::SUNION
-            | Id::SUNIONSTORE
-            | Id::ZDIFF
-            | Id::ZDIFFSTORE
-            | Id::ZUNION
-            | Id::ZUNIONSTORE => (ELEMENT_COST, u64::MAX),
-            // These commands seldom look at every element.
-            Id::SINTER
-            | Id::SINTERCARD
-            | Id::SINTERSTORE
-            | Id::ZINTER
-            | Id::ZINTERCARD
-            | Id::ZINTERSTORE
-            | Id::ZRANGESTORE
-            | Id::GEORADIUS
-            | Id::GEORADIUSBYMEMBER
-            | Id::GEORADIUSBYMEMBER_RO
-            | Id::GEORADIUS_RO
-            | Id::GEOSEARCH
-            | Id::GEOSEARCHSTORE => (ELEMENT_COST / 4, u64::MAX),
-            Id::BITCOUNT
-            | Id::BITOP
-            | Id::BITPOS
-            | Id::COPY
-            | Id::EXPIRE
-            | Id::EXPIREAT
-            | Id::MOVE
-            | Id::PERSIST
-            | Id::PEXPIRE
-            | Id::PEXPIREAT
-            | Id::PFADD
-            | Id::RENAME
-            | Id::RENAMENX => (0, BYTES_PER_INSTRUCTION),
-            _ => return 0,
-        };
-        let entries = args.keys().filter_map(|key| space.entry(key));
-        let cost = entries.map(|entry| match entry.collection() {
-            Some(elements) => elements.len() as u64 * element_cost,
-            None => entry.text().unwrap_or_default().len() as u64 / bytes,
-        });
-        cost.sum()
-    }
-}
-
-/// Checks the limits before cluster version 4 for a command whose arguments have this many `bytes`.
-fn check_first_sizes(args: Args<'_>, bytes: usize) -> Outcome {
-    if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
-        return Err(Failure::TooLarge);
-    }
-    if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
-        return Err(fixed_limit("ERR empty keys are not supported"));
-    }
-    Ok(())
 }

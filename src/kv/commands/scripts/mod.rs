@@ -5,6 +5,7 @@
 pub(super) mod builtins;
 mod credit;
 mod host;
+mod legacy;
 pub(super) mod named;
 pub(super) mod registry;
 

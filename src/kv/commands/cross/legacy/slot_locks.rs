@@ -12,7 +12,7 @@ use crate::commands::cross::answers::tell;
 use crate::locks::leases::LEASE_MS;
 
 /// Locks those of the keys that are free, and answers with the others.
-pub(crate) fn claim(
+pub(crate) fn lock(
     space: &mut Keyspace<'_>,
     nonce: u64,
     stakes: &[u8],

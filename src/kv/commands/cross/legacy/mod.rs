@@ -5,6 +5,7 @@
 //! | `slot_locks`, `commit` | version 4 alone |
 //! | `values`, `combining` | version 4; later, only a Rust client's transaction with a command on whole values of several slots |
 
-pub(crate) mod claims;
-pub(super) mod guests;
+pub(super) mod combining;
+pub(super) mod commit;
+pub(crate) mod slot_locks;
 pub(super) mod values;

@@ -1,0 +1,54 @@
+//! The slots that a command on the whole keyspace works on: all of them, or the range that its transaction has locked.
+
+use sunstar_base::{SLOT_COUNT, Slot};
+
+use super::slots::{Search, live_keys};
+use crate::calls::failure::{Failure, fixed_limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::reply::Reply;
+use crate::calls::{Outcome, work};
+
+/// The slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by pattern would miss keys.
+pub(super) fn all_slots(
+    space: &Keyspace<'_>,
+) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
+    let error = "ERR a script can use the whole keyspace only if one group has all slots";
+    let numbers = match &space.run {
+        Some(run) => run.start().number()..run.end().number() + 1,
+        None => match space.check_all_slots() {
+            Ok(()) => 0..SLOT_COUNT,
+            Err(Failure::Held) => return Err(Failure::Held),
+            Err(_) => return Err(fixed_limit(error)),
+        },
+    };
+    Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
+}
+
+pub(super) fn is_in_reach(space: &Keyspace<'_>, slot: Slot) -> bool {
+    space.run.as_ref().is_none_or(|run| run.contains(&slot))
+}
+
+pub(super) fn entries_in_reach(space: &Keyspace<'_>) -> u64 {
+    if space.run.is_none() {
+        return space.tables().keys();
+    }
+    let slots = Slot::all().filter(|&slot| is_in_reach(space, slot));
+    slots.map(|slot| space.tables().slot_sums(slot).1 as u64).sum()
+}
+
+pub(super) fn check_entries(entries: u64) -> Outcome {
+    work::check(usize::try_from(entries).unwrap_or(usize::MAX))
+}
+
+pub(super) fn write_keys(
+    space: &Keyspace<'_>,
+    slots: impl Iterator<Item = Slot>,
+    search: &Search<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    let found: Vec<_> =
+        slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
+    work::check(0)?;
+    reply.array(found.len());
+    found.iter().try_for_each(|entry| reply.element(entry.key()))
+}

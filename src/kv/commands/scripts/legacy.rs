@@ -1,0 +1,102 @@
+//! The limits of scripts in cluster version 3, which had no meter for commands: each adds an estimate to its script's count of
+//! instructions. Logs of that version replay by this code for ever.
+
+use sunstar_base::SLOT_COUNT;
+use sunstar_base::limits::{CALL_MAX, DATABASES, VALUE_MAX};
+use sunstar_commands::{Flags, Id};
+
+use crate::calls::failure::{Failure, fixed_limit};
+use crate::calls::keyspace::Keyspace;
+use crate::calls::{Args, Outcome};
+use crate::commands::keyspace::legacy::scanned;
+
+/// Instructions that take about as long as a simple command.
+pub(super) const COMMAND_COST: u64 = 100;
+
+/// Bytes that are copied or hashed in the time of one instruction.
+pub(super) const BYTES_PER_INSTRUCTION: u64 = 8;
+
+/// Instructions that take about as long as work on one element.
+const ELEMENT_COST: u64 = 30;
+
+/// Work that shows neither in the arguments nor in the reply, estimated from the content alone.
+pub(super) fn work_of(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
+    // What a collection's element costs, and how many bytes of a string cost one instruction.
+    let (element_cost, bytes) = match args.id() {
+        Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SCAN => {
+            return work_on_keyspace(space, args);
+        }
+        Id::LCS => {
+            let lengths = args.keys().map(|key| space.length(key).unwrap_or(0) as u64);
+            return lengths.product::<u64>() / 2;
+        }
+        Id::PFCOUNT | Id::PFDEBUG | Id::PFMERGE => return 10_000 * args.len() as u64,
+        Id::LINSERT | Id::LPOS | Id::LREM => (1, u64::MAX),
+        Id::SDIFF
+        | Id::SDIFFSTORE
+        | Id::SORT
+        | Id::SORT_RO
+        | Id::SUNION
+        | Id::SUNIONSTORE
+        | Id::ZDIFF
+        | Id::ZDIFFSTORE
+        | Id::ZUNION
+        | Id::ZUNIONSTORE => (ELEMENT_COST, u64::MAX),
+        // These commands seldom look at every element.
+        Id::SINTER
+        | Id::SINTERCARD
+        | Id::SINTERSTORE
+        | Id::ZINTER
+        | Id::ZINTERCARD
+        | Id::ZINTERSTORE
+        | Id::ZRANGESTORE
+        | Id::GEORADIUS
+        | Id::GEORADIUSBYMEMBER
+        | Id::GEORADIUSBYMEMBER_RO
+        | Id::GEORADIUS_RO
+        | Id::GEOSEARCH
+        | Id::GEOSEARCHSTORE => (ELEMENT_COST / 4, u64::MAX),
+        Id::BITCOUNT
+        | Id::BITOP
+        | Id::BITPOS
+        | Id::COPY
+        | Id::EXPIRE
+        | Id::EXPIREAT
+        | Id::MOVE
+        | Id::PERSIST
+        | Id::PEXPIRE
+        | Id::PEXPIREAT
+        | Id::PFADD
+        | Id::RENAME
+        | Id::RENAMENX => (0, BYTES_PER_INSTRUCTION),
+        _ => return 0,
+    };
+    let entries = args.keys().filter_map(|key| space.entry(key));
+    let cost = entries.map(|entry| match entry.collection() {
+        Some(elements) => elements.len() as u64 * element_cost,
+        None => entry.text().unwrap_or_default().len() as u64 / bytes,
+    });
+    cost.sum()
+}
+
+/// The cost of a command on the whole keyspace, in instructions.
+fn work_on_keyspace(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
+    let (slots, entries) = match args.id() {
+        Id::SCAN => scanned(space, args).map_or((0, 0), |(slots, entries)| (slots.len(), entries)),
+        Id::DBSIZE => (SLOT_COUNT.into(), 0),
+        _ => (SLOT_COUNT.into(), space.tables().keys()),
+    };
+    let passes = if args.id() == Id::FLUSHALL { DATABASES } else { 1 };
+    slots as u64 * u64::from(passes) * 2 + entries * ELEMENT_COST / 4
+}
+
+/// Checks the limits before cluster version 4 for a command whose arguments have this many `bytes`.
+pub(super) fn check_sizes(args: Args<'_>, bytes: usize) -> Outcome {
+    if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
+        return Err(Failure::TooLarge);
+    }
+    if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
+        return Err(fixed_limit("ERR empty keys are not supported"));
+    }
+    Ok(())
+}
