@@ -47,7 +47,7 @@
 //! like any result. The replies to `ONCE` are kept in the slot itself.
 //!
 //! **Code for old cluster versions** stands in modules named `legacy`, each beside its only callers: `calls`, `commands`,
-//! `commands/cross`, `commands/keyspace`, `commands/scripts` and `commands/streams`. Each says which versions need it.
+//! `commands/cross`, `commands/keyspace` and `commands/scripts`. Each says which versions need it.
 
 mod api;
 mod calls;
@@ -70,6 +70,7 @@ pub use sunstar_store::transfer::{
     PieceError, PiecePlace, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
     WholeRound, round_begun_by,
 };
+pub use sunstar_txn::locks::Notice;
 
 pub use self::api::allowance::{Allowance, DataLimit, Need};
 pub use self::api::command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
@@ -91,4 +92,3 @@ pub use self::snapshot::remains::Remains;
 pub use self::snapshot::restore::{Restore, RestoreError};
 pub use self::snapshot::writer::Snapshot;
 pub use self::state::session::{SESSION_IDLE_MAX, SessionView};
-pub use self::state::waiters::Notice;

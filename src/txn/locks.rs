@@ -65,3 +65,33 @@ pub const fn ticket_of(since: u64, nonce: u64) -> u64 {
 
 /// A client waits with eight bytes that name the owner of one lock, followed by keys. This owner stands for all locks on those keys.
 pub const ANY_OWNER: [u8; 8] = [0; 8];
+
+/// The reply to a call that leaves its client waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// Names the client when its group wakes it.
+    pub token: u64,
+    /// When the client is to renew the wait.
+    pub pause_ms: u64,
+}
+
+impl Notice {
+    /// The notice that a call's reply is, if it is one.
+    #[inline]
+    pub fn read(reply: &[u8]) -> Option<Self> {
+        let fields = reply.strip_prefix(WAITING)?;
+        let fields = str::from_utf8(reply.strip_prefix(OVERDUE).unwrap_or(fields)).ok()?;
+        let (token, pause_ms) = fields.trim_end().split_once(' ')?;
+        Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
+    }
+
+    /// Encodes the notice.
+    pub fn encode(self) -> Vec<u8> {
+        self.encode_after(WAITING)
+    }
+
+    /// Encodes the notice after [`WAITING`] or [`OVERDUE`].
+    pub fn encode_after(self, head: &[u8]) -> Vec<u8> {
+        [head, format!("{} {}\r\n", self.token, self.pause_ms).as_bytes()].concat()
+    }
+}

@@ -13,10 +13,9 @@ impl Lookups {
     /// These counts with one more hit or miss.
     pub(crate) const fn and(self, found: bool) -> Self {
         let Self { hits, misses } = self;
-        if found {
-            Self { hits: hits.saturating_add(1), misses }
-        } else {
-            Self { hits, misses: misses.saturating_add(1) }
+        Self {
+            hits: hits.saturating_add(found as u32),
+            misses: misses.saturating_add(!found as u32),
         }
     }
 

@@ -3,8 +3,9 @@
 use std::ops::{Deref, Range};
 
 use sunstar_base::Rules;
-use sunstar_commands::{Command, Flags, Id};
+use sunstar_commands::{Access, Command, Flags, Id};
 use sunstar_store::collection::Kind;
+use sunstar_txn::envelope::Words;
 
 use super::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
 use super::number;
@@ -30,6 +31,20 @@ impl<'a> Args<'a> {
         positions
             .map(|at| all[at])
             .filter(|key| !key.is_empty() || !command.has(Flags::NO_MANDATORY_KEYS))
+    }
+
+    /// The keys that a command reads, and those that it may write.
+    pub(crate) fn roles(self) -> (Vec<&'a [u8]>, Vec<&'a [u8]>) {
+        let (mut sources, mut targets) = (Vec::new(), Vec::new());
+        for keys in self.command.keys {
+            for key in keys.find(self.len(), |at| self[at]).map(|at| self.all[at]) {
+                sources.extend((!keys.access.contains(Access::OW)).then_some(key));
+                let writes =
+                    keys.access.intersects(Access::OW | Access::RW) && !self.command.reads();
+                targets.extend((writes && !targets.contains(&key)).then_some(key));
+            }
+        }
+        (sources, targets)
     }
 }
 
@@ -95,6 +110,14 @@ pub(crate) fn magnitude(number: i64) -> usize {
 
 pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Result<usize, Failure> {
     number::integer(text).filter(|&number| number >= least).map(magnitude).ok_or(fixed(error))
+}
+
+/// Splits the arguments after `EXEC` into the watched keys, each with its sign, and the queued calls.
+pub(crate) fn split_exec<'a>(words: Words<'a>) -> Option<(&'a [[&'a [u8]; 2]], Words<'a>)> {
+    let (count, rest) = words.split_first()?;
+    let count = usize::try_from(number::natural(count)?).ok()?;
+    let (watched, queued) = rest.split_at_checked(count.checked_mul(2)?)?;
+    Some((watched.as_chunks().0, queued))
 }
 
 /// The optional count of a pop.

@@ -28,6 +28,11 @@ impl<'a> Call<'a> {
         Self { scope, args, command: Command::executed_for(args).filter(|it| space.knows(it)) }
     }
 
+    /// The keys that the command names; none if it is unknown.
+    pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
+        self.command.into_iter().flat_map(move |command| Args { command, all: self.args }.keys())
+    }
+
     pub(crate) fn id(self) -> Option<Id> {
         self.command.map(|command| command.id)
     }
@@ -73,9 +78,7 @@ impl<'a> Call<'a> {
 
     /// Fails unless the group serves all the call's keys.
     pub(crate) fn check_served(self, space: &Keyspace<'_>) -> Outcome {
-        let mut keys =
-            self.command.into_iter().flat_map(|command| Args { command, all: self.args }.keys());
-        keys.try_for_each(|key| space.check_served(Slot::of_key(key)))
+        self.keys().try_for_each(|key| space.check_served(Slot::of_key(key)))
     }
 }
 

@@ -109,7 +109,7 @@ enum Access<'a> {
 }
 
 /// Where a command stands in the order of all commands.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Origin {
     /// The group whose log has the command.
     pub(crate) group: GroupId,
@@ -323,7 +323,7 @@ impl<'a> Keyspace<'a> {
         let mut located = [Located::default(); AHEAD];
         let count =
             located.iter_mut().zip(keys).map(|(at, key)| *at = Located::of_key(key)).count();
-        let intent = if self.is_read() { Intent::Read } else { Intent::Write };
+        let intent = if self.is_in_entry() { Intent::Write } else { Intent::Read };
         fetch(self.tables(), &located[..count], intent);
     }
 
@@ -666,11 +666,6 @@ impl<'a> Keyspace<'a> {
     /// The keys of all slots, to be changed. Panics as [`Self::state_mut`] does.
     pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
         &mut self.state_mut().tables
-    }
-
-    /// Whether the call runs between entries.
-    pub(crate) const fn is_read(&self) -> bool {
-        matches!(self.access, Access::Read(_))
     }
 
     /// The state that the call runs on.

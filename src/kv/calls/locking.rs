@@ -55,7 +55,7 @@ impl Keyspace<'_> {
         }
         let (tables, slot, name) = (self.tables(), self.slot_of(key), Name::of_key(key));
         if makes(Mistake::HeldNeighbourUsed) && slot != self.slot
-            || makes(Mistake::HeldSlotRead) && self.is_read()
+            || makes(Mistake::HeldSlotRead) && !self.is_in_entry()
             || makes(Mistake::AbsentKeyUnlocked) && !self.has(key)
         {
             return Ok(());

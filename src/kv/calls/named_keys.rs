@@ -9,8 +9,7 @@ use sunstar_store::table::{Located, Name};
 use sunstar_txn::CROSS;
 use sunstar_txn::envelope::Envelope;
 
-use super::arguments::Args;
-use super::number;
+use super::arguments::{Args, split_exec};
 
 /// The lock on a key of this slot.
 #[inline]
@@ -21,19 +20,12 @@ pub fn lock_of(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
 /// Adds to `locks` the keys that a command or a transaction names. Returns whether it can use no others.
 pub fn named_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     let Some(args) = arguments_of(call) else { return false };
-    let [b"EXEC", watched, ref rest @ ..] = *unscoped(&args) else {
+    let [b"EXEC", rest @ ..] = unscoped(&args) else {
         return of_command(&args, locks);
     };
-    let watched = number::natural(watched).and_then(|it| usize::try_from(it).ok()?.checked_mul(2));
-    let Some((watched, queued)) = watched.and_then(|it| rest.split_at_checked(it)) else {
-        return false;
-    };
-    locks.extend(
-        watched
-            .iter()
-            .step_by(2)
-            .map(|key| KeyLock::of_key(Located::of_key(key), LockMode::Exclusive)),
-    );
+    let Some((watched, queued)) = split_exec(rest) else { return false };
+    let watched = watched.iter().map(|[key, _]| Located::of_key(key));
+    locks.extend(watched.map(|at| KeyLock::of_key(at, LockMode::Exclusive)));
     let mut is_complete = true;
     for call in queued {
         is_complete &= arguments_of(call).is_some_and(|args| of_command(&args, locks));
@@ -67,10 +59,7 @@ pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
             return visit_keys(envelope.wrapped_call().unwrap_or_default(), visit);
         }
         (_, []) => return,
-        (_, [b"EXEC", watched, rest @ ..]) => {
-            let watched = number::natural(watched).and_then(|it| usize::try_from(it).ok());
-            rest.get(watched.unwrap_or(0).saturating_mul(2)..).unwrap_or_default()
-        }
+        (_, [b"EXEC", rest @ ..]) => split_exec(rest).unwrap_or_default().1,
         (_, [b"ONCE", _, _, _, call @ ..]) => return visit_keys(call, visit),
         _ => {
             let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));

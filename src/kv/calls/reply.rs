@@ -127,6 +127,22 @@ impl Reply {
         self.parts.truncate(length);
     }
 
+    /// Replaces what a failed command has written from the byte `start` on by its error. A limit is passed on instead.
+    pub(crate) fn catch(
+        &mut self,
+        start: usize,
+        outcome: Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        match outcome {
+            Err(failure) if !failure.is_limit() => {
+                self.truncate(start);
+                self.error(failure.text());
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Replaces the reply's first byte, unless the reply is so long that this byte is in a finished part.
     pub(crate) fn amend_first(&mut self, byte: u8) {
         if self.parts.len() == 0 {

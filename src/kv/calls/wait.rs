@@ -32,10 +32,6 @@ impl Wait {
             deadline,
         }
     }
-
-    pub(crate) fn after(self, positions: Vec<StreamId>) -> Self {
-        Self { positions, ..self }
-    }
 }
 
 /// Names the line of a key's blocked clients: a hash, with the key's slot in its low bits. Keys with equal hashes share a

@@ -11,6 +11,7 @@ use sunstar_txn::envelope::{Envelope, StepCall};
 
 use crate::api::command::Operation;
 use crate::calls::Args;
+use crate::calls::arguments::split_exec;
 
 /// A description names at most `NAMED_MAX` commands of a call, as many keys of each, and `KEY_BYTES_MAX` bytes of each key.
 const NAMED_MAX: usize = 8;
@@ -53,9 +54,8 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
             format!("BLOCK {}: {}", shown(step), inner(call))
         }
         [name @ (STAGE | b"BLOCK"), step, ..] => format!("{} {}", shown(name), shown(step)),
-        [b"EXEC", watched, rest @ ..] => {
-            let watched = str::from_utf8(watched).ok().and_then(|it| it.parse::<usize>().ok());
-            let calls = rest.iter().skip(watched.unwrap_or(usize::MAX).saturating_mul(2));
+        [b"EXEC", rest @ ..] => {
+            let calls = split_exec(rest).unwrap_or_default().1.iter();
             format!("EXEC: {}", describe_each(calls.copied(), depth))
         }
         [name, ..] => describe_command(all).unwrap_or_else(|| shown(name)),

@@ -10,7 +10,7 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::records::hold_name;
 use sunstar_store::table::{Located, Name};
 use sunstar_txn::encoding::take_word;
-use sunstar_txn::locks::{FREE, OVERDUE, WAITING};
+use sunstar_txn::locks::{FREE, Notice, OVERDUE, WAITING};
 
 use super::conflicts::{Conflict, find, needed};
 use super::leases;
@@ -124,8 +124,8 @@ pub(crate) fn enter(
     let Some(is_overdue) = obstacles(tables, place).map(|it| it.1).max() else {
         return FREE.to_vec();
     };
-    let rest = format!("{} {RENEWAL_MS}\r\n", token_of(place));
-    [if is_overdue { OVERDUE } else { WAITING }, rest.as_bytes()].concat()
+    let notice = Notice { token: token_of(place), pause_ms: RENEWAL_MS };
+    notice.encode_after(if is_overdue { OVERDUE } else { WAITING })
 }
 
 pub(crate) fn leave(tables: &mut SlotTables, keeper: Slot, ticket: u64) {

@@ -209,11 +209,7 @@ impl<'a> Batch<'a> {
         let reply = matches!(operation, Operation::Call { .. }).then(|| ReplyBytes::from(SKIPPED));
         let status = if reply.is_some() { Status::Ok } else { Status::Aborted };
         let result = Remembered { number: 0, index: place.index, position: place.position, status };
-        self.sums.remember(self.session, sequence, result);
-        if let Some(reply) = &reply {
-            self.replied += reply.len();
-            self.sums.remember_reply(self.session, sequence, reply.clone());
-        }
+        self.remember(sequence, result, reply.as_ref());
         Answer { reply, ..result.answer(false) }
     }
 
@@ -222,12 +218,13 @@ impl<'a> Batch<'a> {
         assert!(place.index == self.index, "{place:?} applied in entry {}", self.index);
         let refused = |status| Answer::refused(status, place);
         let Some(command) = command else { return refused(Status::UnknownCommand) };
+        let mut execute_again = || {
+            let (status, number) = execute(&mut self.state.tables, &command.operation);
+            Answer { number, ..Answer::refused(status, place) }
+        };
         match self.session.recall(command.sequence) {
             Recall::New => self.execute(place, &command, at),
-            Recall::Known(_) if makes(Mistake::RetryExecuted) => {
-                let (status, number) = execute(&mut self.state.tables, &command.operation);
-                Answer { number, ..Answer::refused(status, place) }
-            }
+            Recall::Known(_) if makes(Mistake::RetryExecuted) => execute_again(),
             Recall::Known(result) if makes(Mistake::RepeatedElsewhere) => {
                 Answer { place, ..result.answer(true) }
             }
@@ -236,10 +233,7 @@ impl<'a> Batch<'a> {
                 self.replied += reply.as_ref().map_or(0, |reply| reply.len());
                 Answer { reply, ..result.answer(true) }
             }
-            Recall::Forgotten if makes(Mistake::ForgottenExecuted) => {
-                let (status, number) = execute(&mut self.state.tables, &command.operation);
-                Answer { number, ..Answer::refused(status, place) }
-            }
+            Recall::Forgotten if makes(Mistake::ForgottenExecuted) => execute_again(),
             Recall::Forgotten => refused(Status::Forgotten),
             Recall::WindowExceeded => refused(Status::WindowExceeded),
         }
@@ -294,14 +288,19 @@ impl<'a> Batch<'a> {
             self.state.tables.remove_due(DUE_PER_COMMAND);
         }
         let result = Remembered { number, index, position, status };
-        self.sums.remember(self.session, command.sequence, result);
-        if let Some(reply) = &reply {
-            self.replied += reply.len();
-            self.sums.remember_reply(self.session, command.sequence, reply.clone());
-        }
+        self.remember(command.sequence, result, reply.as_ref());
         // The count of lookups and the keys to wait for are reported once, and not remembered.
         let reply = if outcome == LOCKED { self.wanted_by(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
+    }
+
+    #[inline]
+    fn remember(&mut self, sequence: Sequence, result: Remembered, reply: Option<&ReplyBytes>) {
+        self.sums.remember(self.session, sequence, result);
+        if let Some(reply) = reply {
+            self.replied += reply.len();
+            self.sums.remember_reply(self.session, sequence, reply.clone());
+        }
     }
 
     /// Whether a call meets no limit if it stores no more than its arguments, under one key.

@@ -140,11 +140,6 @@ impl Machine {
         self.tables_mut().remove_due(DUE_PER_ENTRY);
     }
 
-    /// Whether the group's rules know entries that are begun by [`pass_time`](Self::pass_time).
-    pub const fn can_pass_time_alone(&self) -> bool {
-        self.rules().passes_time_alone()
-    }
-
     /// Begins an entry that hides the keys which are due, and leaves their removal to a later one.
     ///
     /// # Panics
@@ -285,23 +280,9 @@ impl Machine {
         *read_reply_max = tables.bytes().saturating_add(reply_bytes);
     }
 
-    /// Gives reads the room that an entry has now, and none for replies beyond the state.
-    #[cfg(test)]
-    pub(crate) fn limit_reads_as_entries(&mut self) {
-        let bytes = self.tables().bytes();
-        let room = Room::new(self.grant.allowance, &self.limits, (bytes, 0));
-        (self.state_mut().read_room, self.state_mut().read_reply_max) = (room, bytes);
-    }
-
     /// If commands were put off or refused for their allowance since this was last asked: the largest of their needs.
     pub const fn take_need(&mut self) -> Option<Need> {
         self.grant.need.take()
-    }
-
-    /// The bytes of [`Self::take_need`].
-    #[cfg(test)]
-    pub(crate) fn take_wanted_bytes(&mut self) -> Option<u64> {
-        self.take_need().map(|need| need.bytes)
     }
 
     /// Replaces the bytes that the host keeps in the state. This hashes all of them.
@@ -400,24 +381,13 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
     pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
-        self.call_for(None, slot, call)
+        Some(self.answer_call(None, slot, call))
+            .filter(|it| it.0 != Status::WrongSlot)
+            .ok_or(WrongSlot)
     }
 
-    /// Like [`Self::call`], for a client that takes long replies, if it names their `owner`.
-    ///
-    /// # Errors
-    /// As [`Self::call`].
-    pub fn call_for(
-        &self,
-        owner: Option<Owner>,
-        slot: Slot,
-        call: &[u8],
-    ) -> Result<(Status, Vec<u8>), WrongSlot> {
-        let answer = self.answer_call(owner, slot, call);
-        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
-    }
-
-    /// Like [`Self::call_for`], with `WrongSlot` as a status. If the cause is a lock, the bytes say what to wait for.
+    /// Like [`Self::call`], for a client that takes long replies if it names their `owner`, and with `WrongSlot` as a status.
+    /// If the cause is a lock, the bytes say what to wait for.
     #[doc(hidden)]
     pub fn answer_call(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {
@@ -582,34 +552,32 @@ impl Machine {
     /// entry: equal on all replicas that have applied the same entries. Kept up to date with every
     /// change, at the cost of what the change touches.
     pub fn state_hash(&self) -> u64 {
-        if let Some(outline) = &self.outline {
-            return outline.state_hash;
-        }
-        let (Content { sessions, state: State { tables, sources, .. } }, metadata) =
-            (self.content(), &self.metadata);
-        let (content, slots) = (tables.content_hash(), tables.ownership().hash());
-        let slots = slots.wrapping_add(tables.offsets().hash()).wrapping_add(sources.hash());
-        self.hash_of([content, sessions.content_hash(), slots, metadata.hash()])
+        self.hash_of(|Content { sessions, state: State { tables, sources, .. } }| {
+            let slots = [tables.ownership().hash(), tables.offsets().hash(), sources.hash()];
+            ([tables.content_hash(), sessions.content_hash(), self.metadata.hash()], slots)
+        })
     }
 
     /// The state hash, computed anew from all content. It differs from [`Self::state_hash`] only if memory changed by
     /// itself, or we have a bug. A suspended machine computes nothing anew.
     pub fn recomputed_state_hash(&self) -> u64 {
+        self.hash_of(|Content { sessions, state: State { tables, sources, .. } }| {
+            let (ownership, offsets) = (tables.ownership(), tables.offsets());
+            let slots =
+                [ownership.recomputed_hash(), offsets.recomputed_hash(), sources.recomputed_hash()];
+            let (keys, sessions) =
+                (tables.recomputed_content_hash(), sessions.recomputed_content_hash());
+            ([keys, sessions, self.metadata.recomputed_hash()], slots)
+        })
+    }
+
+    /// The state hash. `parts` gives the hashes of keys, sessions and metadata, and those of slots' states, times and sources.
+    fn hash_of(&self, parts: impl FnOnce(&Content) -> ([u64; 3], [u64; 3])) -> u64 {
         if let Some(outline) = &self.outline {
             return outline.state_hash;
         }
-        let (Content { sessions, state: State { tables, sources, .. } }, metadata) =
-            (self.content(), &self.metadata);
-        let (content, slots) =
-            (tables.recomputed_content_hash(), tables.ownership().recomputed_hash());
-        let slots = slots.wrapping_add(tables.offsets().recomputed_hash());
-        let slots = slots.wrapping_add(sources.recomputed_hash());
-        let (sessions, metadata) = (sessions.recomputed_content_hash(), metadata.recomputed_hash());
-        self.hash_of([content, sessions, slots, metadata])
-    }
-
-    /// Combines the hashes of keys and values, sessions, slots with the sources of scripts, and the metadata.
-    fn hash_of(&self, parts: [u64; 4]) -> u64 {
+        let ([keys, sessions, metadata], slots) = parts(self.content());
+        let parts = [keys, sessions, slots.into_iter().fold(0, u64::wrapping_add), metadata];
         let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
         let counts = [self.tables().keys(), self.sessions() as u64];

@@ -12,6 +12,34 @@ use crate::{Answer, Command, Operation, Restore, SESSION_IDLE_MAX, Snapshot};
 
 const GROUP: GroupId = GroupId(3);
 
+impl Machine {
+    /// Gives reads the room that an entry has now, and none for replies beyond the state.
+    pub(crate) fn limit_reads_as_entries(&mut self) {
+        let bytes = self.tables().bytes();
+        let room = Room::new(self.grant.allowance, &self.limits, (bytes, 0));
+        (self.state_mut().read_room, self.state_mut().read_reply_max) = (room, bytes);
+    }
+
+    /// The bytes of [`Self::take_need`].
+    pub(crate) fn take_wanted_bytes(&mut self) -> Option<u64> {
+        self.take_need().map(|need| need.bytes)
+    }
+
+    /// Like [`Self::call`], for a client that takes long replies, if it names their `owner`.
+    ///
+    /// # Errors
+    /// As [`Self::call`].
+    pub(crate) fn call_for(
+        &self,
+        owner: Option<Owner>,
+        slot: Slot,
+        call: &[u8],
+    ) -> Result<(Status, Vec<u8>), WrongSlot> {
+        let answer = self.answer_call(owner, slot, call);
+        if answer.0 == Status::WrongSlot { Err(WrongSlot) } else { Ok(answer) }
+    }
+}
+
 /// All slots but every fifth.
 fn owned() -> SlotSet {
     SlotSet::full().iter().filter(|slot| slot.number() % 5 != 0).collect()

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_base::{GroupId, Index, Rules, Slot, SlotSet};
+use sunstar_base::{Rules, Slot, SlotSet};
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::Moment;
 use sunstar_store::table::records::{DECISION, HOLD, LOCK, decision_name};
@@ -15,7 +15,6 @@ use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 
 use crate::api::allowance::Room;
-use crate::api::command::Place;
 use crate::api::limits::Limits;
 use crate::calls::keyspace::{Keyspace, Origin};
 use crate::commands::cross::holding::run_held;
@@ -77,8 +76,7 @@ impl Decisions {
         for entry in content.table().entries() {
             state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
         }
-        let origin = Origin { group: GroupId(0), place: Place { index: Index::ZERO, position: 0 } };
-        let bounds = (origin, &Limits::STANDARD, Room::UNLIMITED);
+        let bounds = (Origin::default(), &Limits::STANDARD, Room::UNLIMITED);
         // No two of these transactions write the same key, so any order will do.
         for transaction in decided {
             run_held(&mut Keyspace::write(&mut state, run_command, slot, bounds), &transaction)

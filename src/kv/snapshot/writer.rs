@@ -21,7 +21,7 @@ use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{Remembered, SessionList};
-use crate::state::sources::{self, Sources};
+use crate::state::sources;
 
 /// The snapshot format of cluster version 1, which programs that know only that version can read.
 pub(crate) const FIRST_FORMAT: u16 = 4;
@@ -115,44 +115,6 @@ enum Next {
 }
 
 impl Snapshot {
-    fn new(
-        group: GroupId,
-        applied: Applied,
-        keys: u64,
-        (metadata, ownership, offsets, sessions, pages): (
-            Metadata,
-            Ownership,
-            Offsets,
-            SessionList,
-            Pages,
-        ),
-        (state_hash, content): (u64, u64),
-    ) -> Self {
-        Self {
-            group,
-            applied,
-            keys,
-            metadata,
-            ownership,
-            offsets,
-            pages,
-            overwritten: Overwritten::default(),
-            session_count: sessions.len() as u64,
-            sessions,
-            sources: VecDeque::new(),
-            state_hash,
-            content,
-            written: 0,
-            next: Next::Header,
-            progress: Progress::default(),
-        }
-    }
-
-    fn with_sources(self, sources: &Sources) -> Self {
-        let content = self.content.wrapping_add(sources.hash());
-        Self { sources: sources.share(), content, ..self }
-    }
-
     /// The sessions and pages that the snapshot still refers to, to be freed.
     pub(crate) fn into_parts(self) -> (SessionList, Pages) {
         (self.sessions, self.pages)
@@ -402,14 +364,28 @@ impl Machine {
     /// The state as it is now, for writing it out while it goes on changing. Takes time in
     /// proportion to the number of sessions, not of keys.
     pub fn snapshot(&self) -> Snapshot {
-        let (pages, sessions) = (self.tables().share(), self.open_sessions().share());
-        let (ownership, metadata) = (self.tables().ownership().clone(), self.metadata().clone());
-        let parts = [self.tables().content_hash(), self.open_sessions().content_hash()];
-        let offsets = self.tables().offsets().clone();
-        let parts = parts.into_iter().chain([ownership.hash(), offsets.hash(), metadata.hash()]);
-        let hashes = (self.state_hash(), parts.fold(0, u64::wrapping_add));
-        let contents = (metadata, ownership, offsets, sessions, pages);
-        Snapshot::new(self.group(), self.last_applied(), self.tables().keys(), contents, hashes)
-            .with_sources(&self.state().sources)
+        let (tables, sessions, sources) =
+            (self.tables(), self.open_sessions(), &self.state().sources);
+        let (ownership, offsets) = (tables.ownership().clone(), tables.offsets().clone());
+        let hashes = [tables.content_hash(), sessions.content_hash(), self.metadata().hash()];
+        let hashes = hashes.into_iter().chain([ownership.hash(), offsets.hash(), sources.hash()]);
+        Snapshot {
+            group: self.group(),
+            applied: self.last_applied(),
+            keys: tables.keys(),
+            metadata: self.metadata().clone(),
+            ownership,
+            offsets,
+            pages: tables.share(),
+            overwritten: Overwritten::default(),
+            sessions: sessions.share(),
+            sources: sources.share(),
+            session_count: sessions.len() as u64,
+            state_hash: self.state_hash(),
+            content: hashes.fold(0, u64::wrapping_add),
+            written: 0,
+            next: Next::Header,
+            progress: Progress::default(),
+        }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) mod waiters;
 use std::cell::{Cell, RefCell};
 
 use sunstar_base::SlotSet;
-use sunstar_store::slots::{Ownership, Savepoint, SlotTables};
+use sunstar_store::slots::{Moment, Ownership, Savepoint, SlotTables};
 
 use self::held_replies::HeldReplies;
 use self::removals::Removals;
@@ -68,6 +68,13 @@ impl State {
     /// A state without keys that serves these slots.
     pub(crate) fn new(served: &SlotSet) -> Self {
         Self::of(SlotTables::new(Ownership::new(served)))
+    }
+
+    /// An empty state with all slots, for a call to work on copies of keys.
+    pub(crate) fn scratch(moment: Moment) -> Self {
+        let mut tables = SlotTables::scratch();
+        tables.set_moment(moment);
+        Self::of(tables)
     }
 
     pub(crate) fn of(tables: SlotTables) -> Self {

@@ -61,7 +61,7 @@ pub(crate) enum Recall {
 }
 
 /// One client's session.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Session {
     /// The session's name; never changes.
     id: SessionId,
@@ -83,16 +83,7 @@ pub(crate) struct Session {
 impl Session {
     /// A session of which nothing is remembered below `lowest`.
     pub(crate) fn new(id: SessionId, last_use: WallTime, lowest: Sequence) -> Self {
-        let lowest = lowest.max(Sequence(1));
-        Self {
-            id,
-            last_use,
-            lowest,
-            results: VecDeque::new(),
-            results_hash: 0,
-            replies: VecDeque::new(),
-            replies_bytes: 0,
-        }
+        Self { id, last_use, lowest: lowest.max(Sequence(1)), ..Self::default() }
     }
 
     /// Log time of the last batch.
@@ -242,9 +233,7 @@ impl Session {
         let number = result.number.cast_unsigned();
         content_hash::of_words(self.id.0, &[sequence.0, result.index.0, kind, number])
     }
-}
 
-impl Session {
     fn reply_hash(&self, sequence: Sequence, reply: &[u8]) -> u64 {
         content_hash::of_bytes(content_hash::of_words(self.id.0, &[sequence.0]), reply)
     }

@@ -5,7 +5,6 @@ use sunstar_rdb::StreamId;
 use sunstar_store::encoding::{CutShort, Reader};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
-use sunstar_txn::locks::{OVERDUE, WAITING};
 
 /// A blocked client that waits, or has been served and has not collected its reply. Times are the slot's, in milliseconds.
 #[derive(Default)]
@@ -39,30 +38,6 @@ pub(crate) type Stamp = [u64; 3];
 
 /// The bit that is set in a record's length of the command if a [`Source`] follows.
 const HAS_SOURCE: u64 = 1 << 63;
-
-/// The reply to a call that leaves its client waiting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Notice {
-    /// Names the waiter in [`Machine::take_served`](crate::Machine::take_served).
-    pub token: u64,
-    /// When the client is to renew the wait.
-    pub pause_ms: u64,
-}
-
-impl Notice {
-    /// The notice that a call's reply is, if it is one.
-    #[inline]
-    pub fn read(reply: &[u8]) -> Option<Self> {
-        let fields = reply.strip_prefix(WAITING)?;
-        let fields = str::from_utf8(reply.strip_prefix(OVERDUE).unwrap_or(fields)).ok()?;
-        let (token, pause_ms) = fields.trim_end().split_once(' ')?;
-        Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
-    }
-
-    pub(crate) fn encode(self) -> Vec<u8> {
-        format!("+WAITING {} {}\r\n", self.token, self.pause_ms).into_bytes()
-    }
-}
 
 pub(crate) fn token_of(name: &[u8]) -> u64 {
     Name::of_record(name).hash()

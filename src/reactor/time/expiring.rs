@@ -94,7 +94,7 @@ impl Replica {
     }
 
     fn keeps_due_keys(&self, now: Time) -> bool {
-        self.time.kept_data(now).is_some() && self.machine.can_pass_time_alone()
+        self.time.kept_data(now).is_some() && self.machine.rules().passes_time_alone()
     }
 
     /// Proposes an entry without commands.

@@ -5,11 +5,12 @@
 
 use sunstar_store::collection::Kind;
 use sunstar_store::table::{Entry, Name};
+use sunstar_txn::locks::Notice;
 
 use super::records::place_of;
 use crate::calls::wait::line_of;
 use crate::state::State;
-use crate::state::waiters::{Notice, token_of};
+use crate::state::waiters::token_of;
 
 /// Adds a notice for each such client to the waiters that the entry has served.
 pub(crate) fn wake(state: &mut State) {

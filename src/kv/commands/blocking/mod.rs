@@ -28,6 +28,7 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
+use sunstar_txn::locks::Notice;
 
 use sunstar_store::table::records::WAITER;
 
@@ -44,7 +45,7 @@ use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait, line_of};
 use crate::calls::{Outcome, whole};
 use crate::planted::{Mistake, makes};
-use crate::state::waiters::{Notice, Waiter, token_of};
+use crate::state::waiters::{Waiter, token_of};
 
 /// The most bytes of a command that waits, from cluster version 4 on and before it.
 const COMMAND_MAX: usize = 256 << 10;

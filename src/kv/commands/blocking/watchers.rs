@@ -10,7 +10,7 @@ use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::records::WAITER;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::locks::{LOCKS, READY};
+use sunstar_txn::locks::{LOCKS, Notice, READY};
 
 use super::lines::{forget, line_of_slot, make_room, next_renewal, stand};
 use super::records::{ID_MAX, place_of};
@@ -23,7 +23,7 @@ use crate::calls::usage::{Role, Usage};
 use crate::calls::wait::{Attempt, line_of};
 use crate::calls::{Args, Outcome};
 use crate::planted::{Mistake, makes};
-use crate::state::waiters::{Notice, Waiter, token_of};
+use crate::state::waiters::{Waiter, token_of};
 
 /// A blocking command on those of a client's keys that are in this group.
 struct Watch<'a> {

@@ -39,6 +39,10 @@ pub(crate) fn hold(
     (requests, extent): (&[u8], Extent),
     reply: &mut Reply,
 ) -> Outcome {
+    if matches!(extent, Extent::Range(last) if (space.slot..=last).contains(&proposal.transaction.home))
+    {
+        return Err(MALFORMED);
+    }
     let Some(hold) = admit(space, proposal, extent, reply)? else { return Ok(()) };
     grant(space, (proposal, hold), requests, reply)
 }
@@ -242,11 +246,13 @@ fn is_request(call: Call<'_>, has_run: bool) -> bool {
 }
 
 /// `DROP`: releases the transaction's locks here. It may come twice, or after `RUN`.
-pub(crate) fn abort(space: &mut Keyspace<'_>, transaction: &Transaction) {
-    if let Ok(Some(hold)) = Hold::of(space, transaction) {
+pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
+    if let Ok(Some(hold)) = Hold::of(space, it) {
         hold.remove(space);
-        transfers::unstage(space, transaction.nonce);
+        transfers::unstage(space, it.nonce);
     }
+    reply.ok();
+    Ok(())
 }
 
 /// Executes the writes that this transaction has prepared here, if any. No limit applies to them, nor to serving the

@@ -203,14 +203,8 @@ fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Out
     for call in calls {
         let start = reply.len();
         let args = arguments_of(call).ok_or(MALFORMED)?;
-        match owed.guard(space, |space| space.call(&args, reply)) {
-            Ok(()) => {}
-            Err(failure) if failure.is_limit() => return Err(failure),
-            Err(failure) => {
-                reply.truncate(start);
-                reply.error(failure.text());
-            }
-        }
+        let outcome = owed.guard(space, |space| space.call(&args, reply));
+        reply.catch(start, outcome)?;
         whole::check_reply(space, reply)?;
     }
     Ok(())
@@ -241,8 +235,10 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
 }
 
 /// `FORGET`: removes the decision, once every slot has executed its writes.
-pub(crate) fn forget(space: &mut Keyspace<'_>, transaction: &Transaction) {
-    space.record_cursor(&decision_name(transaction.nonce)).remove();
+pub(crate) fn forget(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
+    space.record_cursor(&decision_name(it.nonce)).remove();
+    reply.ok();
+    Ok(())
 }
 
 pub(crate) fn fence_of(space: &Keyspace<'_>) -> u64 {

@@ -47,7 +47,8 @@ fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
 fn outwaits_holds(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
     // A read is in no log, so it needs no version.
-    (space.may_queue() || space.is_read() && tables.has_all_slots() && tables.has_locked_slots())
+    (space.may_queue()
+        || !space.is_in_entry() && tables.has_all_slots() && tables.has_locked_slots())
         && tables.entered_slot().is_none()
 }
 
@@ -63,17 +64,12 @@ pub(crate) fn divert(
     let outcome = call.run(space, reply);
     space.diverts = false;
     match outcome {
-        Ok(()) => {}
         Err(Failure::Held) if outwaits_holds(space) => return Err(Failure::Held),
         Err(Failure::Elsewhere | Failure::Held) => {
             reply.truncate(0);
             return tell(reply, &Answer::Foreign).map(|()| true);
         }
-        Err(failure) if failure.is_limit() => return Err(failure),
-        Err(failure) => {
-            reply.truncate(start);
-            reply.error(failure.text());
-        }
+        outcome => reply.catch(start, outcome)?,
     }
     space.tell_reads(reply);
     Ok(false)

@@ -11,11 +11,11 @@ use sunstar_txn::Answer;
 use sunstar_txn::dating::Validity;
 
 use super::answers::tell;
+use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome};
 use crate::commands::keyspace::slots::{keys_of, served_from};
 use crate::planted::{Mistake, makes};
 use crate::state::applied::index_in;
@@ -30,14 +30,12 @@ pub(crate) fn peek(
     call.scope.is_across = true;
     let mut validity = Validity::default();
     let stamp = space.within(space.slot, call.scope, |space| {
-        let mut keys =
-            call.command.into_iter().flat_map(|it| Args { command: it, all: call.args }.keys());
         let first =
             content_hash::of_words(space.origin.group.0.into(), &[space.tables().upheaval()]);
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
             return Ok(stamp_of_slots(space, first));
         }
-        keys.try_fold(first, |stamp, key| {
+        call.keys().try_fold(first, |stamp, key| {
             space.check_key(key)?;
             // The read goes on past a lock, so that it waits for all its keys at once.
             _ = space.use_key(key, LockMode::Shared);
@@ -103,25 +101,17 @@ pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
             .unwrap_or_default()
     };
     let last = space.within(slot, call.scope, |space| {
-        let keys =
-            call.command.into_iter().flat_map(|it| Args { command: it, all: call.args }.keys());
         let tables = space.tables();
         let last_change = |key| match space.entry(key) {
             Some(entry) if space.hidden_fields(key, entry) > 0 => origin.place.index,
             Some(entry) => index_of(entry.meta().version),
             None => index_of(tables.last_removal(slot)),
         };
-        keys.map(last_change).fold(index_of(tables.upheaval()), Ord::max)
+        call.keys().map(last_change).fold(index_of(tables.upheaval()), Ord::max)
     });
     tell(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
     space.reply_head = start;
-    match call.run(space, reply) {
-        Err(failure) if !failure.is_limit() => {
-            reply.truncate(start);
-            reply.error(failure.text());
-            Ok(())
-        }
-        outcome => outcome,
-    }
+    let outcome = call.run(space, reply);
+    reply.catch(start, outcome)
 }

@@ -53,12 +53,14 @@ pub(crate) fn take(
 }
 
 /// `RELEASE`: releases a pipeline's lock.
-pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64) {
+pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -> Outcome {
     let lock = leases::owned(space.tables(), space.slot, LockKind::Pipeline, nonce);
     let name = lock.map(|it| it.name.clone());
     if let Some(name) = name.or_else(|| space.tables().name_of_claim(nonce, space.slot)) {
         space.record_cursor(&name).remove();
     }
+    reply.ok();
+    Ok(())
 }
 
 /// `IN`: lets the call use the keys of the pipeline's lock with this nonce. The caller leaves the slot afterwards.

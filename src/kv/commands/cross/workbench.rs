@@ -2,7 +2,6 @@
 
 use sunstar_base::Slot;
 use sunstar_base::scope::Scope;
-use sunstar_store::slots::SlotTables;
 
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
@@ -12,13 +11,9 @@ use crate::state::State;
 
 /// Fails as the command would if none of its keys were there.
 pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    among(space, &mut empty_state(space), |guests| guests.dispatch(args, &mut Reply::default()))
-}
-
-pub(super) fn empty_state(space: &Keyspace<'_>) -> State {
-    let mut state = State::of(SlotTables::scratch());
-    state.tables.set_moment(space.tables().moment());
-    state
+    among(space, &mut State::scratch(space.tables().moment()), |guests| {
+        guests.dispatch(args, &mut Reply::default())
+    })
 }
 
 /// Runs `work` on this state.

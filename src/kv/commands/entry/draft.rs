@@ -4,13 +4,12 @@
 //! itself, and compares.
 
 use sunstar_base::call::arguments_of;
-use sunstar_base::{GroupId, Rules, Slot};
+use sunstar_base::{Rules, Slot};
 use sunstar_meter as meter;
-use sunstar_store::slots::{Moment, SlotTables};
+use sunstar_store::slots::Moment;
 use sunstar_txn::rehearsal::Bodies;
 
 use crate::api::allowance::{Allowance, Room};
-use crate::api::command::Place;
 use crate::api::limits::Limits;
 use crate::calls::keyspace::{Keyspace, Origin};
 use crate::commands::cross::home::run_call;
@@ -26,11 +25,11 @@ const SLOT: Slot = Slot::new(0x3fff).expect("below the count");
 
 /// What a call without scripts would ask of each slot, in the order of their first use. `None` if only the primary slot can tell.
 pub fn draft(call: &[u8]) -> Option<Bodies> {
-    let (args, mut state) = (arguments_of(call)?, State::of(SlotTables::scratch()));
-    state.tables.set_moment(Moment { rules: Rules::NEWEST, ..Moment::default() });
-    let origin = Origin { group: GroupId(0), place: Place::default() };
+    let args = arguments_of(call)?;
+    let mut state = State::scratch(Moment { rules: Rules::NEWEST, ..Moment::default() });
     let room = Room::new(ALLOWANCE, &LIMITS, (0, 0));
-    let mut space = Keyspace::write(&mut state, run_command, SLOT, (origin, &LIMITS, room));
+    let mut space =
+        Keyspace::write(&mut state, run_command, SLOT, (Origin::default(), &LIMITS, room));
     space.remote = Some(Box::default());
     space.begin_work();
     let mut reply = space.outer_reply(Vec::new());

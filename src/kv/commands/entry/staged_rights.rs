@@ -7,8 +7,9 @@ use sunstar_commands::rights::command_of_operation;
 use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 
+use crate::calls::arguments::split_exec;
 use crate::calls::failure::{Failure, fixed};
-use crate::calls::{Outcome, number, work};
+use crate::calls::{Outcome, work};
 
 const DENIED: Failure = fixed(sunstar_base::signal::DENIED);
 
@@ -24,12 +25,10 @@ pub(super) fn check(grants: &[u8], args: &[&[u8]]) -> Outcome {
         });
     }
     match (Command::of_call(args[0]).ok_or(DENIED)?.id, args) {
-        (Id::CALL_EXEC, [_, count, rest @ ..]) => {
-            let count = number::natural(count).and_then(|it| usize::try_from(it).ok());
-            let parts = count.and_then(|count| rest.split_at_checked(count.checked_mul(2)?));
-            let (watched, calls) = parts.ok_or(DENIED)?;
+        (Id::CALL_EXEC, [_, _, ..]) => {
+            let (watched, calls) = split_exec(&args[1..]).ok_or(DENIED)?;
             rights.permit(Id::EXEC.command(), &args[..1])?;
-            for key in watched.iter().step_by(2) {
+            for [key, _] in watched {
                 rights.permit(Id::WATCH.command(), &[b"WATCH", key])?;
             }
             calls

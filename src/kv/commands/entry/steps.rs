@@ -1,6 +1,7 @@
 //! Runs the steps of `CROSS` that are part of an entry (`schema/across.md`).
 
-use sunstar_txn::envelope::{Extent, StepCall};
+use sunstar_txn::Transaction;
+use sunstar_txn::envelope::StepCall;
 
 use crate::calls::Outcome;
 use crate::calls::failure::MALFORMED;
@@ -16,54 +17,33 @@ use crate::commands::rehearsal::prepare;
 pub(super) fn run(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Reply) -> Outcome {
     let (rules, slot) = (space.rules(), space.slot);
     let proposal = |header| Proposal::of(header, rules);
+    let is_primary = |transaction: Transaction| transaction.home == slot;
     match *step {
-        StepCall::Local(call) => return local::run(space, call, reply),
+        StepCall::Local(call) => local::run(space, call, reply),
         StepCall::Claim(nonce, keys) if !rules.locks_keys() => {
-            return slot_locks::lock(space, nonce, keys, reply);
+            slot_locks::lock(space, nonce, keys, reply)
         }
+        StepCall::Release(nonce) => pipelines::release(space, nonce, reply),
         StepCall::Try { header, locks_primary, receipts, call }
-            if header.transaction.home == slot =>
+            if is_primary(header.transaction) =>
         {
-            return home::attempt(
-                space,
-                (proposal(header), locks_primary),
-                (receipts, call),
-                reply,
-            );
-        }
-        StepCall::Hold(header, _, Extent::Range(last))
-            if (slot..=last).contains(&header.transaction.home) =>
-        {
-            return Err(MALFORMED);
+            home::attempt(space, (proposal(header), locks_primary), (receipts, call), reply)
         }
         StepCall::Hold(header, requests, extent) => {
-            return holding::hold(space, &proposal(header), (requests, extent), reply);
+            holding::hold(space, &proposal(header), (requests, extent), reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
-            return prepare::prepare(space, &proposal(header), (body, extent), reply);
+            prepare::prepare(space, &proposal(header), (body, extent), reply)
         }
         StepCall::Commit { header, writers, closing, body, extent }
-            if rules.has_rehearsals() && header.transaction.home == slot =>
+            if rules.has_rehearsals() && is_primary(header.transaction) =>
         {
-            return prepare::commit(
-                space,
-                &proposal(header),
-                [writers, closing, body],
-                extent,
-                reply,
-            );
+            prepare::commit(space, &proposal(header), [writers, closing, body], extent, reply)
         }
-        StepCall::Resolve(transaction) if transaction.home == slot => {
-            return tell(reply, &home::resolve(space, &transaction));
-        }
-        StepCall::Forget(transaction) if transaction.home == slot => {
-            home::forget(space, &transaction)
-        }
-        StepCall::Run(transaction) => holding::run_held(space, &transaction)?,
-        StepCall::Drop(transaction) => holding::abort(space, &transaction),
-        StepCall::Release(nonce) => pipelines::release(space, nonce),
-        _ => return Err(MALFORMED),
+        StepCall::Run(it) => holding::run_held(space, &it).map(|()| reply.ok()),
+        StepCall::Drop(it) => holding::abort(space, &it, reply),
+        StepCall::Resolve(it) if is_primary(it) => tell(reply, &home::resolve(space, &it)),
+        StepCall::Forget(it) if is_primary(it) => home::forget(space, &it, reply),
+        _ => Err(MALFORMED),
     }
-    reply.ok();
-    Ok(())
 }

@@ -3,13 +3,12 @@
 use sunstar_base::Rules;
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::Collection;
+use sunstar_txn::envelope::Words;
 
 use super::sphere::{Area, Point};
 use crate::calls::arguments::integer;
 use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, worded};
 use crate::calls::{Args, Outcome, float};
-
-type Words<'a> = &'a [&'a [u8]];
 
 #[derive(Default)]
 pub(super) struct Query<'a> {

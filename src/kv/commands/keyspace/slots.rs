@@ -230,10 +230,7 @@ pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         bytes <= CALL_REPLY_MAX / 2
     });
     let keys: Vec<&[u8]> = keys.collect();
-    reply.array(keys.len());
-    for key in keys {
-        reply.bulk(key);
-    }
+    Met { keys, ..Met::default() }.tell(reply);
     Ok(())
 }
 

@@ -8,10 +8,10 @@
 //! | `SORT` with `LIMIT` and no weights | there for the choice of elements, and here for their patterns |
 //! | all others | here |
 
-use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::{Scope, database_of};
-use sunstar_commands::{Access, Command, Id};
+use sunstar_base::{Rules, Slot};
+use sunstar_commands::{Command, Id};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::Moment;
 use sunstar_store::table::{Entry, cost_of};
@@ -51,9 +51,8 @@ pub(super) fn combine(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (database, (sources, targets)) = (caller.scope.database, roles_of(args));
-    let mut state = empty_state();
-    state.tables.set_moment(Moment { now_ms: run.groups.date(), ..state.tables.moment() });
+    let (database, (sources, targets)) = (caller.scope.database, args.roles());
+    let state = empty_state(Rules::NEWEST, run.groups.date());
     let mut bench = Bench { run, state, database, is_scripted: caller.is_scripted };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
     let is_distant = sources.iter().any(|key| bench.run.distant_cost(key).is_some());
@@ -70,19 +69,6 @@ pub(super) fn combine(
         (Id::SORT | Id::SORT_RO, _) if is_distant => bench.sort(&targets, args, reply),
         _ => bench.gather((&sources, &targets), args, reply),
     }
-}
-
-/// The keys that a command reads, and those that it may write.
-fn roles_of(args: Args<'_>) -> (Vec<&[u8]>, Vec<&[u8]>) {
-    let (mut sources, mut targets) = (Vec::new(), Vec::new());
-    for keys in args.command.keys {
-        for key in keys.find(args.len(), |at| args[at]).map(|at| args.all[at]) {
-            sources.extend((!keys.access.contains(Access::OW)).then_some(key));
-            let writes = keys.access.intersects(Access::OW | Access::RW) && !args.command.reads();
-            targets.extend((writes && !targets.contains(&key)).then_some(key));
-        }
-    }
-    (sources, targets)
 }
 
 impl Bench<'_> {

@@ -9,10 +9,11 @@ use super::format::{RECALL, REMEMBER, Told, WATCHED};
 use super::groups::{Queries, Target, push_query, query};
 use super::listing::Listing;
 use super::run::Run;
+use crate::calls::arguments::split_exec;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Outcome};
 use crate::commands::cross::elsewhere::{is_sorted_by_caller, taken_apart};
 use crate::commands::dispatch::run_command;
 use crate::commands::transactions::{exec, once};
@@ -104,9 +105,8 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
 
 /// Runs `EXEC`. Marks of absent keys are in no copy, so the slots themselves say whether a watched key has changed.
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let count = number::natural(args[1]).and_then(|it| usize::try_from(it).ok()?.checked_mul(2));
-    let (watched, queued) = count.and_then(|it| args[2..].split_at_checked(it)).ok_or(MALFORMED)?;
-    let mut watched = watched.as_chunks::<2>().0.to_vec();
+    let (watched, queued) = split_exec(&args.all[1..]).ok_or(MALFORMED)?;
+    let mut watched = watched.to_vec();
     let is_unchanged = on_stage(space, |Stage { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
@@ -144,14 +144,8 @@ fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         return Ok(());
     }
     let start = reply.len();
-    match space.call(call, reply) {
-        Err(failure) if failure.is_limit() => return Err(failure),
-        Err(failure) => {
-            reply.truncate(start);
-            reply.error(failure.text());
-        }
-        Ok(()) => {}
-    }
+    let outcome = space.call(call, reply);
+    reply.catch(start, outcome)?;
     let call = call_of([REMEMBER, token, sequence, &once::to_remember(reply, start)]);
     on_stage(space, |stage, _| push_argument(&mut stage.closing, &call));
     Ok(())

@@ -6,10 +6,9 @@ use std::rc::Rc;
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::LONG_KEY_MAX;
-use sunstar_base::{Slot, sources};
+use sunstar_base::{Rules, Slot, sources};
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
-use sunstar_store::slots::Moment;
 use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
 
 use super::dispatch::{Stage, dispatch};
@@ -180,8 +179,7 @@ impl Script<'_> {
     fn run(&self, mut run: Run) -> (Stage, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
         let begun = self.fetch(&mut run);
-        let (mut copies, room) = (empty_state(), run.room());
-        copies.tables.set_moment(Moment { now_ms: run.groups.date(), ..copies.tables.moment() });
+        let (mut copies, room) = (empty_state(Rules::NEWEST, run.groups.date()), run.room());
         copies.distant.0 = room as u64;
         let limits = run.groups.limits;
         let mut space = space_on(&mut copies, dispatch, room);
@@ -192,16 +190,11 @@ impl Script<'_> {
         space.begin_work();
         let mut reply = space.outer_reply(Vec::new());
         let args = space.maybe_note_reads(&self.args);
-        let outcome = match begun.and_then(|()| run_call(&mut space, args, &mut reply)) {
-            Err(failure) if !failure.is_limit() => {
-                reply.truncate(0);
-                reply.error(failure.text());
-                Ok(())
-            }
-            outcome => outcome,
-        };
-        let outcome =
-            outcome.and_then(|()| work::check(0)).and_then(|()| whole::check_reply(&space, &reply));
+        let outcome = begun.and_then(|()| run_call(&mut space, args, &mut reply));
+        let outcome = reply
+            .catch(0, outcome)
+            .and_then(|()| work::check(0))
+            .and_then(|()| whole::check_reply(&space, &reply));
         space.tell_reads(&mut reply);
         let stage = space.rehearsal.take().and_then(|it| it.downcast().ok());
         let stage: Stage = *stage.expect("it was put there");

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use sunstar_base::Rules;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
@@ -58,7 +59,7 @@ impl Listing {
             return self.scan(run, caller, args, reply);
         }
         if !args.command.reads() {
-            run.space_on(&mut empty_state(), database).dispatch(call, reply)?;
+            run.space_on(&mut empty_state(Rules::NEWEST, 0), database).dispatch(call, reply)?;
         }
         let request =
             Scope::of(database).around(&call_of([&b"KEYSPACE"[..]].iter().chain(args.all)));

@@ -9,11 +9,11 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::stage::Owner;
-use sunstar_base::{GroupId, Rules, Slot};
+use sunstar_base::{Rules, Slot};
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::collection::Form;
-use sunstar_store::slots::{Moment, SlotTables};
+use sunstar_store::slots::Moment;
 use sunstar_store::table::{Entry, Meta, Name};
 use sunstar_txn::encoding::take_word;
 
@@ -21,7 +21,6 @@ use super::format::{CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES,
 use super::groups::{Groups, Queries, Target, push_query, query};
 use super::scratch::execute;
 use crate::api::allowance::{Allowance, Room};
-use crate::api::command::Place;
 use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::{Keyspace, Origin};
@@ -81,26 +80,16 @@ struct Known {
     distant: Option<(u64, u64)>,
 }
 
-/// Empty tables that go by the newest rules.
-pub(super) fn empty_state() -> State {
-    let mut state = State::of(SlotTables::scratch());
-    state.tables.set_moment(Moment { rules: Rules::NEWEST, ..Moment::default() });
-    state
-}
-
-/// Empty tables for the copies of keys. Their values may go to a group as they are, so they need forms that it knows.
-fn empty_copies(rules: Rules) -> State {
-    let mut state = empty_state();
-    state.tables.set_moment(Moment { rules, ..Moment::default() });
-    state
+/// Empty tables at this time. If their values may go to a group as they are, they need the forms that its `rules` know.
+pub(super) fn empty_state(rules: Rules, now_ms: u64) -> State {
+    State::scratch(Moment { rules, now_ms, ..Moment::default() })
 }
 
 /// A keyspace on tables of the gateway's own, which may grow by `room`.
 pub(super) fn space_on(state: &mut State, dispatcher: Handler, room: usize) -> Keyspace<'_> {
     let before = state.tables.bytes();
     let allowance = Allowance { bytes_max: before.saturating_add(room as u64), is_final: true };
-    let origin = Origin { group: GroupId(0), place: Place::default() };
-    let bounds = (origin, &LIMITS, Room::new(allowance, &LIMITS, (before, 0)));
+    let bounds = (Origin::default(), &LIMITS, Room::new(allowance, &LIMITS, (before, 0)));
     let mut space = Keyspace::write(state, dispatcher, Slot::default(), bounds);
     space.owner = Some(Owner::default());
     space
@@ -117,7 +106,7 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
         let (keys, key_bytes, databases, growth, reads) = Default::default();
-        let copies = empty_copies(groups.setting.version.rules());
+        let copies = empty_state(groups.setting.version.rules(), 0);
         Self { groups, keys, key_bytes, copies, databases, growth, reads, is_carrying: false }
     }
 
@@ -169,7 +158,7 @@ impl Run {
     pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
             (self.keys, self.key_bytes, self.copies) =
-                (BTreeMap::new(), 0, empty_copies(self.groups.setting.version.rules()));
+                (BTreeMap::new(), 0, empty_state(self.groups.setting.version.rules(), 0));
         }
     }
 

@@ -5,7 +5,7 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{EntryFields, Header};
 
 use super::ids::{self, NewId};
-use super::lookup::{NO_KEY, date_ms};
+use super::lookup::NO_KEY;
 use super::options::{Options, natural};
 use super::trimming;
 use crate::calls::arguments::is;
@@ -23,7 +23,7 @@ pub(super) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         return Err(fixed("ERR The ID specified in XADD must be greater than 0-0"));
     }
     space.check_length(EntryFields::plain_size_of(fields.iter().copied()))?;
-    let (date, rules) = (date_ms(space), space.rules());
+    let (date, rules) = (space.date(), space.rules());
     let trims_like_redis = rules.trims_like_redis();
     let added = space.edit(args[1], Stream, |stream| {
         if stream.is_empty() && options.needs_stream {

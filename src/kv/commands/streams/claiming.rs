@@ -4,7 +4,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Delivery, Update};
 
-use super::lookup::{self, date_ms, shown};
+use super::lookup::{self, shown};
 use super::member::{Member, is_idle, redelivered};
 use super::{ids, replies};
 use crate::calls::arguments::{End, at_least, is};
@@ -42,7 +42,7 @@ pub(super) fn claim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let group = lookup::group(&space.collection(args[1], Stream)?, args)?;
     let mut claim = Claim::of(args)?;
     let ids: Vec<_> = args[5..].iter().map_while(|id| ids::read(id, 0).ok()).collect();
-    claim.read_options(&args[5 + ids.len()..], date_ms(space))?;
+    claim.read_options(&args[5 + ids.len()..], space.date())?;
     Member::act(space, [args[1], args[2], args[3]], group, |member, stream| {
         if claim.last > member.group.last {
             stream.note_skipped(member.group.last);
@@ -56,7 +56,7 @@ pub(super) fn claim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut claim, first) = (Claim::of(args)?, ids::bound(args[5], End::First)?);
     let count = claim.read_count(&args[6..])?;
-    let (stream, date) = (space.collection(args[1], Stream)?, date_ms(space));
+    let (stream, date) = (space.collection(args[1], Stream)?, space.date());
     let group = lookup::group(&stream, args)?;
     let (mut idle, mut gone, mut next) = (Vec::new(), Vec::new(), StreamId::ZERO);
     for (attempts, (id, delivery)) in group.pending_from(&stream, first).enumerate() {

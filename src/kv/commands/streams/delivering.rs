@@ -10,7 +10,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, EntryFields, Group, Update};
 
-use super::lookup::{check_name, date_ms, no_group};
+use super::lookup::{check_name, no_group};
 use super::member::{Member, redelivered};
 use super::query::Query;
 use super::{ids, replies};
@@ -110,13 +110,7 @@ impl<'a> Reader<'a> {
         let [group, consumer] =
             query.reader.ok_or(fixed("ERR Missing GROUP option for XREADGROUP"))?;
         check_name(consumer)?;
-        Ok(Self {
-            query,
-            group,
-            consumer,
-            date_ms: date_ms(space),
-            room: space.drained_bytes_max(),
-        })
+        Ok(Self { query, group, consumer, date_ms: space.date(), room: space.drained_bytes_max() })
     }
 
     fn share(&self, space: &Keyspace<'_>, key: &'a [u8], id: &[u8]) -> Result<Share<'a>, Failure> {

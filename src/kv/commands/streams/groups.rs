@@ -5,7 +5,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Header};
 
-use super::lookup::{bad_subcommand, check_name, date_ms, group_of_subcommand};
+use super::lookup::{bad_subcommand, check_name, group_of_subcommand};
 use super::{ids, replies};
 use crate::calls::arguments::{integer, is};
 use crate::calls::failure::{Failure, fixed};
@@ -73,7 +73,7 @@ pub(super) fn create_consumer(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let date = date_ms(space);
+    let date = space.date();
     edit(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
         check_name(args[4])?;

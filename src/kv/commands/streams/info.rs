@@ -4,7 +4,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Consumer, ConsumerId, Counters, Group};
 
-use super::lookup::{NO_KEY, bad_subcommand, date_ms, group_of_subcommand};
+use super::lookup::{NO_KEY, bad_subcommand, group_of_subcommand};
 use super::{replies, trimming};
 use crate::calls::arguments::{integer, is, magnitude};
 use crate::calls::failure::Failure;
@@ -17,7 +17,7 @@ const DEFAULT_COUNT: usize = 10;
 
 /// `CONSUMERS key group`.
 pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (stream, date) = (existing(space, args)?, date_ms(space));
+    let (stream, date) = (existing(space, args)?, space.date());
     let group = group_of_subcommand(&stream, args)?;
     let since = |time_ms| date.saturating_sub(time_ms).cast_signed();
     reply.array(group.consumer_count(&stream));

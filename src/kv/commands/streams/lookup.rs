@@ -14,11 +14,6 @@ pub(super) const NO_KEY: Failure = fixed("ERR no such key");
 /// The most bytes of an argument that an error repeats.
 const SHOWN_MAX: usize = 1_024;
 
-/// The date in milliseconds. Deliveries are dated like IDs, so they mean the same in any slot, backup or payload.
-pub(super) fn date_ms(space: &Keyspace<'_>) -> u64 {
-    space.now_ms().saturating_add_signed(space.date_ahead())
-}
-
 /// Records a keyspace event that does not follow from whether the key has changed.
 pub(super) fn announce(space: &mut Keyspace<'_>, key: &[u8], event: &'static str) {
     let database = space.scope.database;

@@ -3,7 +3,7 @@
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Consumer, ConsumerId, Delivery, Group, Update};
 
-use super::lookup::{announce, check_name, date_ms};
+use super::lookup::{announce, check_name};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 
@@ -23,7 +23,7 @@ impl Member {
         work: impl FnOnce(&mut Self, &mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
         check_name(name)?;
-        let (seen_ms, rules) = (date_ms(space), space.rules());
+        let (seen_ms, rules) = (space.date(), space.rules());
         let (is_new, result) = space.edit(key, Stream, |stream| {
             let (mut changed, known) = (group, group.consumer(stream, name));
             if rules.searches_pending_entries() {

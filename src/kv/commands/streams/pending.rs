@@ -6,7 +6,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, ConsumerId, Delivery, Group};
 
-use super::lookup::{self, date_ms};
+use super::lookup;
 use super::member::is_idle;
 use super::{ids, replies};
 use crate::calls::arguments::{End, integer, is, magnitude};
@@ -30,7 +30,7 @@ pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     let stream = space.look_up_collection(args[1], Stream)?;
     let group = lookup::group(&stream, args)?;
     let Some(filter) = filter else { return summarise(&stream, &group, space.rules(), reply) };
-    let (date, mut rows, mut count) = (date_ms(space), space.inner_reply(Vec::new()), 0);
+    let (date, mut rows, mut count) = (space.date(), space.inner_reply(Vec::new()), 0);
     let mut candidates =
         filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last);
     while count < filter.count

@@ -78,9 +78,8 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     }
     match (streams, query.deadline, space.attempt) {
         (0, Some(deadline), Attempt::First | Attempt::Again) => {
-            let wait =
-                Wait::new(space.scope.database, Stream, query.keys, deadline).after(positions);
-            return Err(Failure::WouldBlock(Box::new(wait)));
+            let wait = Wait::new(space.scope.database, Stream, query.keys, deadline);
+            return Err(Failure::WouldBlock(Box::new(Wait { positions, ..wait })));
         }
         (0, ..) => reply.null_array(),
         _ => reply.nested_map(streams),

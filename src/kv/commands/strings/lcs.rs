@@ -1,6 +1,7 @@
 //! The longest common subsequence of two values: `LCS`.
 
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, fixed_limit};
+use crate::calls::arguments::integer;
+use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
@@ -25,8 +26,7 @@ impl Options {
                 b"IDX" => options.ranges = true,
                 b"WITHMATCHLEN" => options.with_lengths = true,
                 b"MINMATCHLEN" => {
-                    let number = number::integer(words.next().ok_or(SYNTAX)?);
-                    let number = number.ok_or(NOT_AN_INTEGER)?;
+                    let number = integer(words.next().ok_or(SYNTAX)?)?;
                     options.shortest = usize::try_from(number).unwrap_or(0);
                 }
                 _ => return Err(SYNTAX),

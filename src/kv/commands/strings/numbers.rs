@@ -11,10 +11,7 @@ use crate::calls::{Args, Outcome};
 
 /// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
 pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let by = match args.get(2) {
-        Some(by) => number::integer(by).ok_or(NOT_AN_INTEGER)?,
-        None => 1,
-    };
+    let by = args.get(2).map_or(Some(1), |by| number::integer(by)).ok_or(NOT_AN_INTEGER)?;
     let by = if matches!(args.id(), Id::DECR | Id::DECRBY) {
         by.checked_neg().ok_or(fixed("ERR decrement would overflow"))?
     } else {

@@ -2,6 +2,7 @@
 //! except that options may also follow the fields, as in Redis 8.
 
 use sunstar_commands::Id;
+use sunstar_txn::envelope::Words;
 
 use crate::calls::Args;
 use crate::calls::arguments::{at_least, integer, is};
@@ -17,8 +18,6 @@ const NO_FIELDS: Failure =
 const WRONG_COUNT: Failure =
     fixed("ERR The `numfields` parameter must match the number of arguments");
 const TOO_FEW: Failure = fixed("ERR wrong number of arguments");
-
-type Words<'a> = &'a [&'a [u8]];
 
 /// What becomes of a field's deadline.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use sunstar_commands::{Access, Id};
+use sunstar_commands::Id;
 
 use super::values::{fetch, store};
 use crate::calls::failure::Failure;
@@ -11,27 +11,18 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::workbench::{among, empty_state};
+use crate::commands::cross::workbench::among;
 use crate::commands::keys::sort;
 use crate::state::State;
 
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
+    let (sources, targets) = args.roles();
     // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of that time asked for it.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
-    for keys in args.command.keys {
-        for key in keys.find(args.len(), |at| args[at]).map(|at| args[at]) {
-            sources.extend((reads_all || !keys.access.contains(Access::OW)).then(|| key.to_vec()));
-            let is_target =
-                keys.access.intersects(Access::OW | Access::RW) && !args.command.reads();
-            targets.extend(is_target.then_some(key));
-        }
-    }
-    if targets.len() > 1 {
-        // `GEORADIUS` stores in only one of its targets.
-        sources.extend(targets.iter().map(|key| key.to_vec()));
-    }
-    let mut state = empty_state(space);
+    // `GEORADIUS` stores in only one of its targets.
+    let read_targets = targets.iter().filter(|_| reads_all || targets.len() > 1);
+    let sources: BTreeSet<_> = sources.iter().chain(read_targets).map(|key| key.to_vec()).collect();
+    let mut state = State::scratch(space.tables().moment());
     if !bring(space, &mut state, &sources)? {
         return Ok(());
     }
@@ -42,7 +33,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         }
     }
     among(space, &mut state, |guests| guests.dispatch(args, reply))?;
-    for key in targets {
+    for key in BTreeSet::from_iter(targets) {
         let value = among(space, &mut state, |guests| fetch(guests.at_key(key), key))?;
         space.holding(size(state.tables.bytes()), |space| {
             store(space, key, value.flatten().as_ref())

@@ -105,7 +105,7 @@ impl Answers {
         let entry = applying.entry;
         let _entered = Entered::new(id_of(hosted.group, entry), &entry.payload, None);
         hosted.machine.set_limits(self.limits);
-        if Order::only_passes_time(&entry.payload) && hosted.machine.can_pass_time_alone() {
+        if Order::only_passes_time(&entry.payload) && hosted.machine.rules().passes_time_alone() {
             hosted.machine.pass_time(entry.index, entry.term, entry.timestamp);
         } else {
             hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
