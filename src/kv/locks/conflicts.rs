@@ -58,6 +58,11 @@ impl Conflict {
     }
 }
 
+/// The key that stands in the lock of a prepared transaction which has used none.
+pub(crate) fn placeholder(slot: Slot) -> KeyLock {
+    KeyLock::of_key(Located { slot, hash: 0 }, LockMode::Shared)
+}
+
 /// The first lock that `counts` and conflicts with `key`, and the part of `key` that it has.
 #[inline]
 pub(crate) fn find<'a>(

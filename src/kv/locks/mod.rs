@@ -14,5 +14,6 @@
 //! for nobody. A blocked client with a reserved key waits only for older ones, and for no place in the queue.
 
 pub(crate) mod conflicts;
+pub(crate) mod invariants;
 pub(crate) mod leases;
 pub(crate) mod queue;

@@ -32,6 +32,7 @@ use crate::calls::keyspace::Origin;
 use crate::commands::cross::traces::traces_in;
 use crate::commands::entry;
 use crate::locks::conflicts::is_open;
+use crate::locks::invariants;
 use crate::locks::queue::Wanted;
 use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
@@ -425,6 +426,14 @@ impl Machine {
     pub fn has_held_run(&self) -> bool {
         let all = Slot::default()..=Slot::all().last().unwrap_or_default();
         self.tables_if_here().is_some_and(|tables| tables.held_range(all).is_some())
+    }
+
+    /// Checks the lock table, unless the machine is suspended. It is for tests and the simulator.
+    ///
+    /// # Panics
+    /// If the table contradicts its records or itself: a bug of ours.
+    pub fn check_invariants(&self) {
+        self.tables_if_here().into_iter().for_each(invariants::check_invariants);
     }
 
     /// Index and term of the last entry begun, and the latest time stamp so far.

@@ -144,6 +144,7 @@ impl Replica {
     /// Asserts what must hold between the replica's parts after every turn.
     pub(crate) fn check_invariants(&self) {
         self.raft.check_invariants();
+        self.machine.check_invariants();
         let (applied, commit) = (self.log_applied().0, self.raft.commit_index());
         assert!(applied <= commit, "{}: applied {applied} > commit {commit}", self.group);
         let snapshot = self.durable.snapshot_index();

@@ -20,6 +20,7 @@
 
 mod conflicts;
 mod host;
+mod invariants;
 mod outage;
 mod rehearsed;
 #[cfg(test)]

@@ -54,3 +54,50 @@ fn a_host_that_was_suspended_asks_for_no_lease_of_that_length() {
     let [_, b"HOLD", mut named, _] = arguments_of(&host.sent[1]).unwrap()[..] else { panic!() };
     assert_eq!(Transaction::take(&mut named).unwrap().lease_ms, 12_000);
 }
+
+type Tested = Coordinator<Vec<u8>, ()>;
+
+/// A transaction on two slots after this many of its steps have their answers. Its invariants hold after each.
+fn after_steps(count: usize) -> Tested {
+    let (mut host, [a, b]) = (Notebook::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
+    let (since, method) = (sunstar_base::WallTime(1), Method::Tried);
+    let how = Start { since, method, is_woken: false, is_shared: false };
+    let call = (Vec::new(), call_of(["DEL", "a", "b"]));
+    let mut coordinator = Tested::begin(call, (&[a, b], None), how, &mut host);
+    let answers = [
+        (a, Answer::Needs(0, vec![(b, b"request")]).to_bytes()),
+        (b, Answer::Receipt(b"receipt").to_bytes()),
+        (a, Answer::Committed(vec![b], b":2\r\n").to_bytes()),
+        (b, b"+OK\r\n".to_vec()),
+        (a, b"+OK\r\n".to_vec()),
+    ];
+    for (slot, answer) in answers.into_iter().take(count) {
+        coordinator.take(slot, Ok(answer), &mut host);
+        coordinator.check_invariants();
+    }
+    coordinator
+}
+
+#[test]
+fn the_invariants_hold_to_the_end_and_catch_each_breach() {
+    type Breach = fn(&mut Tested);
+    assert!(after_steps(5).is_forgetting());
+    let breaches: [(usize, Breach, &str); 9] = [
+        (2, |it| it.participants.clear(), "would not release"),
+        (1, |it| it.ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
+        (1, |it| it.in_flight = 0, "no step in flight"),
+        (2, |it| it.phase = Phase::Yielding(Slot::default()), "has let go"),
+        (2, |it| it.in_flight = 2, "beside other steps"),
+        (1, |it| it.phase = Phase::Trying, "without all receipts"),
+        (2, |it| it.locked.clear(), "without a lock"),
+        (1, |it| it.transaction.fence = NO_FENCE, "without a fence"),
+        (1, |it| it.window = 0, "bytes as sent"),
+    ];
+    for (count, breach, expected) in breaches {
+        let mut coordinator = after_steps(count);
+        breach(&mut coordinator);
+        let panic = std::panic::catch_unwind(|| coordinator.check_invariants()).unwrap_err();
+        let message = panic.downcast_ref::<String>().expect("it names the transaction");
+        assert!(message.contains(expected), "{message}");
+    }
+}

@@ -2,16 +2,17 @@
 
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
-use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
+use sunstar_store::indexes::{KeyLock, LockKind};
 use sunstar_store::slots::Moment;
+use sunstar_store::table::Entry;
 use sunstar_store::table::records::hold_name;
-use sunstar_store::table::{Entry, Located};
 use sunstar_txn::encoding::{take, take_argument, take_word};
 use sunstar_txn::{Answer, Transaction};
 
 use crate::api::command::Place;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::usage::Usage;
+use crate::locks::conflicts::placeholder;
 use crate::locks::leases;
 use crate::state::transactions::transaction_of;
 
@@ -230,7 +231,7 @@ impl Hold {
         sunstar_base::call::push_argument(&mut bytes, &self.writes);
         let Transaction { nonce, since, .. } = self.transaction;
         // The lock needs a key, or a transaction that locks a range would not wait for it.
-        let any = [KeyLock::of_key(Located { slot: space.slot, hash: 0 }, LockMode::Shared)];
+        let any = [placeholder(space.slot)];
         let name = self.keys.as_ref().map_or_else(
             || hold_name(self.last),
             |keys| LockKind::Prepared.name(nonce, since, if keys.is_empty() { &any } else { keys }),

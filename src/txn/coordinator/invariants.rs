@@ -1,0 +1,58 @@
+//! What must hold of a coordinator between two calls of its host.
+
+use super::host::Buffer;
+use super::{Coordinator, Phase};
+use crate::step::Step;
+use crate::transaction::NO_FENCE;
+
+impl<B: Buffer, E> Coordinator<B, E> {
+    /// Checks the coordinator's state. It is for tests and the simulator, and takes time in proportion to the slots.
+    ///
+    /// # Panics
+    /// If the transaction could hang, leave a lock behind, or commit without one: a bug of ours.
+    pub fn check_invariants(&self) {
+        let Self { transaction, in_flight, participants, locked, .. } = self;
+        assert!(locked.is_subset(participants), "{transaction:?} would not release {locked:?}");
+        assert!(
+            self.ranges.is_none() || transaction.is_wide(),
+            "{transaction:?} locks ranges, but is not the oldest"
+        );
+
+        // The host calls only with the outcome of a step.
+        let has_ended = matches!(self.phase, Phase::Ending(false) | Phase::Forgetting);
+        assert!(*in_flight > 0 || has_ended, "{transaction:?} waits, but has no step in flight");
+
+        match self.phase {
+            Phase::Trying => self.check_commit(),
+            Phase::Preparing => self.check_round(),
+            Phase::Yielding(_) | Phase::Probing(_) | Phase::Ending(true) | Phase::Forgetting => {
+                assert!(locked.is_empty(), "{transaction:?} has let go, but keeps {locked:?}");
+            }
+            _ => {}
+        }
+    }
+
+    /// The step in flight may commit, so all that it relies on must be locked.
+    fn check_commit(&self) {
+        let Self { transaction, in_flight, .. } = self;
+        assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
+        assert!(self.requests.is_empty(), "{transaction:?} commits without all receipts");
+        let unlocked = self.receipts.keys().find(|slot| !self.locked.contains(slot));
+        assert!(
+            unlocked.is_none(),
+            "{transaction:?} commits on a receipt without a lock: {unlocked:?}"
+        );
+    }
+
+    fn check_round(&self) {
+        let Self { transaction, window, .. } = self;
+        // Without the fence a resolver could not abort the transaction whose lock it finds.
+        assert!(
+            self.step == Step::Ask || transaction.fence != NO_FENCE,
+            "{transaction:?} locks without a fence"
+        );
+        let all: usize = self.requests.values().map(|it| it.len()).sum();
+        let unsent: usize = self.unsent.iter().map(|slot| self.requests[slot].len()).sum();
+        assert!(window + unsent == all, "{transaction:?} counts {window} of {all} bytes as sent");
+    }
+}
