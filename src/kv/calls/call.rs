@@ -97,7 +97,7 @@ impl Keyspace<'_> {
 
     /// Appends the keys that were read to the reply, if the call began with `READS`.
     #[inline]
-    pub(crate) fn tell_reads(&mut self, reply: &mut Reply) {
+    pub(crate) fn append_read_keys(&mut self, reply: &mut Reply) {
         if let Some(keys) = self.read_keys.take() {
             reply.encoded(&keys.into_bytes());
         }

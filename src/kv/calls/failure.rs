@@ -24,7 +24,7 @@ pub(crate) enum Failure {
     /// A key is in a slot that the group does not serve.
     Elsewhere,
     /// A key is locked. The call is undone, and its client sends it again.
-    Held,
+    Locked,
     /// A blocking command found nothing. Only `BLOCK` lets this happen, and no client is told.
     WouldBlock(Box<Wait>),
 }
@@ -68,12 +68,16 @@ impl From<Shortage> for Failure {
 impl Failure {
     /// Whether Redis would not have failed. From cluster version 4 on, such a failure undoes its whole call.
     pub(crate) const fn is_limit(&self) -> bool {
-        matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_) | Self::Held)
+        matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoRoom(_) | Self::Locked)
     }
 
     /// Turns the failure into a limit with another text. `NoRoom` and `Locked` stay, because clients learn of them by a status.
     pub(crate) fn reworded(self, words: impl FnOnce(&str) -> String) -> Self {
-        if matches!(self, Self::NoRoom(_) | Self::Held) { self } else { limit(words(self.text())) }
+        if matches!(self, Self::NoRoom(_) | Self::Locked) {
+            self
+        } else {
+            limit(words(self.text()))
+        }
     }
 
     /// What the failure means to its caller, if it has come from another slot as the text of a reply.
@@ -87,7 +91,7 @@ impl Failure {
             Self::Error(text) | Self::Limit(text) => text,
             Self::NoRoom(_) => "OOM command not allowed when used memory > 'maxmemory'.",
             Self::TooLarge => TOO_LARGE_TEXT,
-            Self::Elsewhere | Self::Held => sunstar_base::scope::SLOT_ELSEWHERE,
+            Self::Elsewhere | Self::Locked => sunstar_base::scope::SLOT_ELSEWHERE,
             Self::WouldBlock(_) => "ERR the command would block",
         }
     }

@@ -79,20 +79,20 @@ pub(crate) struct Keyspace<'a> {
     /// The value of a staged `SET`, which the next [`Self::put`] or [`Self::put_keeping`] stores instead of its own.
     pub(crate) staged_value: Option<LongString>,
     /// The call is undone at a key that is in another group or is locked, because its client can then run it across groups.
-    pub(crate) diverts: bool,
+    pub(crate) may_go_across: bool,
     /// In the primary slot of a transaction across groups: the call's requests to other slots, and their receipts.
     pub(crate) remote: Option<Box<Remote>>,
     /// At a gateway, which has no keys: what its dispatcher needs to get at them (`commands/rehearsal`).
     pub(crate) rehearsal: Option<Box<dyn Any>>,
     /// The slots that stand for the whole keyspace, while a transaction works on one of its ranges.
-    pub(crate) run: Option<RangeInclusive<Slot>>,
+    pub(crate) range: Option<RangeInclusive<Slot>>,
     /// The bytes that a step of a transaction puts before the call's reply.
     pub(crate) reply_head: usize,
     pub(crate) usage: Usage,
     /// A popped element was to go back to a key that is locked.
-    pub(crate) has_met_hold: bool,
+    pub(crate) has_met_lock: bool,
     /// The call has asked for a key of another slot than its own.
-    pub(crate) has_strayed: Cell<bool>,
+    pub(crate) has_used_other_slots: Cell<bool>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
 }
@@ -169,14 +169,14 @@ impl<'a> Keyspace<'a> {
             owner: None,
             string_max: usize::MAX,
             staged_value: None,
-            diverts: false,
+            may_go_across: false,
             remote: None,
             rehearsal: None,
-            run: None,
+            range: None,
             reply_head: 0,
             usage: Usage::new(Role::Command),
-            has_met_hold: false,
-            has_strayed: Cell::new(false),
+            has_met_lock: false,
+            has_used_other_slots: Cell::new(false),
             draws: Cell::new(0),
         }
     }
@@ -233,20 +233,22 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) fn check_served(&self, slot: Slot) -> Outcome {
-        if slot != self.slot && !self.has_strayed.replace(true) {
+        if slot != self.slot && !self.has_used_other_slots.replace(true) {
             self.state().multi_slot_calls.update(|calls| calls + 1);
         }
         match self.tables() {
-            _ if self.run.as_ref().is_some_and(|run| !run.contains(&slot)) => {
+            _ if self.range.as_ref().is_some_and(|range| !range.contains(&slot)) => {
                 Err(Failure::Elsewhere)
             }
             // A pipeline's lock keeps its order on the slots that its commands name, and on no other.
-            tables if self.diverts && tables.entered_slot().is_some_and(|own| own != slot) => {
-                Err(Failure::Held)
+            tables
+                if self.may_go_across && tables.entered_slot().is_some_and(|own| own != slot) =>
+            {
+                Err(Failure::Locked)
             }
             tables if tables.serves(slot) => Ok(()),
             tables if tables.owns(slot) && makes(Mistake::HeldNeighbourUsed) => Ok(()),
-            tables if tables.owns(slot) => Err(self.meet(Conflict::with_hold(slot))),
+            tables if tables.owns(slot) => Err(self.meet(Conflict::with_locked_slot(slot))),
             _ => Err(Failure::Elsewhere),
         }
     }
@@ -255,7 +257,7 @@ impl<'a> Keyspace<'a> {
     #[cold]
     pub(crate) fn meet(&self, conflict: Conflict) -> Failure {
         self.usage.conflict.update(|first| first.or(Some(conflict)));
-        Failure::Held
+        Failure::Locked
     }
 
     /// Whether the call has met a lock for which it can wait in the queue.
@@ -627,7 +629,7 @@ impl<'a> Keyspace<'a> {
 
     /// Whether to answer as Redis does where the cluster's first version answered otherwise. What an entry answers is
     /// remembered, and so part of the state: there it depends on the entry's rules.
-    pub(crate) fn is_amended(&self) -> bool {
+    pub(crate) fn has_corrected_replies(&self) -> bool {
         match &self.access {
             Access::Read(_) => true,
             Access::Write(state) => state.tables.moment().rules.corrects_first_replies(),
@@ -635,7 +637,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Whether a limit undoes the whole call. Under earlier rules it is an error of one command like any other.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_undoable(&self) -> bool {
         self.rules().undoes_calls()
     }
 

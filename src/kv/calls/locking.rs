@@ -9,7 +9,7 @@ use super::failure::{Failure, Outcome};
 use super::keyspace::Keyspace;
 use super::usage::{Role, Usage};
 use crate::locks::conflicts::{Conflict, Locker, needed};
-use crate::locks::queue::Wanted;
+use crate::locks::queue::WantedKeys;
 use crate::planted::{Mistake, makes};
 
 impl Keyspace<'_> {
@@ -132,6 +132,6 @@ impl Keyspace<'_> {
         }
         let behind = if keys.is_empty() { conflict.owner } else { 0 };
         keys.push(conflict.key);
-        Wanted { behind, keys }.into_bytes(self.tables())
+        WantedKeys { behind, keys }.into_bytes(self.tables())
     }
 }

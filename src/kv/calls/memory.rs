@@ -39,12 +39,16 @@ impl Keyspace<'_> {
 
     /// The bytes that the group's tables and the call use together.
     #[inline]
-    pub(crate) fn held_bytes(&self) -> u64 {
+    pub(crate) fn used_bytes(&self) -> u64 {
         self.tables().bytes() + self.tables().journal_bytes() + self.working_memory() as u64
     }
 
     /// Runs `work` while the call has `bytes` more of working memory.
-    pub(crate) fn holding<T>(&mut self, bytes: usize, work: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn with_working_memory<T>(
+        &mut self,
+        bytes: usize,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         self.working_bytes += bytes;
         let result = work(self);
         self.working_bytes -= bytes;
@@ -54,7 +58,7 @@ impl Keyspace<'_> {
     /// Refuses to build a result of `bytes` beside all that is used, if there is no room for it.
     #[inline]
     pub(crate) fn check_room(&self, bytes: usize) -> Outcome {
-        Ok(self.room.check_running(self.held_bytes() + bytes as u64)?)
+        Ok(self.room.check_running(self.used_bytes() + bytes as u64)?)
     }
 
     /// Like [`Self::check_room`], for working memory, where the rules count that.
@@ -72,7 +76,7 @@ impl Keyspace<'_> {
 
     /// Checks against `maxmemory` the writes that the transaction with this nonce has just tried out, before they are
     /// undone and stored. `before`: the bytes of all data before them.
-    pub(crate) fn weigh_prepared(&mut self, nonce: u64, before: u64) -> Outcome {
+    pub(crate) fn check_prepared_data(&mut self, nonce: u64, before: u64) -> Outcome {
         let slot = self.slot;
         let State { tables, removals, .. } = self.state_mut();
         removals.note(tables, (slot, nonce), before.saturating_sub(tables.all_data().bytes));
@@ -80,7 +84,7 @@ impl Keyspace<'_> {
     }
 
     /// The bytes of a reply that the call can surely keep, if it may choose to reply with less. A full node can then be drained.
-    pub(crate) fn drained_bytes_max(&self) -> usize {
+    pub(crate) fn keepable_reply_bytes(&self) -> usize {
         // What is delivered may take thrice its bytes in a group's pending entries.
         self.room.left_at_last(self.tables().bytes()).map_or(usize::MAX, |left| size(left / 4))
     }
@@ -88,7 +92,7 @@ impl Keyspace<'_> {
     /// The most bytes that [`Self::check_room`] accepts.
     #[inline]
     pub(crate) fn room_left(&self) -> usize {
-        size(self.room.left(self.held_bytes()))
+        size(self.room.left(self.used_bytes()))
     }
 
     /// Fails if a command that is building this collection has used up its work or its memory.

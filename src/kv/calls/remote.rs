@@ -42,13 +42,13 @@ pub(crate) struct Remote {
     answered: usize,
     guessed: usize,
     /// The ranges, if the transaction locks these instead of slots. Each is named by its first slot.
-    pub(crate) runs: Option<SlotRanges>,
+    pub(crate) ranges: Option<SlotRanges>,
     /// The call has met a command on the whole keyspace, and has no ranges.
-    pub(crate) needs_runs: bool,
+    pub(crate) needs_ranges: bool,
     /// The call has met a command for which a draft saves no round.
-    pub(crate) needs_home: bool,
+    pub(crate) needs_primary: bool,
     /// A script has asked for the time.
-    pub(crate) has_told_time: bool,
+    pub(crate) has_read_time: bool,
     /// What a script's guesses are made from. Only cluster version 4 runs scripts in the primary slot.
     pub(crate) hints: Hints,
 }
@@ -96,7 +96,7 @@ impl Remote {
     /// The reply to a request; `None` if it has to be guessed.
     pub(crate) fn ask(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
-        let slot = self.runs.as_ref().map_or(slot, |runs| runs.first_of(slot));
+        let slot = self.ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
         let asked = self.slots.entry(slot).or_default();
         if asked.requests.is_empty() {
             asked.first_use = self.answered + self.guessed;

@@ -52,7 +52,7 @@ impl Conflict {
     }
 
     /// The conflict with a lock on the whole slot. Any key can stand for it, and one that nobody has keeps nobody else waiting.
-    pub(crate) fn with_hold(slot: Slot) -> Self {
+    pub(crate) fn with_locked_slot(slot: Slot) -> Self {
         let key = KeyLock::of_key(Located { slot, hash: 0 }, LockMode::Exclusive);
         Self { key, owner: 0, since: 0 }
     }

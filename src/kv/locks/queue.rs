@@ -26,7 +26,7 @@ const LEAVING: u64 = u64::MAX;
 
 /// The keys that a client waits for. A refusal lists them, and the client sends the list back to join the queue.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedKeys {
     /// The owner of the one lock that the client waits for, or 0 for all locks on the keys.
     pub(crate) behind: u64,
     pub(crate) keys: Vec<KeyLock>,
@@ -34,13 +34,13 @@ pub(crate) struct Wanted {
 
 /// The position in the queue of a transaction or pipeline that wants to lock keys.
 #[derive(Clone, Copy)]
-pub(crate) struct Turn {
+pub(crate) struct QueuePosition {
     ticket: u64,
     /// The rank of its place in the queue, if it has one.
     pub(crate) arrival: Option<u64>,
 }
 
-impl Wanted {
+impl WantedKeys {
     /// What native operations on these keys wait for.
     pub(crate) fn of_keys<'k>(
         tables: &SlotTables,
@@ -67,7 +67,7 @@ impl Wanted {
     }
 }
 
-impl Turn {
+impl QueuePosition {
     /// The position of the ticket whose calls go to the slot `keeper`.
     pub(crate) fn of(tables: &SlotTables, keeper: Slot, ticket: u64) -> Self {
         Self { ticket, arrival: place_of(tables, keeper, ticket).map(|place| place.rank) }
@@ -100,7 +100,7 @@ pub(crate) fn enter(
     tables: &mut SlotTables,
     (keeper, kind): (Slot, LockKind),
     (ticket, arrival): (u64, u64),
-    mut wanted: Wanted,
+    mut wanted: WantedKeys,
 ) -> Vec<u8> {
     let earlier = place_of(tables, keeper, ticket).filter(|place| place.kind == kind);
     let arrival = earlier.map_or(arrival, |place| place.rank);
@@ -177,7 +177,7 @@ fn token_of(place: &Lock) -> u64 {
 /// The keys that a place still waits for, each with whether its lock is overdue.
 fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item = (KeyLock, bool)> {
     let behind = tables.record_of(place).and_then(|it| take_word(&mut it.value())).unwrap_or(0);
-    let turn = Turn { ticket: place.owner, arrival: Some(place.rank) };
+    let turn = QueuePosition { ticket: place.owner, arrival: Some(place.rank) };
     place.keys.iter().filter_map(move |&key| {
         if let Some((lock, part)) =
             find(tables, key, |it| it.kind.is_granted() && [0, it.owner].contains(&behind))
@@ -188,7 +188,7 @@ fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item 
         if behind != 0 {
             return None;
         }
-        if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_held(slot)) {
+        if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_slot_locked(slot)) {
             return Some((key, !is_in_live_range(tables, key.slot().unwrap_or(place.keeper))));
         }
         (place.kind == LockKind::QueuedLock)
@@ -198,7 +198,7 @@ fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item 
 }
 
 fn is_in_live_range(tables: &SlotTables, slot: Slot) -> bool {
-    tables.held_range(slot..=slot).is_some_and(|range| {
+    tables.locked_range(slot..=slot).is_some_and(|range| {
         let record = tables.live(*range.start(), Name::of_record(&hold_name(Some(*range.end()))));
         record.is_some_and(|it| !is_overdue(tables, *range.start(), it))
     })

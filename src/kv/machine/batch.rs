@@ -20,7 +20,7 @@ use crate::calls::keyspace::Origin;
 use crate::commands::entry;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
 use crate::commands::native::lifetimes;
-use crate::locks::queue::Wanted;
+use crate::locks::queue::WantedKeys;
 use crate::planted::{Mistake, makes};
 use crate::state::State;
 use crate::state::applied::Applied;
@@ -332,7 +332,7 @@ impl<'a> Batch<'a> {
         let wanted = match first.operation {
             _ if !self.has_room() => return None,
             Operation::Call { .. } => std::mem::take(&mut self.buffer),
-            _ => Wanted::of_keys(
+            _ => WantedKeys::of_keys(
                 tables,
                 commands.iter().map(|it| it.operation.key()),
                 LockMode::Exclusive,

@@ -21,7 +21,7 @@ impl Machine {
     /// Takes the events that were recorded since the last call, in order.
     #[inline]
     pub fn take_events(&mut self) -> Vec<Event> {
-        let mut events = std::mem::take(&mut self.untold.events);
+        let mut events = std::mem::take(&mut self.pending_effects.events);
         if !self.is_suspended() {
             events.extend(self.tables_mut().recorder_mut().take_events());
         }
@@ -76,7 +76,7 @@ impl Machine {
 
     /// Stops noting which keys change.
     pub fn ignore_changes(&mut self) {
-        self.untold.changes.clear();
+        self.pending_effects.changes.clear();
         if let Some(content) = &mut self.content {
             content.state.tables.ignore_changes();
         }
@@ -84,7 +84,7 @@ impl Machine {
 
     /// Takes the changes since the last call, if they are being noted.
     pub fn take_changes(&mut self) -> Vec<Change> {
-        let mut all = std::mem::take(&mut self.untold.changes);
+        let mut all = std::mem::take(&mut self.pending_effects.changes);
         let changes = self.content.as_mut().and_then(|content| content.state.tables.changes_mut());
         all.extend(changes.map(Changes::take).unwrap_or_default());
         all

@@ -32,12 +32,12 @@ pub struct Victims {
 impl Machine {
     /// The part of [`Self::bytes`] that is clients' keys and values in served slots. The rest is working memory.
     pub fn data(&self) -> Data {
-        self.outline.as_ref().map_or_else(|| self.tables().data(), |outline| outline.data)
+        self.summary.as_ref().map_or_else(|| self.tables().data(), |summary| summary.data)
     }
 
     /// [`Self::data`] counted from every key, which differs only if we have a bug. A suspended machine counts nothing anew.
     pub fn recounted_data(&self) -> Data {
-        self.outline.as_ref().map_or_else(|| self.tables().recounted_data(), |it| it.data)
+        self.summary.as_ref().map_or_else(|| self.tables().recounted_data(), |it| it.data)
     }
 
     /// Bounds the data in the rest of the current entry. Before cluster version 6 this has no effect.

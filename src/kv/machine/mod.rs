@@ -5,10 +5,10 @@ pub(crate) mod batch;
 mod effects;
 pub(crate) mod eviction;
 mod movement;
-mod outline;
 mod read_copies;
 mod sizes;
 pub(crate) mod slices;
+mod summary;
 
 use sunstar_base::limits::DATABASES;
 use sunstar_base::stage::Owner;
@@ -24,7 +24,7 @@ use sunstar_store::table::records::WAITER;
 use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::Unfinished;
 
-use self::outline::{Counts, Outline, Untold};
+use self::summary::{Counts, PendingEffects, Summary};
 use crate::api::allowance::{Allowance, Grant, Need, Room};
 use crate::api::command::{Place, SessionError, Status, WrongSlot};
 use crate::api::limits::Limits;
@@ -33,7 +33,7 @@ use crate::commands::cross::traces::traces_in;
 use crate::commands::entry;
 use crate::locks::conflicts::is_open;
 use crate::locks::invariants;
-use crate::locks::queue::Wanted;
+use crate::locks::queue::WantedKeys;
 use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
@@ -70,8 +70,8 @@ pub struct Machine {
     last_whole: (Applied, u64),
     /// The keys and sessions. `None` while a suspended task has them; then, and only then, there is a `summary`.
     content: Option<Box<Content>>,
-    outline: Option<Outline>,
-    untold: Untold,
+    summary: Option<Summary>,
+    pending_effects: PendingEffects,
     limits: Limits,
     /// The bytes that the host keeps in the state.
     metadata: Metadata,
@@ -111,8 +111,18 @@ impl Machine {
         state.tables.set_moment(applied.moment(group));
         state.tables.note_upheaval();
         let content = Some(Box::new(Content { sessions, state }));
-        let (last_whole, outline, untold, limits, grant) = Default::default();
-        Self { group, applied, last_whole, content, outline, untold, limits, metadata, grant }
+        let (last_whole, summary, pending_effects, limits, grant) = Default::default();
+        Self {
+            group,
+            applied,
+            last_whole,
+            content,
+            summary,
+            pending_effects,
+            limits,
+            metadata,
+            grant,
+        }
     }
 
     /// The parts of the machine that take memory, to be freed.
@@ -406,7 +416,7 @@ impl Machine {
         if !tables.owns(Slot::of_key(key)) {
             return Vec::new();
         }
-        Wanted::of_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
+        WantedKeys::of_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
     }
 
     /// The prepared slots and decisions of transactions across groups; none while the machine is suspended.
@@ -423,9 +433,9 @@ impl Machine {
 
     /// Whether a transaction on the whole keyspace has locked a range of slots here.
     #[doc(hidden)]
-    pub fn has_held_run(&self) -> bool {
+    pub fn has_locked_range(&self) -> bool {
         let all = Slot::default()..=Slot::all().last().unwrap_or_default();
-        self.tables_if_here().is_some_and(|tables| tables.held_range(all).is_some())
+        self.tables_if_here().is_some_and(|tables| tables.locked_range(all).is_some())
     }
 
     /// Checks the lock table, unless the machine is suspended. It is for tests and the simulator.
@@ -490,13 +500,13 @@ impl Machine {
 
     /// The states of all slots, which no call changes.
     pub(crate) fn ownership(&self) -> &Ownership {
-        self.outline.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
+        self.summary.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
     }
 
     #[inline]
     fn counts(&self) -> Counts {
-        if let Some(outline) = &self.outline {
-            return outline.counts;
+        if let Some(summary) = &self.summary {
+            return summary.counts;
         }
         let Content { sessions, state: State { tables, .. } } = self.content();
         Counts {
@@ -582,8 +592,8 @@ impl Machine {
 
     /// The state hash. `parts` gives the hashes of keys, sessions and metadata, and those of slots' states, times and sources.
     fn hash_of(&self, parts: impl FnOnce(&Content) -> ([u64; 3], [u64; 3])) -> u64 {
-        if let Some(outline) = &self.outline {
-            return outline.state_hash;
+        if let Some(summary) = &self.summary {
+            return summary.state_hash;
         }
         let ([keys, sessions, metadata], slots) = parts(self.content());
         let parts = [keys, sessions, slots.into_iter().fold(0, u64::wrapping_add), metadata];

@@ -163,12 +163,12 @@ impl Machine {
     /// # Errors
     /// [`SlotError::WrongState`] if the slot is not here, or not yet.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
-        let is_in_run = self.tables().held_range(slot..=slot).is_some();
+        let is_in_range = self.tables().locked_range(slot..=slot).is_some();
         match self.slot_state(slot) {
             // The locks of pipelines and of ranges are records of another slot, and would stay behind.
             state @ SlotState::Served
-                if is_in_run && !makes(Mistake::HeldRunFrozen)
-                    || self.tables().is_bound_by_claim(slot)
+                if is_in_range && !makes(Mistake::HeldRunFrozen)
+                    || self.tables().is_bound_by_slot_lock(slot)
                     || leases::binds(self.tables(), slot) =>
             {
                 queue::announce_leaving(self.tables_mut(), slot);

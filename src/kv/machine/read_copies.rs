@@ -11,7 +11,7 @@ impl Machine {
     #[inline]
     pub fn has_read_copies(&self) -> bool {
         self.content.as_ref().is_some_and(|it| {
-            !it.state.scratches.borrow().is_empty() || !it.state.held_replies.borrow().is_empty()
+            !it.state.scratches.borrow().is_empty() || !it.state.long_replies.borrow().is_empty()
         })
     }
 
@@ -26,7 +26,7 @@ impl Machine {
     #[inline]
     pub fn expire_read_copies(&mut self, now: WallTime) {
         if let Some(content) = &mut self.content {
-            content.state.held_replies.get_mut().expire(now.0 / 1_000);
+            content.state.long_replies.get_mut().expire(now.0 / 1_000);
             content.state.scratches.get_mut().expire(now.0 / 1_000);
         }
     }

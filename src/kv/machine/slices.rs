@@ -16,7 +16,7 @@ use sunstar_meter::{Progress, Task};
 use sunstar_store::effects::Changes;
 
 use super::Machine;
-use super::outline::{Outline, Untold};
+use super::summary::{PendingEffects, Summary};
 use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 
@@ -48,7 +48,7 @@ impl Machine {
     /// Whether a [`Suspended`] has this machine's content.
     #[inline]
     pub const fn is_suspended(&self) -> bool {
-        self.outline.is_some()
+        self.summary.is_some()
     }
 
     /// Has `apply` go on with the current entry. While the work is suspended, the entry does not count as applied.
@@ -76,12 +76,14 @@ impl Machine {
         let data = self.data();
         let mut content = self.content.take();
         let tables = &mut content.as_deref_mut().expect("its counts were read").state.tables;
-        tables.recorder_mut().move_events(&mut self.untold.events);
-        self.untold.changes.extend(tables.changes_mut().into_iter().flat_map(Changes::take));
-        let (metadata, untold) = (self.metadata.clone(), Untold::default());
-        let mut twin = Self { content, metadata, untold, outline: None, ..*self };
-        (self.applied, self.outline) =
-            (applied, Some(Outline { ownership, counts, data, state_hash }));
+        tables.recorder_mut().move_events(&mut self.pending_effects.events);
+        self.pending_effects
+            .changes
+            .extend(tables.changes_mut().into_iter().flat_map(Changes::take));
+        let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
+        let mut twin = Self { content, metadata, pending_effects, summary: None, ..*self };
+        (self.applied, self.summary) =
+            (applied, Some(Summary { ownership, counts, data, state_hash }));
         let progress = Task::start(move || {
             let result = work(&mut twin);
             (twin, result)
@@ -100,7 +102,7 @@ impl Machine {
     }
 
     fn take_back(&mut self, twin: Self) {
-        assert!(self.outline.take().is_some(), "{}: the work is another machine's", self.group);
+        assert!(self.summary.take().is_some(), "{}: the work is another machine's", self.group);
         (self.content, self.applied, self.grant) = (twin.content, twin.applied, twin.grant);
     }
 }

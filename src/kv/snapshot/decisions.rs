@@ -17,7 +17,7 @@ use sunstar_txn::encoding::slots_of;
 use crate::api::allowance::Room;
 use crate::api::limits::Limits;
 use crate::calls::keyspace::{Keyspace, Origin};
-use crate::commands::cross::holding::run_held;
+use crate::commands::cross::participant::commit_prepared;
 use crate::commands::dispatch::run_command;
 use crate::planted::{Mistake, makes};
 use crate::state::State;
@@ -54,11 +54,11 @@ impl Decisions {
     /// The transactions that have committed, and are still prepared in the slot.
     fn decided(&self, content: &SlotContent) -> Vec<Transaction> {
         let slot = content.slot();
-        let is_hold = |it: &&Entry| {
+        let is_prepared = |it: &&Entry| {
             it.is_record()
                 && (it.key() == [HOLD] || it.key().starts_with(&[LOCK, LockKind::Prepared as u8]))
         };
-        let holders = content.table().entries().filter(is_hold).filter_map(transaction_of);
+        let holders = content.table().entries().filter(is_prepared).filter_map(transaction_of);
         let is_decided = |it: &Transaction| {
             self.slots.get(&decision_name(it.nonce)[..]).is_some_and(|slots| slots.contains(&slot))
         };
@@ -79,8 +79,11 @@ impl Decisions {
         let bounds = (Origin::default(), &Limits::STANDARD, Room::UNLIMITED);
         // No two of these transactions write the same key, so any order will do.
         for transaction in decided {
-            run_held(&mut Keyspace::write(&mut state, run_command, slot, bounds), &transaction)
-                .expect("these writes were tried on the same keys, and now have no limit");
+            commit_prepared(
+                &mut Keyspace::write(&mut state, run_command, slot, bounds),
+                &transaction,
+            )
+            .expect("these writes were tried on the same keys, and now have no limit");
         }
         *content = SlotContent::of(&state.tables, slot);
     }

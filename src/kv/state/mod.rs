@@ -2,7 +2,7 @@
 //! formats of the records that both commands and the machine read.
 
 pub(crate) mod applied;
-pub(crate) mod held_replies;
+pub(crate) mod long_replies;
 pub(crate) mod metadata;
 pub(crate) mod removals;
 pub(crate) mod reply_parts;
@@ -18,7 +18,7 @@ use std::cell::{Cell, RefCell};
 use sunstar_base::SlotSet;
 use sunstar_store::slots::{Moment, Ownership, Savepoint, SlotTables};
 
-use self::held_replies::HeldReplies;
+use self::long_replies::LongReplies;
 use self::removals::Removals;
 use self::scratches::Scratches;
 use self::script_notes::ScriptNotes;
@@ -49,7 +49,7 @@ pub(crate) struct State {
     /// The bytes that a read's reply may copy.
     pub(crate) read_reply_max: u64,
     /// Long replies to reads.
-    pub(crate) held_replies: RefCell<HeldReplies>,
+    pub(crate) long_replies: RefCell<LongReplies>,
     /// Copies of keys on which gateways rehearse.
     pub(crate) scratches: RefCell<Scratches>,
     pub(crate) removals: Removals,
@@ -90,7 +90,7 @@ impl State {
             draws: Cell::default(),
             read_room: Room::UNLIMITED,
             read_reply_max: u64::MAX,
-            held_replies: RefCell::default(),
+            long_replies: RefCell::default(),
             scratches: RefCell::default(),
             removals: Removals::default(),
             distant: (0, 0),

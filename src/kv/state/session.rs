@@ -222,9 +222,10 @@ impl Session {
             let sequence = Sequence(self.lowest.0 + offset as u64);
             Some(self.result_hash(sequence, result.as_ref()?))
         });
-        let told = self.replies.iter().map(|(sequence, reply)| self.reply_hash(*sequence, reply));
+        let response =
+            self.replies.iter().map(|(sequence, reply)| self.reply_hash(*sequence, reply));
         let head = self.content_hash().wrapping_sub(self.results_hash);
-        hashes.chain(told).fold(head, u64::wrapping_add)
+        hashes.chain(response).fold(head, u64::wrapping_add)
     }
 
     #[inline]

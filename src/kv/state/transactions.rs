@@ -13,8 +13,8 @@ pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
 }
 
 /// Whether the lease of a transaction that is prepared in this slot has ended, so that its coordinator may be gone.
-pub(crate) fn is_overdue(tables: &SlotTables, slot: Slot, hold: &Entry) -> bool {
-    let head = hold.text().and_then(|text| text.blocks(0..text.len()).next());
+pub(crate) fn is_overdue(tables: &SlotTables, slot: Slot, record: &Entry) -> bool {
+    let head = record.text().and_then(|text| text.blocks(0..text.len()).next());
     let until = head.and_then(|head| take_word(&mut head.get(Transaction::BYTES..)?));
     until.is_none_or(|until| until <= tables.now_ms(slot))
 }
@@ -22,8 +22,8 @@ pub(crate) fn is_overdue(tables: &SlotTables, slot: Slot, hold: &Entry) -> bool 
 /// The prepared transactions and decisions in the slots that the group owns.
 pub(crate) fn unfinished(tables: &SlotTables) -> impl Iterator<Item = Unfinished> {
     let owned = tables.unfinished_records().filter(|(slots, ..)| tables.owns(*slots.start()));
-    owned.filter_map(|(slots, is_hold, record)| {
-        let held = is_hold.then_some(*slots.start());
+    owned.filter_map(|(slots, is_prepared, record)| {
+        let held = is_prepared.then_some(*slots.start());
         Some(Unfinished { transaction: transaction_of(record)?, held })
     })
 }

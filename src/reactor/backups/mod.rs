@@ -190,9 +190,9 @@ impl Backups {
             let replica = &host.replicas[i];
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
-            // A restore can finish transactions that are prepared in single slots, but not in runs
+            // A restore can finish transactions that are prepared in single slots, but not in ranges
             // of slots.
-            let is_unfit = replica.machine.is_suspended() || replica.machine.has_held_run();
+            let is_unfit = replica.machine.is_suspended() || replica.machine.has_locked_range();
             if is_paused && replica.is_draining() || is_unfit {
                 self.pins.insert(key, waiting);
                 continue;

@@ -2,16 +2,15 @@
 //! transactions and locks. All but the time offsets of slots follows from the entries, and is in no snapshot.
 
 mod by_slot;
-mod claims;
 mod databases;
 mod expiries;
 mod key_lock;
 mod locks;
 mod offsets;
 mod prepared;
+mod slot_locks;
 
 pub(crate) use self::by_slot::BySlot;
-pub(crate) use self::claims::{Claim, ClaimIndex};
 pub(crate) use self::databases::{Databases, Sizes};
 pub use self::databases::{ORDER, Order, Size};
 pub(crate) use self::expiries::{Expiries, SlotExpiries};
@@ -20,3 +19,4 @@ pub(crate) use self::locks::LockIndex;
 pub use self::locks::{Lock, LockKind};
 pub use self::offsets::{Offsets, hash_of_offset};
 pub(crate) use self::prepared::PreparedIndex;
+pub(crate) use self::slot_locks::{SlotLock, SlotLockIndex};

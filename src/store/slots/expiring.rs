@@ -152,7 +152,7 @@ impl SlotTables {
 
     fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
         let is_open = |slot| {
-            self.serves_or_is_claimed(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
+            self.serves_or_has_slot_lock(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
         };
         self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
     }

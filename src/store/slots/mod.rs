@@ -2,7 +2,6 @@
 //! group of operations.
 
 mod breakdown;
-mod claims;
 mod cursor;
 mod data;
 mod databases;
@@ -19,6 +18,7 @@ mod page;
 mod prefetch;
 mod prepared;
 mod reclaimer;
+mod slot_locks;
 mod spared;
 mod sparing;
 mod tables;

@@ -10,22 +10,22 @@ use crate::table::records::HOLD;
 use crate::table::{Entry, Name};
 
 impl SlotTables {
-    /// Whether a transaction holds the slot, or a pipeline has claimed it.
+    /// Whether a transaction holds the slot, or a pipeline has locked it.
     #[inline]
-    pub fn is_held(&self, slot: Slot) -> bool {
+    pub fn is_slot_locked(&self, slot: Slot) -> bool {
         self.has_locked_slots() && self.keeps_away(slot)
     }
 
-    /// The commands of a claim also pass the hold of a range, which is then waiting for that claim to end.
+    /// The commands of a slot lock also pass the hold of a range, which is then waiting for that slot lock to end.
     #[inline(never)]
     fn keeps_away(&self, slot: Slot) -> bool {
-        self.entered_slot() != Some(slot) && (self.prepared.has(slot) || self.is_claimed(slot))
+        self.entered_slot() != Some(slot) && (self.prepared.has(slot) || self.has_slot_lock(slot))
     }
 
-    /// Whether any slot may be held or claimed.
+    /// Whether any slot may be held or locked.
     #[inline]
     pub const fn has_locked_slots(&self) -> bool {
-        self.prepared.has_any() || self.claims.has_any()
+        self.prepared.has_any() || self.slot_locks.has_any()
     }
 
     /// Whether all slots are served here, though some may be held.
@@ -34,17 +34,17 @@ impl SlotTables {
     }
 
     /// A range that is held and has some of these slots.
-    pub fn held_range(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
+    pub fn locked_range(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
         self.prepared.range_among(slots)
     }
 
-    /// Whether one of these slots is held by itself, or claimed.
-    pub fn has_held_slot(&self, slots: &RangeInclusive<Slot>) -> bool {
+    /// Whether one of these slots is held by itself, or locked.
+    pub fn has_locked_slot_in(&self, slots: &RangeInclusive<Slot>) -> bool {
         self.prepared.has_single_among(slots)
-            || self.claims.has_any()
+            || self.slot_locks.has_any()
                 && (slots.start().number()..=slots.end().number())
                     .filter_map(Slot::new)
-                    .any(|slot| self.is_bound_by_claim(slot))
+                    .any(|slot| self.is_bound_by_slot_lock(slot))
     }
 
     /// The holds and decisions, also of moving slots: each with its slot or range, and whether it is a hold.

@@ -21,7 +21,7 @@ use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use super::uses::Uses;
 use crate::allocation::Bytes;
 use crate::effects::{Changes, Recorder};
-use crate::indexes::{ClaimIndex, Databases, Expiries, LockIndex, Offsets, PreparedIndex};
+use crate::indexes::{Databases, Expiries, LockIndex, Offsets, PreparedIndex, SlotLockIndex};
 use crate::table::{Deadlines, Entry, Located, Name, Sums, Table, scan_rank};
 
 /// Slots, and keys of each, that an average goes by, at most.
@@ -62,7 +62,7 @@ pub struct SlotTables {
     pub(super) databases: Databases,
     pub(super) prepared: PreparedIndex,
     pub(super) locks: LockIndex,
-    pub(super) claims: ClaimIndex,
+    pub(super) slot_locks: SlotLockIndex,
     /// The version of the last entry at which keys may have gone without a trace in their page. No part of the state.
     upheaval: u64,
     /// When it is, in the log.
@@ -107,7 +107,7 @@ impl SlotTables {
             databases: Databases::default(),
             prepared: PreparedIndex::default(),
             locks: LockIndex::default(),
-            claims: ClaimIndex::default(),
+            slot_locks: SlotLockIndex::default(),
             upheaval: 0,
             moment: Moment::default(),
             reading: Reading::default(),
@@ -265,11 +265,11 @@ impl SlotTables {
     /// Whether commands for `slot` are executed here.
     #[inline]
     pub fn serves(&self, slot: Slot) -> bool {
-        self.owns(slot) && !self.is_held(slot)
+        self.owns(slot) && !self.is_slot_locked(slot)
     }
 
     /// The same if no pipeline had locked it. Expiry has no order to keep with pipelines, and surveys of the keyspace wait once for all locks.
-    pub fn serves_or_is_claimed(&self, slot: Slot) -> bool {
+    pub fn serves_or_has_slot_lock(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.prepared.has(slot)
     }
 
@@ -303,7 +303,7 @@ impl SlotTables {
         if name.is_record {
             self.prepared.note(slot, name, expiries[1].is_some());
             self.locks.note(slot, name, expiries[1]);
-            self.claims.note(slot, name, expiries[1]);
+            self.slot_locks.note(slot, name, expiries[1]);
         }
     }
 
@@ -490,7 +490,7 @@ impl SlotTables {
         self.note_upheaval();
         self.prepared.clear(slot);
         self.locks.clear(slot);
-        self.claims.clear(slot);
+        self.slot_locks.clear(slot);
         if let Some(uses) = &mut self.uses {
             uses.get_mut().clear(slot);
         }

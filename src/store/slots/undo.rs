@@ -113,7 +113,7 @@ impl SlotTables {
                 self.databases.put_back(slot, &table, sizes);
                 self.prepared.put_back(slot, &table);
                 self.locks.put_back(slot, &table);
-                self.claims.put_back(slot, &table);
+                self.slot_locks.put_back(slot, &table);
                 *self.table_place(slot) = Some(table);
             }
             Step::Inserted => {

@@ -27,8 +27,8 @@ pub const DECISION: u8 = b'^';
 /// The name of a slot's fence.
 pub const FENCE: u8 = b'|';
 
-/// What the name of a claim begins with. Its nonce and its keys follow.
-pub(crate) const CLAIM: u8 = b'~';
+/// What the name of a slot lock begins with. Its nonce and its keys follow.
+pub(crate) const SLOT_LOCK: u8 = b'~';
 
 /// What the name of a lock begins with. Its kind, owner, rank and keys follow.
 pub const LOCK: u8 = b'@';
@@ -38,7 +38,7 @@ pub const LIBRARIES: &[u8] = b"$libraries";
 
 /// Whether a record of this name is a mark. Those of waiters, pieces, transactions and locks are counted with them.
 pub(crate) fn is_mark(name: &[u8]) -> bool {
-    matches!(name, [MARK | STAGED | WAITER | LINE | HOLD | DECISION | FENCE | CLAIM | LOCK, ..])
+    matches!(name, [MARK | STAGED | WAITER | LINE | HOLD | DECISION | FENCE | SLOT_LOCK | LOCK, ..])
 }
 
 /// The name of the decision of the transaction with this nonce.
@@ -58,7 +58,7 @@ pub fn hold_name(last: Option<Slot>) -> Vec<u8> {
     [HOLD].into_iter().chain(last.into_iter().flat_map(|it| it.number().to_le_bytes())).collect()
 }
 
-/// The name of a claim on these keys and slots, which are sorted.
-pub fn claim_name(nonce: u64, keys: &[LockedKey]) -> Vec<u8> {
-    [&[CLAIM][..], &nonce.to_le_bytes(), &bytes_of(keys)].concat()
+/// The name of a slot lock on these keys and slots, which are sorted.
+pub fn slot_lock_name(nonce: u64, keys: &[LockedKey]) -> Vec<u8> {
+    [&[SLOT_LOCK][..], &nonce.to_le_bytes(), &bytes_of(keys)].concat()
 }

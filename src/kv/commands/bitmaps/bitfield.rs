@@ -196,7 +196,7 @@ fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Optio
     let width = operation.width;
     let bits = bits_of(space.entry(key).and_then(Entry::text).unwrap_or_default(), operation);
     let held = width.number_of(bits);
-    let (number, told) = match operation.action {
+    let (number, response) = match operation.action {
         Action::Get => return Some(held),
         Action::Set(number) => {
             // As in Redis, an unsigned field takes the number's 64 bits, whatever its sign.
@@ -211,7 +211,7 @@ fn perform(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Optio
         }
     };
     write_bits(space, key, operation, number.cast_unsigned());
-    Some(told)
+    Some(response)
 }
 
 /// Writes the low bits of `number`, where the value has bytes for all of them.

@@ -86,7 +86,9 @@ impl Span {
             [_] if id == Id::BITCOUNT => return Err(SYNTAX),
             [start] => (integer(start)?, -1),
             // `BITPOS` checks the unit before the end.
-            [start, _, unit] if id == Id::BITPOS && space.is_amended() && !is_unit(unit) => {
+            [start, _, unit]
+                if id == Id::BITPOS && space.has_corrected_replies() && !is_unit(unit) =>
+            {
                 return integer(start).and(Err(SYNTAX));
             }
             [_, _, _, _, ..] if space.rules().follows_redis_7_4() => return Err(SYNTAX),
@@ -153,7 +155,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         reply.integer(-i64::from(bit));
         return Ok(());
     };
-    let range_of = if space.is_amended() { nearest_range } else { range_of };
+    let range_of = if space.has_corrected_replies() { nearest_range } else { range_of };
     let range = span.bits(value.len(), range_of);
     let found = range.and_then(|range| first_bit(value, bit, range));
     match found {

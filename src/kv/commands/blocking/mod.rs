@@ -34,10 +34,10 @@ use sunstar_store::table::records::WAITER;
 
 pub(super) use self::lines::has_watchers;
 use self::lines::{forget, leave, make_room, next_renewal, stand, waiter_at};
-pub(super) use self::owed::Owed;
+pub(super) use self::owed::OwedKeys;
 use self::records::{ID_MAX, KEPT_MS};
 use self::reservations::YOUNGEST;
-pub(super) use self::watchers::{tell_watcher, unwatch, watch};
+pub(super) use self::watchers::{answer_watcher, unwatch, watch};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
@@ -204,11 +204,11 @@ fn maybe_serve(
             watchers::wake(space, name, waiter, ready);
             return false;
         }
-        true if space.tables().is_held(space.slot) => Err(Failure::Held),
+        true if space.tables().is_slot_locked(space.slot) => Err(Failure::Locked),
         true => retry(space, &waiter, Attempt::Again, &mut reply),
     };
     if !matches!(tried, Ok(true)) {
-        if matches!(tried, Err(Failure::Held)) && space.rules().locks_keys() {
+        if matches!(tried, Err(Failure::Locked)) && space.rules().locks_keys() {
             reservations::reserve(space, (name, YOUNGEST), ready, LockMode::Exclusive);
         }
         if tried.is_err() {
@@ -258,10 +258,10 @@ fn run(
     reply.truncate(0);
     match failure {
         Failure::WouldBlock(wait) => return Ok(Some(*wait)),
-        Failure::Held if makes(Mistake::HeldPopWaits) => {
+        Failure::Locked if makes(Mistake::HeldPopWaits) => {
             return Ok(Some(Wait::new(0, Kind::List, &[], 0)));
         }
-        Failure::Held | Failure::NoRoom(_) => return Err(failure),
+        Failure::Locked | Failure::NoRoom(_) => return Err(failure),
         // The gateway goes on waiting across groups, and `$` must keep its meaning.
         Failure::Elsewhere if space.rules().hands_back_waits() => {
             reply.error(&signal::slot_elsewhere(&space.positions));

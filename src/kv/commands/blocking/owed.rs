@@ -12,7 +12,7 @@ use crate::calls::failure::limit;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::wait::line_of;
 
-pub(crate) struct Owed {
+pub(crate) struct OwedKeys {
     /// Whether several calls share the transaction. If it has one call, or follows earlier rules, nothing is owed.
     is_shared: bool,
     /// The keys that have been filled for a waiting client, sorted.
@@ -21,7 +21,7 @@ pub(crate) struct Owed {
     created: usize,
 }
 
-impl Owed {
+impl OwedKeys {
     pub(crate) const fn new(is_shared: bool) -> Self {
         Self { is_shared, keys: Vec::new(), created: 0 }
     }

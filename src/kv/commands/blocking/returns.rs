@@ -65,7 +65,7 @@ pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
     let line = line_of(kind, scope.database, key);
     let source = waiter.source.unwrap_or_default();
     let expiry = if source.line == line { source.expiry } else { 0 };
-    space.has_met_hold |= args.keys().any(|key| space.tables().is_held(Slot::of_key(key)))
+    space.has_met_lock |= args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
         || space.within(slot, scope, |space| space.use_keys(args).is_err());
     space.tables().serves(slot)
         && space.within(slot, scope, |space| {
@@ -157,9 +157,9 @@ fn run_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<R
     let run: Vec<Returned> = words.as_chunks().0.iter().map(read).collect();
     let ranks = End::last_if(is_last).ranks(run.len(), list.len());
     let held: Vec<u64> = list.walk(ranks, is_last).map(|it| hash_of(it.value)).collect();
-    let is_held =
+    let is_still_there =
         |rest: &&[Returned]| rest.iter().map(|it| &it.hash).eq(held.iter().take(rest.len()));
-    (0..run.len()).map(|popped| &run[popped..]).find(is_held).unwrap_or_default().to_vec()
+    (0..run.len()).map(|popped| &run[popped..]).find(is_still_there).unwrap_or_default().to_vec()
 }
 
 fn hash_of(value: &[u8]) -> u64 {

@@ -70,7 +70,7 @@ pub(crate) fn watch(
 }
 
 /// Writes the answer to `LOCKS WATCH`, whose client waits for `left_ms` more milliseconds.
-pub(crate) fn tell_watcher(
+pub(crate) fn answer_watcher(
     space: &Keyspace<'_>,
     (id, left_ms): (&[u8], u64),
     ready: Option<usize>,

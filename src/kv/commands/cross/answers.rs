@@ -7,9 +7,9 @@ use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::locks::conflicts::Conflict;
-use crate::locks::queue::Wanted;
+use crate::locks::queue::WantedKeys;
 
-pub(crate) fn tell(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
+pub(crate) fn write_answer(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
     reply.encoded(&answer.to_bytes());
     Ok(())
 }
@@ -33,9 +33,9 @@ pub(crate) fn refuse(
     conflict: Conflict,
     reply: &mut Reply,
 ) -> Outcome {
-    tell(reply, answer)?;
+    write_answer(reply, answer)?;
     reply.encoded(
-        &Wanted { behind: conflict.owner, keys: vec![conflict.key] }.into_bytes(space.tables()),
+        &WantedKeys { behind: conflict.owner, keys: vec![conflict.key] }.into_bytes(space.tables()),
     );
     Ok(())
 }

@@ -9,8 +9,8 @@ use sunstar_commands::Id;
 use super::legacy::{combining, values};
 use super::replies::{body_of, bulk_in, number_in};
 use super::requests::{ask, ask_at};
+use super::scratch_tables::check_syntax;
 use super::transfers::CARRY;
-use super::workbench::check_syntax;
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE};
 use crate::calls::keyspace::Keyspace;
@@ -33,7 +33,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let sorts_here = is_sorted_by_caller(space, args);
     let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
     if sorts_here || !has_one_slot && !suits_drafts(args.id()) {
-        space.remote.iter_mut().for_each(|remote| remote.needs_home = true);
+        space.remote.iter_mut().for_each(|remote| remote.needs_primary = true);
     }
     match args.id() {
         _ if sorts_here => combining::run(space, args, reply),
@@ -99,8 +99,8 @@ pub(crate) fn is_unchanged(
     key: &[u8],
     sign: &[u8],
 ) -> Result<bool, Failure> {
-    let told = space.in_database(0, |space| ask_at(space, key, &[b"EXEC", b"1", key, sign]))?;
-    Ok(told.is_none_or(|told| told.starts_with(b"*")))
+    let response = space.in_database(0, |space| ask_at(space, key, &[b"EXEC", b"1", key, sign]))?;
+    Ok(response.is_none_or(|response| response.starts_with(b"*")))
 }
 
 fn name_of(args: Args<'_>) -> Vec<u8> {
@@ -114,8 +114,8 @@ fn pass_on(
     rest: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let told = ask_at(space, key, &[&[&name_of(args)[..]], rest].concat())?;
-    reply.encoded(told.as_deref().unwrap_or_else(|| guesses::reply_to(args.id())));
+    let response = ask_at(space, key, &[&[&name_of(args)[..]], rest].concat())?;
+    reply.encoded(response.as_deref().unwrap_or_else(|| guesses::reply_to(args.id())));
     Ok(())
 }
 
@@ -132,7 +132,7 @@ fn get_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     reply.array(args.len() - 1);
     for key in &args[1..] {
         match ask(space, &[b"MGET", key])? {
-            Some(told) => reply.encoded(body_of(&told)),
+            Some(response) => reply.encoded(body_of(&response)),
             None => reply.null(),
         }
         space.check_working_memory(reply.copied())?;
@@ -144,8 +144,8 @@ fn set_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     let (all, mut is_allowed) = (Assignments::read(space, args)?, true);
     if let Some(wanted) = all.must_exist() {
         for [key, _] in all.pairs {
-            is_allowed &=
-                ask(space, &[b"EXISTS", key])?.is_none_or(|told| (number_in(&told) > 0) == wanted);
+            is_allowed &= ask(space, &[b"EXISTS", key])?
+                .is_none_or(|response| (number_in(&response) > 0) == wanted);
         }
     }
     let mut set = [&[&b"SET"[..], b"", b""], all.lifetime()].concat();
@@ -159,8 +159,8 @@ fn set_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 
 /// Whether a key holds this type. `None` if the key does not exist, or its slot has not replied yet.
 fn has_type(space: &mut Keyspace<'_>, key: &[u8], name: &str) -> Result<Option<bool>, Failure> {
-    let told = ask(space, &[b"TYPE", key])?.filter(|told| told != b"+none\r\n");
-    Ok(told.map(|told| told[1..].trim_ascii_end() == name.as_bytes()))
+    let response = ask(space, &[b"TYPE", key])?.filter(|response| response != b"+none\r\n");
+    Ok(response.map(|response| response[1..].trim_ascii_end() == name.as_bytes()))
 }
 
 fn move_element(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -186,7 +186,8 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
     if has_type(space, to, "set")? == Some(false) && has_type(space, from, "set")?.is_some() {
         return Err(WRONG_TYPE);
     }
-    let is_member = ask(space, &[b"SREM", from, member])?.is_none_or(|told| number_in(&told) > 0);
+    let is_member =
+        ask(space, &[b"SREM", from, member])?.is_none_or(|response| number_in(&response) > 0);
     if is_member {
         carry(space, [b"SADD", to, member])?;
     }
@@ -204,9 +205,9 @@ fn carry(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome 
         return ask_at(space, key, &[CARRY, name, key, element]).map(drop);
     }
     let brings_data = space.brings_data;
-    let told = ask(space, &[name, key, element]);
+    let response = ask(space, &[name, key, element]);
     space.brings_data = brings_data;
-    told.map(drop)
+    response.map(drop)
 }
 
 /// Pops from the first of several keys that exists. The keys begin at the argument `FIRST`, after their count if the command has one.
@@ -238,7 +239,7 @@ fn pop_first<const FIRST: usize>(
 /// Whether a pop goes to this key. A client that has waited passes over a value of another type.
 fn is_source(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Result<bool, Failure> {
     if !space.rules().skips_keys_of_other_types() {
-        return Ok(ask(space, &[b"EXISTS", key])?.is_some_and(|told| number_in(&told) > 0));
+        return Ok(ask(space, &[b"EXISTS", key])?.is_some_and(|response| number_in(&response) > 0));
     }
     let name = if matches!(args.id(), Id::SortedSet(_)) { "zset" } else { "list" };
     Ok(has_type(space, key, name)?
@@ -254,25 +255,27 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
     let (options, streams) = args[1..].split_at(args.len() - 1 - 2 * count);
     let (mut found, mut bytes) = (Vec::new(), 0);
     for (&key, &id) in streams.iter().zip(&streams[count..]) {
-        let told = match ask_at(space, key, &[&[&name_of(args)[..]], options, &[key, id]].concat())
-        {
-            // A reader that has waited has had all errors but that of another type, which it passes over.
-            Err(Failure::Error(_)) if space.attempt == Attempt::Last && args.id() == Id::XREAD => {
-                None
-            }
-            told => told?,
-        };
-        bytes += told.as_ref().map_or(0, Vec::len);
+        let response =
+            match ask_at(space, key, &[&[&name_of(args)[..]], options, &[key, id]].concat()) {
+                // A reader that has waited has had all errors but that of another type, which it passes over.
+                Err(Failure::Error(_))
+                    if space.attempt == Attempt::Last && args.id() == Id::XREAD =>
+                {
+                    None
+                }
+                response => response?,
+            };
+        bytes += response.as_ref().map_or(0, Vec::len);
         space.check_working_memory(2 * bytes)?;
-        found.extend(told.filter(|told| !body_of(told).is_empty()));
+        found.extend(response.filter(|response| !body_of(response).is_empty()));
     }
     if found.is_empty() {
         reply.null_array();
     } else {
         reply.nested_map(found.len());
     }
-    for told in &found {
-        reply.encoded(body_of(told));
+    for response in &found {
+        reply.encoded(body_of(response));
     }
     reply.check()
 }

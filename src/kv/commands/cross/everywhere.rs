@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
 
 use super::replies::{body_of, bulk_in, number_in};
-use super::requests::{Told, request};
+use super::requests::{Response, request};
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, MALFORMED, SYNTAX, fixed_limit};
 use crate::calls::keyspace::Keyspace;
@@ -17,7 +17,7 @@ pub(crate) fn call(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let all = &args.all[1..];
     let command = Command::named(all[0]).filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
     // Scripts have always been free to pass anything to a flush.
-    let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.run.is_none();
+    let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.range.is_none();
     match all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
         [_, mode] if is_checked && !is(mode, "ASYNC") && !is(mode, "SYNC") => Err(SYNTAX),
@@ -27,7 +27,7 @@ pub(crate) fn call(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 
 /// Executes a command on the whole keyspace: here, unless it is part of a transaction across groups.
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.remote.is_some() && space.run.is_none() && keyspace::handler(args.id()).is_some() {
+    if space.remote.is_some() && space.range.is_none() && keyspace::handler(args.id()).is_some() {
         ask_all(space, args, reply)
     } else {
         keyspace::run(space, args, reply)
@@ -37,19 +37,19 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
 #[cold]
 fn ask_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
-    let Some(runs) = remote.runs.clone() else {
-        remote.needs_runs = true;
+    let Some(ranges) = remote.ranges.clone() else {
+        remote.needs_ranges = true;
         return Err(fixed_limit("ERR no client is told this"));
     };
     if args.id() == Id::SCAN {
         let cursor = u16::try_from(slots::cursor_of(args[1])?).ok().and_then(Slot::new);
-        let told = ask(space, cursor.map_or(space.slot, |slot| runs.first_of(slot)), args)?;
-        reply.encoded(told.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
+        let response = ask(space, cursor.map_or(space.slot, |slot| ranges.first_of(slot)), args)?;
+        reply.encoded(response.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
         return reply.check();
     }
     // The primary slot comes first: if the command is malformed, no other slot is asked.
-    let (home, mut replies) = (space.slot, Vec::new());
-    for first in [home].into_iter().chain(runs.firsts().filter(|&first| first != home)) {
+    let (primary, mut replies) = (space.slot, Vec::new());
+    for first in [primary].into_iter().chain(ranges.firsts().filter(|&first| first != primary)) {
         replies.extend(ask(space, first, args)?);
     }
     merge(space, args.id(), &replies, reply)
@@ -62,17 +62,17 @@ pub(crate) fn merge(
     replies: &[Vec<u8>],
     reply: &mut Reply,
 ) -> Outcome {
-    let sum = || replies.iter().map(|told| count_in(told)).sum();
+    let sum = || replies.iter().map(|response| count_in(response)).sum();
     match id {
         Id::DBSIZE => reply.count(sum()),
         Id::KEYS => {
             reply.array(sum());
-            for told in replies {
-                reply.encoded(body_of(told));
+            for response in replies {
+                reply.encoded(body_of(response));
             }
         }
         Id::RANDOMKEY => {
-            let keys: Vec<_> = replies.iter().filter_map(|told| bulk_in(told)).collect();
+            let keys: Vec<_> = replies.iter().filter_map(|response| bulk_in(response)).collect();
             reply.maybe_bulk(keys.get(space.draw(keys.len().max(1))).copied());
         }
         _ => reply.ok(),
@@ -81,18 +81,18 @@ pub(crate) fn merge(
 }
 
 /// Has the range that begins at `first` execute the command.
-fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Told, Failure> {
+fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response, Failure> {
     if first != space.slot {
         return request(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
     }
     let mut reply = space.inner_reply(Vec::new());
-    space.run = Some(first..=first);
+    space.range = Some(first..=first);
     let outcome = keyspace::run(space, args, &mut reply);
-    space.run = None;
+    space.range = None;
     outcome.map(|()| Some(reply.into_bytes()))
 }
 
 /// The value of an integer reply, or the length of an array reply.
-fn count_in(told: &[u8]) -> usize {
-    usize::try_from(number_in(&told[..told.len() - body_of(told).len()])).unwrap_or(0)
+fn count_in(response: &[u8]) -> usize {
+    usize::try_from(number_in(&response[..response.len() - body_of(response).len()])).unwrap_or(0)
 }

@@ -2,8 +2,8 @@
 
 use sunstar_txn::{Answer, STRAYED};
 
-use super::answers::{begin_committed, tell};
-use super::holding;
+use super::answers::{begin_committed, write_answer};
+use super::participant;
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
@@ -14,19 +14,19 @@ use crate::locks::conflicts::Conflict;
 
 /// `LOCAL`: executes a call, unless it meets a key that is in another group or is locked.
 pub(crate) fn run(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
-    if space.tables().is_held(space.slot) {
-        return Err(space.meet(Conflict::with_hold(space.slot)));
+    if space.tables().is_slot_locked(space.slot) {
+        return Err(space.meet(Conflict::with_locked_slot(space.slot)));
     }
     let call = space.maybe_note_reads(call);
     let call = Call::resolve(space, call);
     if is_sure_flush(space, call) {
         begin_committed(space, Vec::new(), reply);
-        return holding::flush_without_limits(space, call, reply);
+        return participant::flush_without_limits(space, call, reply);
     }
     let savepoint = space.state_mut().savepoint();
-    if divert(space, call, reply)? {
+    if try_here(space, call, reply)? {
         space.roll_back(savepoint);
-    } else if space.has_strayed.get() {
+    } else if space.has_used_other_slots.get() {
         reply.amend_first(STRAYED);
     }
     Ok(())
@@ -44,7 +44,7 @@ fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
 
 /// Whether a call should wait for the lock that it has met. A transaction across groups would only add locks that send
 /// further calls the same way.
-fn outwaits_holds(space: &Keyspace<'_>) -> bool {
+fn waits_for_lock(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
     // A read is in no log, so it needs no version.
     (space.may_queue()
@@ -54,23 +54,23 @@ fn outwaits_holds(space: &Keyspace<'_>) -> bool {
 
 /// Runs a `LOCAL` call that is a read, or a write that the caller undoes if need be. Returns whether the call has to run
 /// across groups instead.
-pub(crate) fn divert(
+pub(crate) fn try_here(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
     reply: &mut Reply,
 ) -> Result<bool, Failure> {
     let start = begin_committed(space, Vec::new(), reply);
-    space.diverts = true;
+    space.may_go_across = true;
     let outcome = call.run(space, reply);
-    space.diverts = false;
+    space.may_go_across = false;
     match outcome {
-        Err(Failure::Held) if outwaits_holds(space) => return Err(Failure::Held),
-        Err(Failure::Elsewhere | Failure::Held) => {
+        Err(Failure::Locked) if waits_for_lock(space) => return Err(Failure::Locked),
+        Err(Failure::Elsewhere | Failure::Locked) => {
             reply.truncate(0);
-            return tell(reply, &Answer::Foreign).map(|()| true);
+            return write_answer(reply, &Answer::Foreign).map(|()| true);
         }
         outcome => reply.catch(start, outcome)?,
     }
-    space.tell_reads(reply);
+    space.append_read_keys(reply);
     Ok(false)
 }

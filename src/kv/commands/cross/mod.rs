@@ -10,17 +10,17 @@
 pub(super) mod answers;
 pub(super) mod elsewhere;
 pub(super) mod everywhere;
-pub(super) mod hold;
-pub(crate) mod holding;
-pub(super) mod home;
 pub(super) mod local;
+pub(crate) mod participant;
 pub(super) mod peeking;
 pub(super) mod pipelines;
+pub(super) mod prepared;
+pub(super) mod primary;
 pub(super) mod proposal;
 pub(super) mod replies;
 mod requests;
 
 pub(super) mod legacy;
+mod scratch_tables;
 pub(crate) mod traces;
 pub(super) mod transfers;
-mod workbench;

@@ -10,7 +10,7 @@ use sunstar_store::table::Entry;
 use sunstar_txn::Answer;
 use sunstar_txn::dating::Validity;
 
-use super::answers::tell;
+use super::answers::write_answer;
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
@@ -52,16 +52,16 @@ pub(crate) fn peek(
         })
     });
     if matches!(stamp, Err(Failure::Elsewhere)) {
-        return tell(reply, &Answer::Foreign);
+        return write_answer(reply, &Answer::Foreign);
     }
     if space.may_queue() {
-        return Err(Failure::Held);
+        return Err(Failure::Locked);
     }
     let mut rest = Vec::new();
     if !wants_reply {
         validity.write(&mut rest);
     }
-    tell(reply, &Answer::Stamped(stamp?, &rest))?;
+    write_answer(reply, &Answer::Stamped(stamp?, &rest))?;
     if wants_reply { call.run(space, reply) } else { Ok(()) }
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
         };
         call.keys().map(last_change).fold(index_of(tables.upheaval()), Ord::max)
     });
-    tell(reply, &Answer::Stamped(last.0, &[]))?;
+    write_answer(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
     space.reply_head = start;
     let outcome = call.run(space, reply);

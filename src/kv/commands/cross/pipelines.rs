@@ -15,7 +15,7 @@ use crate::calls::reply::Reply;
 use crate::commands::blocking::has_watchers;
 use crate::locks::conflicts::{Conflict, Locker, find};
 use crate::locks::leases::{self, LEASE_MS};
-use crate::locks::queue::{self, Turn};
+use crate::locks::queue::{self, QueuePosition};
 use crate::planted::{Mistake, makes};
 
 const LAPSED: Failure = fixed(
@@ -33,7 +33,8 @@ pub(crate) fn take(
     reply: &mut Reply,
 ) {
     let (keeper, tables) = (space.slot, space.tables_mut());
-    let (turn, can_keep) = (Turn::of(tables, keeper, ticket), !queue::is_leaving(tables, keeper));
+    let (turn, can_keep) =
+        (QueuePosition::of(tables, keeper, ticket), !queue::is_leaving(tables, keeper));
     let is_free = |key: KeyLock| {
         can_keep
             && key.slot().is_some_and(|slot| {
@@ -56,7 +57,7 @@ pub(crate) fn take(
 pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -> Outcome {
     let lock = leases::owned(space.tables(), space.slot, LockKind::Pipeline, nonce);
     let name = lock.map(|it| it.name.clone());
-    if let Some(name) = name.or_else(|| space.tables().name_of_claim(nonce, space.slot)) {
+    if let Some(name) = name.or_else(|| space.tables().name_of_slot_lock(nonce, space.slot)) {
         space.record_cursor(&name).remove();
     }
     reply.ok();
@@ -77,11 +78,11 @@ pub(crate) fn enter(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
 fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let (slot, tables) = (space.slot, space.tables());
     let Some(lock) = leases::owned(tables, slot, LockKind::Pipeline, nonce) else {
-        let is_claimed = tables.enter_claim(nonce, slot);
-        if is_claimed && space.is_in_entry() {
-            space.tables_mut().renew_claim((nonce, slot), LEASE_MS);
+        let has_slot_lock = tables.enter_slot_lock(nonce, slot);
+        if has_slot_lock && space.is_in_entry() {
+            space.tables_mut().renew_slot_lock((nonce, slot), LEASE_MS);
         }
-        return is_claimed;
+        return has_slot_lock;
     };
     tables.enter_slot(slot);
     if tables.lease_left(lock) < LEASE_MS / 2 && space.is_in_entry() {
@@ -99,12 +100,12 @@ pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<
     let tables = space.tables();
     let locks =
         tables.locks().filter(|it| it.kind == LockKind::Pipeline).map(|it| (it.owner, Some(it)));
-    let mut all = locks.chain(tables.claim_nonces().map(|nonce| (nonce, None)));
+    let mut all = locks.chain(tables.slot_lock_nonces().map(|nonce| (nonce, None)));
     if known.is_empty() {
         let found: Vec<_> = all.flat_map(|(nonce, _)| nonce.to_le_bytes()).collect();
         return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));
     }
     let wait_for = |lock: &Lock| space.meet(Conflict::of((lock, lock.keys[0].exclusive())));
     let earlier = all.find(|(nonce, _)| known.as_chunks().0.contains(&nonce.to_le_bytes()));
-    earlier.map_or(Ok(None), |(_, lock)| Err(lock.map_or(Failure::Held, wait_for)))
+    earlier.map_or(Ok(None), |(_, lock)| Err(lock.map_or(Failure::Locked, wait_for)))
 }

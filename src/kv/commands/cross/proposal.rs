@@ -7,14 +7,14 @@ use sunstar_txn::envelope::Header;
 use sunstar_txn::locks::ticket_of;
 use sunstar_txn::{Answer, Transaction};
 
-use super::answers::{refuse, tell};
-use super::hold::Hold;
+use super::answers::{refuse, write_answer};
+use super::prepared::Prepared;
 use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::usage::{Role, Usage};
 use crate::locks::conflicts::{Conflict, Locker};
-use crate::locks::queue::Turn;
+use crate::locks::queue::QueuePosition;
 use crate::planted::{Mistake, makes};
 
 #[derive(Clone, Copy)]
@@ -41,9 +41,9 @@ impl Proposal {
         self.terms.is_some_and(|terms| terms.is_woken)
     }
 
-    pub(crate) fn turn(&self, space: &Keyspace<'_>) -> Turn {
+    pub(crate) fn turn(&self, space: &Keyspace<'_>) -> QueuePosition {
         let Transaction { since, nonce, .. } = self.transaction;
-        Turn::of(
+        QueuePosition::of(
             space.tables(),
             space.slot,
             self.terms.map_or(ticket_of(since, nonce), |it| it.ticket),
@@ -52,49 +52,59 @@ impl Proposal {
 
     /// The usage with which the transaction's commands begin. The owner of a range has waited for the locks in it, but not
     /// for later reservations.
-    pub(crate) fn usage(&self, hold: &Hold) -> Usage {
-        let seniority = (self.is_woken() || hold.last.is_some()).then_some(self.transaction.since);
+    pub(crate) fn usage(&self, prepared: &Prepared) -> Usage {
+        let seniority =
+            (self.is_woken() || prepared.last.is_some()).then_some(self.transaction.since);
         let locker = Locker { owner: Some(self.transaction.nonce), seniority };
         let whole = || {
-            hold.is_renewed.then_some(KeyLock::of_all(LockMode::Exclusive)).into_iter().collect()
+            prepared
+                .is_renewed
+                .then_some(KeyLock::of_all(LockMode::Exclusive))
+                .into_iter()
+                .collect()
         };
         Usage {
             locker,
-            owned: hold.keys.clone().unwrap_or_else(whole),
+            owned: prepared.keys.clone().unwrap_or_else(whole),
             ..Usage::new(Role::Transaction)
         }
     }
 
     /// Gives the record the proposed date, unless this group's clock is too far from it. Returns whether the record has that date.
-    pub(crate) fn date(&self, space: &Keyspace<'_>, hold: &mut Hold) -> bool {
+    pub(crate) fn date(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
         let Some(terms) = self.terms.filter(|_| !makes(Mistake::OwnDates)) else { return false };
         if terms.suits(space.date()) || terms.is_confirmed && self.transaction.home == space.slot {
-            hold.circumstances.set_date(terms.date);
+            prepared.context.set_date(terms.date);
         }
-        hold.circumstances.date() == terms.date
+        prepared.context.date() == terms.date
     }
 
     /// Why what the commands have found cannot stand, if it cannot. Otherwise, with `locks`, their keys are added to the record.
     pub(crate) fn judge(
         &self,
         space: &Keyspace<'_>,
-        hold: &mut Hold,
+        prepared: &mut Prepared,
         usage: Usage,
         locks: bool,
     ) -> Option<Refusal> {
         match usage.conflict.get().filter(|it| it.owner != 0) {
             Some(conflict) => Some(Refusal::Locked(conflict)),
-            None if self.terms.is_some() && hold.circumstances.is_premature(space, &usage) => {
+            None if self.terms.is_some() && prepared.context.is_premature(space, &usage) => {
                 Some(Refusal::Premature)
             }
-            None if locks => self.lock(space, hold, usage).err().map(Refusal::Locked),
+            None if locks => self.lock(space, prepared, usage).err().map(Refusal::Locked),
             None => None,
         }
     }
 
     /// Adds the used keys to the record's locks. Fails if another client is ahead in the queue for one of them.
-    fn lock(&self, space: &Keyspace<'_>, hold: &mut Hold, usage: Usage) -> Result<(), Conflict> {
-        let Some(locked) = &mut hold.keys else { return Ok(()) };
+    fn lock(
+        &self,
+        space: &Keyspace<'_>,
+        prepared: &mut Prepared,
+        usage: Usage,
+    ) -> Result<(), Conflict> {
+        let Some(locked) = &mut prepared.keys else { return Ok(()) };
         locked.extend(usage.keys.into_inner());
         KeyLock::normalize(locked);
         let (tables, turn) = (space.tables(), self.turn(space));
@@ -121,7 +131,7 @@ impl Proposal {
             Refusal::Locked(it) => {
                 refuse(space, &Answer::Busy(it.since <= self.transaction.since), it, reply)
             }
-            Refusal::Premature => tell(reply, &Answer::Busy(false)),
+            Refusal::Premature => write_answer(reply, &Answer::Busy(false)),
         }
     }
 
@@ -135,12 +145,12 @@ impl Proposal {
     pub(crate) fn end_answer(
         &self,
         space: &Keyspace<'_>,
-        (hold, validity): (&Hold, Validity),
+        (prepared, validity): (&Prepared, Validity),
         reply: &mut Reply,
     ) {
         if self.terms.is_some() {
             reply.encoded(
-                &Timing { now: space.date(), date: hold.circumstances.date(), validity }.to_bytes(),
+                &Timing { now: space.date(), date: prepared.context.date(), validity }.to_bytes(),
             );
         }
     }

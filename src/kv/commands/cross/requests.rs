@@ -10,10 +10,10 @@ use crate::calls::legacy::guesses::Request;
 use crate::calls::remote::digest_of;
 
 /// The reply to a request, or `None` if the primary slot has no receipt for it yet. A script then gets a guess.
-pub(super) type Told = Option<Vec<u8>>;
+pub(super) type Response = Option<Vec<u8>>;
 
 /// Has a command executed whose first argument is its only key.
-pub(super) fn ask(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Told, Failure> {
+pub(super) fn ask(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Result<Response, Failure> {
     ask_at(space, words[1], words)
 }
 
@@ -21,7 +21,7 @@ pub(super) fn ask_at(
     space: &mut Keyspace<'_>,
     key: &[u8],
     words: &[&[u8]],
-) -> Result<Told, Failure> {
+) -> Result<Response, Failure> {
     let slot = Slot::of_key(key);
     if slot == space.slot || space.rehearsal.is_some() {
         let mut reply = space.inner_reply(Vec::new());
@@ -36,7 +36,7 @@ pub(super) fn request(
     space: &mut Keyspace<'_>,
     slot: Slot,
     words: &[&[u8]],
-) -> Result<Told, Failure> {
+) -> Result<Response, Failure> {
     let bytes = words.iter().map(|word| size_of::<u32>() + word.len()).sum();
     space.remote.iter_mut().for_each(|remote| remote.request_bytes += bytes);
     space.check_working_memory(0)?;
@@ -51,11 +51,11 @@ pub(super) fn request(
         return Ok(remote.ask(slot, &request)?.map(<[u8]>::to_vec));
     }
     remote.check_guesses()?;
-    let told = remote.ask(slot, &request)?.map(<[u8]>::to_vec);
+    let response = remote.ask(slot, &request)?.map(<[u8]>::to_vec);
     let asked = Request { database: space.scope.database, words, digest: digest_of(&request) };
-    let told = told.or_else(|| remote.earlier_reply(slot, asked.digest));
-    if let Some(reply) = &told {
+    let response = response.or_else(|| remote.earlier_reply(slot, asked.digest));
+    if let Some(reply) = &response {
         asked.learn(reply, &mut remote.hints);
     }
-    Ok(told.or_else(|| asked.recall(&mut remote.hints)))
+    Ok(response.or_else(|| asked.recall(&mut remote.hints)))
 }

@@ -5,15 +5,15 @@ use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 use sunstar_txn::traces::Trace;
 
-use super::hold::Hold;
+use super::prepared::Prepared;
 use crate::commands::describing::describe_all;
 use crate::state::transactions::transaction_of;
 
 pub(crate) fn traces_in(tables: &SlotTables) -> impl Iterator<Item = (Transaction, Trace)> {
-    tables.unfinished_records().filter_map(|(slots, is_hold, record)| {
+    tables.unfinished_records().filter_map(|(slots, is_prepared, record)| {
         let bytes = record.text()?.bytes();
-        let trace = if is_hold {
-            let writes = describe_all(&Hold::decode(&bytes, None)?.writes);
+        let trace = if is_prepared {
+            let writes = describe_all(&Prepared::decode(&bytes, None)?.writes);
             Trace::Hold { first: *slots.start(), last: *slots.end(), writes }
         } else {
             Trace::Decision(slots_of(bytes.get(Transaction::BYTES..)?)?)

@@ -12,7 +12,7 @@ use sunstar_txn::rehearsal::Bodies;
 use crate::api::allowance::{Allowance, Room};
 use crate::api::limits::Limits;
 use crate::calls::keyspace::{Keyspace, Origin};
-use crate::commands::cross::home::run_call;
+use crate::commands::cross::primary::run_call;
 use crate::commands::dispatch::run_command;
 use crate::state::State;
 
@@ -37,5 +37,5 @@ pub fn draft(call: &[u8]) -> Option<Bodies> {
     // The gateway's other work must not inherit the small limit.
     meter::begin_call(u64::MAX);
     let remote = space.remote.take().expect("it was put there");
-    (!is_limit && !remote.needs_home).then(|| remote.needs_by_first_use())
+    (!is_limit && !remote.needs_primary).then(|| remote.needs_by_first_use())
 }

@@ -10,7 +10,7 @@ use crate::calls::reply::Reply;
 use crate::commands::blocking;
 use crate::commands::cross::pipelines;
 use crate::commands::transactions::once;
-use crate::locks::queue::{self, Wanted};
+use crate::locks::queue::{self, WantedKeys};
 
 pub(super) fn run(space: &mut Keyspace<'_>, call: &LockCall<'_>, reply: &mut Reply) -> Outcome {
     let (slot, arrival) = (space.slot, space.origin.place.index.0);
@@ -18,7 +18,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, call: &LockCall<'_>, reply: &mut Rep
         LockCall::Queue(ticket, keys) | LockCall::Await(ticket, keys) => {
             let is_command = matches!(call, LockCall::Queue(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
-            let wanted = Wanted::read(keys).ok_or(MALFORMED)?;
+            let wanted = WantedKeys::read(keys).ok_or(MALFORMED)?;
             reply.encoded(&queue::enter(
                 space.tables_mut(),
                 (slot, kind),
@@ -36,11 +36,11 @@ pub(super) fn run(space: &mut Keyspace<'_>, call: &LockCall<'_>, reply: &mut Rep
         }
         LockCall::WatchOnce { id, left_ms, token, sequence } => {
             let ready = once::is_settled(space, token, sequence).then_some(0);
-            blocking::tell_watcher(space, (id, left_ms), ready, reply);
+            blocking::answer_watcher(space, (id, left_ms), ready, reply);
         }
         LockCall::Watch { id, since, left_ms, command } => {
             let ready = blocking::watch(space, (id, since), left_ms == 0, command)?;
-            blocking::tell_watcher(space, (id, left_ms), ready, reply);
+            blocking::answer_watcher(space, (id, left_ms), ready, reply);
         }
         LockCall::Unwatch(id) => {
             blocking::unwatch(space, id);

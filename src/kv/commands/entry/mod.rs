@@ -56,12 +56,12 @@ pub(crate) fn execute(
     space.begin_work();
     let outcome = match Arguments::new().read(call) {
         None => Err(MALFORMED),
-        Some(args) if space.is_whole() => whole::run(&mut space, &mut reply, |space, reply| {
+        Some(args) if space.is_undoable() => whole::run(&mut space, &mut reply, |space, reply| {
             carry_out(space, args, reply).and_then(|()| stage::keep_reply(space, reply))
         }),
         Some(args) => carry_out(&mut space, args, &mut reply),
     };
-    space.tables().leave_claim();
+    space.tables().leave_slot();
     if let Err(Failure::NoRoom(shortage)) = outcome {
         return Err(shortage);
     }
@@ -79,7 +79,7 @@ pub(crate) fn read(
     bounds: (Origin, &Limits),
 ) -> (Status, Vec<u8>) {
     let answer = answer_read(state, whose, call, bounds);
-    state.tables.leave_claim();
+    state.tables.leave_slot();
     answer
 }
 
@@ -118,8 +118,8 @@ fn answer_read(
         }
         enter_pipeline(&mut space, inner, &mut envelope)
     });
-    if state.tables.is_held(slot) && !makes(Mistake::HeldSlotRead) {
-        return conclude(&space, Err(space.meet(Conflict::with_hold(slot))), reply);
+    if state.tables.is_slot_locked(slot) && !makes(Mistake::HeldSlotRead) {
+        return conclude(&space, Err(space.meet(Conflict::with_locked_slot(slot))), reply);
     }
     let step = match &envelope {
         Some(Envelope::Step(step)) if space.rules().has_holds() => Some(step),
@@ -145,13 +145,13 @@ fn answer_read(
     }
     space.begin_work();
     let mut outcome = match step {
-        Some(StepCall::Local(_)) => local::divert(&mut space, call, &mut reply).map(drop),
+        Some(StepCall::Local(_)) => local::try_here(&mut space, call, &mut reply).map(drop),
         Some(StepCall::Age(_)) => peeking::age(&mut space, call, &mut reply),
         Some(StepCall::Peek(_)) => peeking::peek(&mut space, call, true, &mut reply),
         Some(StepCall::Stamp(_)) => peeking::peek(&mut space, call, false, &mut reply),
         _ => call.run_by(run_command, &mut space, &mut reply),
     };
-    if space.is_whole() {
+    if space.is_undoable() {
         outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
     }
     conclude_read(&space, outcome, reply)
@@ -192,19 +192,21 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
             lock_calls::run(space, call, reply)
         }
         (_, [STAGE, ..]) if rules.has_long_values() => stage::step(space, args, carry_out, reply),
-        _ if space.tables().is_held(space.slot) => Err(space.meet(Conflict::with_hold(space.slot))),
+        _ if space.tables().is_slot_locked(space.slot) => {
+            Err(space.meet(Conflict::with_locked_slot(space.slot)))
+        }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
         (_, [b"BLOCK", _, _, _, ..]) if rules.has_blocking_commands() => {
             let outcome = blocking::block(space, args, reply);
             // Blocking commands only move elements, and one that is given back must not be refused.
             space.brings_data = false;
-            if space.has_met_hold { Err(Failure::Held) } else { outcome }
+            if space.has_met_lock { Err(Failure::Locked) } else { outcome }
         }
         _ => Call::resolve(space, args).run_by(run_command, space, reply),
     };
-    if !(space.is_whole() && outcome.as_ref().is_err_and(Failure::is_limit)) {
+    if !(space.is_undoable() && outcome.as_ref().is_err_and(Failure::is_limit)) {
         // A waiter may use any key of the slot.
-        space.tables().leave_shared_claim();
+        space.tables().leave_shared_slot();
         space.usage.locker.seniority = None;
         blocking::serve(space);
     }
@@ -214,7 +216,7 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
 #[inline]
 fn conclude_read(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
     if outcome.is_ok() {
-        stage::hold_reply(space, &mut reply);
+        stage::keep_read_reply(space, &mut reply);
     }
     conclude(space, outcome, reply)
 }
@@ -224,7 +226,7 @@ fn conclude(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status
         reply.truncate(0);
         match failure {
             Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
-            Failure::Held => return (Status::WrongSlot, space.wanted()),
+            Failure::Locked => return (Status::WrongSlot, space.wanted()),
             _ => reply.error(failure.text()),
         }
     }

@@ -20,7 +20,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
 use crate::planted::{Mistake, makes};
-use crate::state::held_replies::handle_of;
+use crate::state::long_replies::handle_of;
 
 /// How long the pieces of a call stay after the last one, in milliseconds. A reply stays a second more for each mebibyte.
 const KEPT_MS: u64 = 60_000;
@@ -32,7 +32,7 @@ const KEPT_REPLY_MAX: usize = 2 << 30;
 const PIECE_MAX: usize = 1 << 20;
 
 /// The bytes of long replies to reads beyond which a replica keeps no more, unless half of its state is more.
-const HELD_MIN: u64 = 256 << 20;
+const KEPT_READS_MIN: u64 = 256 << 20;
 
 /// Executes a call once its pieces are joined.
 type CarryOut = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
@@ -185,14 +185,14 @@ pub(super) fn keep_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome
 }
 
 /// Between entries: keeps a read's long reply in this replica's memory, and puts a handle in its place.
-pub(super) fn hold_reply(space: &Keyspace<'_>, reply: &mut Reply) {
+pub(super) fn keep_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
     let Some(owner) = space.owner.filter(|_| reply.len() > space.limits.inline_reply_max) else {
         return;
     };
     let (tables, parts) = (space.tables(), reply.take_parts());
-    let (handle, bytes_max) = (handle_of(owner, &parts), HELD_MIN.max(tables.bytes() / 2));
+    let (handle, bytes_max) = (handle_of(owner, &parts), KEPT_READS_MIN.max(tables.bytes() / 2));
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-    if space.state().held_replies.borrow_mut().hold(
+    if space.state().long_replies.borrow_mut().keep(
         (parts, handle),
         bytes_max,
         tables.read_time_ms(),
@@ -211,7 +211,7 @@ pub(super) fn fetch(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
     let mut piece = Vec::with_capacity(1 + length);
     piece.push(RAW);
     let wanted = (token, offset, length);
-    if !space.state().held_replies.borrow_mut().fetch(wanted, tables.read_time_ms(), &mut piece) {
+    if !space.state().long_replies.borrow_mut().fetch(wanted, tables.read_time_ms(), &mut piece) {
         let Some(text) = text_of(space, &name_of(token)) else { return Some(GONE.to_vec()) };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
         text.blocks(range).for_each(|block| piece.extend_from_slice(block));

@@ -7,10 +7,10 @@ use crate::calls::Outcome;
 use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::commands::cross::answers::tell;
+use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::legacy::slot_locks;
 use crate::commands::cross::proposal::Proposal;
-use crate::commands::cross::{holding, home, local, pipelines};
+use crate::commands::cross::{local, participant, pipelines, primary};
 use crate::commands::rehearsal::prepare;
 
 /// Runs a step. One that the group's rules do not know, or that has come to the wrong slot, counts as malformed.
@@ -27,10 +27,10 @@ pub(super) fn run(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Rep
         StepCall::Try { header, locks_primary, receipts, call }
             if is_primary(header.transaction) =>
         {
-            home::attempt(space, (proposal(header), locks_primary), (receipts, call), reply)
+            primary::attempt(space, (proposal(header), locks_primary), (receipts, call), reply)
         }
         StepCall::Hold(header, requests, extent) => {
-            holding::hold(space, &proposal(header), (requests, extent), reply)
+            participant::prepare(space, &proposal(header), (requests, extent), reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
             prepare::prepare(space, &proposal(header), (body, extent), reply)
@@ -40,10 +40,12 @@ pub(super) fn run(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Rep
         {
             prepare::commit(space, &proposal(header), [writers, closing, body], extent, reply)
         }
-        StepCall::Run(it) => holding::run_held(space, &it).map(|()| reply.ok()),
-        StepCall::Drop(it) => holding::abort(space, &it, reply),
-        StepCall::Resolve(it) if is_primary(it) => tell(reply, &home::resolve(space, &it)),
-        StepCall::Forget(it) if is_primary(it) => home::forget(space, &it, reply),
+        StepCall::Run(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
+        StepCall::Drop(it) => participant::abort(space, &it, reply),
+        StepCall::Resolve(it) if is_primary(it) => {
+            write_answer(reply, &primary::resolve(space, &it))
+        }
+        StepCall::Forget(it) if is_primary(it) => primary::forget(space, &it, reply),
         _ => Err(MALFORMED),
     }
 }

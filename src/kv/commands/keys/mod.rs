@@ -181,7 +181,7 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
                  switching between policies at runtime LRU and LFU data will take some time to adjust.",
             ));
         }
-        (b"IDLETIME", None) if space.is_amended() => reply.integer(0),
+        (b"IDLETIME", None) if space.has_corrected_replies() => reply.integer(0),
         (b"IDLETIME", None) => {
             return Err(fixed("ERR the time of a key's last use is not tracked"));
         }

@@ -248,8 +248,8 @@ fn confined<'a>(
     {
         return Ok(pattern);
     }
-    if (space.diverts || space.may_queue()) && !is_confined {
-        return Err(Failure::Held);
+    if (space.may_go_across || space.may_queue()) && !is_confined {
+        return Err(Failure::Locked);
     }
     Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))
 }

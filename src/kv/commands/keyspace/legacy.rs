@@ -29,7 +29,7 @@ pub(crate) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>
     let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     let (mut slots, mut entries) = (Vec::new(), 0);
     // Across groups each step of a scan costs two rounds.
-    let count = if space.run.is_some() { SCANNED_MAX } else { search.count };
+    let count = if space.range.is_some() { SCANNED_MAX } else { search.count };
     for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
         slots.push(slot);
         entries += space.tables().slot_sums(slot).1 as u64;

@@ -37,13 +37,13 @@ pub(super) fn is_flush(call: Call<'_>) -> bool {
 /// Executes a command on the slots that are in reach here.
 pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = handler(args.id()).ok_or(MALFORMED)?;
-    if space.diverts && space.check_all_slots().is_err() {
-        return Err(Failure::Held);
+    if space.may_go_across && space.check_all_slots().is_err() {
+        return Err(Failure::Locked);
     }
     let mode = LockMode::of(args.command.reads());
-    match &space.run {
+    match &space.range {
         // Only the primary slot's range needs a lock. The other ranges were drained of locks.
-        Some(run) => space.use_all(KeyLock::of_slot(*run.start(), mode))?,
+        Some(range) => space.use_all(KeyLock::of_slot(*range.start(), mode))?,
         None if space.tables().has_all_slots() && !makes(Mistake::KeyspaceIgnoresHolds) => {
             space.use_all(KeyLock::of_all(mode))?;
         }
@@ -93,7 +93,7 @@ fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 }
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if !space.rules().scans_within_slots() || space.run.is_some() {
+    if !space.rules().scans_within_slots() || space.range.is_some() {
         return legacy::scan(space, args, reply);
     }
     let (cursor, search) = (pages::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
@@ -112,7 +112,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     }
     let own = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
-    let (mut journaled, may_divert) = (0, space.diverts && !space.is_scripted);
+    let (mut journaled, may_go_across) = (0, space.may_go_across && !space.is_scripted);
     for slot in all_slots(space)? {
         let entries = space.tables().slot_sums(slot).1 as u64;
         if entries == 0 {
@@ -125,12 +125,12 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
             continue;
         }
         journaled += keys;
-        if journaled > JOURNALED_KEYS && may_divert {
-            return Err(Failure::Held);
+        if journaled > JOURNALED_KEYS && may_go_across {
+            return Err(Failure::Locked);
         }
         for database in databases.clone() {
             match space.within(slot, Scope::of(database), remove_keys) {
-                Err(Failure::NoRoom(_)) if may_divert => return Err(Failure::Held),
+                Err(Failure::NoRoom(_)) if may_go_across => return Err(Failure::Locked),
                 outcome => outcome?,
             }
         }

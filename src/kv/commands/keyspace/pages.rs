@@ -33,7 +33,7 @@ impl<'a> Page<'a> {
         cursor: u64,
         search: &Search<'_>,
     ) -> Result<Self, Failure> {
-        let end = space.run.as_ref().map_or(SLOT_COUNT, |run| run.end().number() + 1);
+        let end = space.range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
         let (tables, mut left, mut keys) = (space.tables(), size(search.count), Vec::new());
         let (first, mut place) = place_of(cursor);
         for slot in (first.number()..end).filter_map(Slot::new) {

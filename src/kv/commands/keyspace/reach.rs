@@ -13,11 +13,11 @@ pub(super) fn all_slots(
     space: &Keyspace<'_>,
 ) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
-    let numbers = match &space.run {
-        Some(run) => run.start().number()..run.end().number() + 1,
+    let numbers = match &space.range {
+        Some(range) => range.start().number()..range.end().number() + 1,
         None => match space.check_all_slots() {
             Ok(()) => 0..SLOT_COUNT,
-            Err(Failure::Held) => return Err(Failure::Held),
+            Err(Failure::Locked) => return Err(Failure::Locked),
             Err(_) => return Err(fixed_limit(error)),
         },
     };
@@ -25,11 +25,11 @@ pub(super) fn all_slots(
 }
 
 pub(super) fn is_in_reach(space: &Keyspace<'_>, slot: Slot) -> bool {
-    space.run.as_ref().is_none_or(|run| run.contains(&slot))
+    space.range.as_ref().is_none_or(|range| range.contains(&slot))
 }
 
 pub(super) fn entries_in_reach(space: &Keyspace<'_>) -> u64 {
-    if space.run.is_none() {
+    if space.range.is_none() {
         return space.tables().keys();
     }
     let slots = Slot::all().filter(|&slot| is_in_reach(space, slot));

@@ -57,14 +57,14 @@ impl<'a> Search<'a> {
 
 /// The keys that a scan has found.
 #[derive(Default)]
-struct Met<'a> {
+struct Found<'a> {
     keys: Vec<&'a [u8]>,
     bytes: usize,
     /// How many entries and buckets were looked at. A bucket without keys costs something too.
     steps: u64,
 }
 
-impl<'a> Met<'a> {
+impl<'a> Found<'a> {
     /// Scans a slot from `cursor`, until it ends or enough is found. Returns the next cursor, or 0 at the end.
     fn scan(
         &mut self,
@@ -110,11 +110,11 @@ impl<'a> Met<'a> {
 /// `SCANSLOT cursor [COUNT n] [MATCH pattern] [TYPE type]`.
 pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
-    let mut met = Met::default();
-    let cursor = met.scan(space, space.slot, cursor, &search);
+    let mut found = Found::default();
+    let cursor = found.scan(space, space.slot, cursor, &search);
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
-    met.tell(reply);
+    found.tell(reply);
     Ok(())
 }
 
@@ -122,13 +122,13 @@ pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// says in which slot to go on, and at which cursor there.
 pub(crate) fn scan_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
-    let (tables, mut met) = (space.tables(), Met::default());
+    let (tables, mut found) = (space.tables(), Found::default());
     let mut run = served_from(tables, space.slot).peekable();
     let mut next = space.slot.number();
     while let Some(slot) = run.next() {
-        cursor = met.scan(space, slot, cursor, &search);
+        cursor = found.scan(space, slot, cursor, &search);
         next = slot.number() + u16::from(cursor == 0);
-        if cursor != 0 || met.is_enough(&search) {
+        if cursor != 0 || found.is_enough(&search) {
             break;
         }
         // Slots without keys cost next to nothing, whatever was asked for.
@@ -139,7 +139,7 @@ pub(crate) fn scan_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     reply.array(3);
     reply.integer(i64::from(next));
     reply.integer(i64::from(cursor));
-    met.tell(reply);
+    found.tell(reply);
     Ok(())
 }
 
@@ -150,9 +150,9 @@ pub(crate) fn cursor_of(text: &[u8]) -> Result<u32, Failure> {
 
 /// A slot and those after it, as far as all of them are served here and no transaction is about to write there.
 pub(crate) fn served_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
-    (first.number()..)
-        .map_while(Slot::new)
-        .take_while(|&slot| tables.serves_or_is_claimed(slot) && !has_prepared_writes(tables, slot))
+    (first.number()..).map_while(Slot::new).take_while(|&slot| {
+        tables.serves_or_has_slot_lock(slot) && !has_prepared_writes(tables, slot)
+    })
 }
 
 /// The bytes of keys after which a scan stops. One bucket's keys may come on top.
@@ -230,7 +230,7 @@ pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         bytes <= CALL_REPLY_MAX / 2
     });
     let keys: Vec<&[u8]> = keys.collect();
-    Met { keys, ..Met::default() }.tell(reply);
+    Found { keys, ..Found::default() }.tell(reply);
     Ok(())
 }
 

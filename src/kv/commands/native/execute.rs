@@ -57,10 +57,10 @@ pub(crate) fn execute_at(
     operation: &Operation<'_>,
     at: Located,
 ) -> Outcome {
-    let passes_hold = makes(Mistake::HeldSlotWritten) && tables.owns(at.slot);
+    let passes_lock = makes(Mistake::HeldSlotWritten) && tables.owns(at.slot);
     let is_served =
         tables.serves(at.slot) && is_open(tables, at, operation.key(), LockMode::Exclusive);
-    if !is_served && !passes_hold {
+    if !is_served && !passes_lock {
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) = (tables.recorder().wants_keys(), tables.moment().value_max());

@@ -16,7 +16,7 @@ use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::Moment;
 use sunstar_store::table::{Entry, cost_of};
 
-use super::format::{ASIDE, Told};
+use super::format::{ASIDE, Response};
 use super::groups::query;
 use super::run::{Run, empty_state};
 use super::shipping::{Source, install, ship, vacate};
@@ -37,7 +37,7 @@ const LOOKUPS_MAX: usize = 16_384;
 const WRITTEN: u64 = 1;
 
 /// Tables on which one command runs, at the date of the rehearsal.
-struct Bench<'a> {
+struct Workspace<'a> {
     run: &'a mut Run,
     state: State,
     database: u8,
@@ -53,25 +53,25 @@ pub(super) fn combine(
 ) -> Outcome {
     let (database, (sources, targets)) = (caller.scope.database, args.roles());
     let state = empty_state(Rules::NEWEST, run.groups.date());
-    let mut bench = Bench { run, state, database, is_scripted: caller.is_scripted };
+    let mut workspace = Workspace { run, state, database, is_scripted: caller.is_scripted };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
-    let is_distant = sources.iter().any(|key| bench.run.distant_cost(key).is_some());
+    let is_distant = sources.iter().any(|key| workspace.run.distant_cost(key).is_some());
     match (args.id(), &targets[..]) {
-        (Id::RENAME | Id::RENAMENX | Id::COPY, _) => bench.copy(args, reply),
+        (Id::RENAME | Id::RENAMENX | Id::COPY, _) => workspace.copy(args, reply),
         (_, &[target])
             if has_one_slot
                 && is_distant
                 && !sources.contains(&target)
                 && !is_sorted_by_caller(caller, args) =>
         {
-            bench.store_from_afar((&sources, target), args, reply)
+            workspace.store_from_afar((&sources, target), args, reply)
         }
-        (Id::SORT | Id::SORT_RO, _) if is_distant => bench.sort(&targets, args, reply),
-        _ => bench.gather((&sources, &targets), args, reply),
+        (Id::SORT | Id::SORT_RO, _) if is_distant => workspace.sort(&targets, args, reply),
+        _ => workspace.gather((&sources, &targets), args, reply),
     }
 }
 
-impl Bench<'_> {
+impl Workspace<'_> {
     fn space(&mut self) -> Keyspace<'_> {
         let mut space = self.run.space_on(&mut self.state, self.database);
         space.is_scripted = self.is_scripted;
@@ -85,7 +85,7 @@ impl Bench<'_> {
     }
 
     /// Has a command on one key executed by the rehearsal.
-    fn ask(&mut self, database: u8, all: &[&[u8]]) -> Told {
+    fn ask(&mut self, database: u8, all: &[&[u8]]) -> Response {
         self.run
             .execute(database, Args { command: Command::of_call(all[0]).ok_or(MALFORMED)?, all })
     }
@@ -229,8 +229,9 @@ impl Bench<'_> {
         let members: Vec<_> = members.iter().flat_map(Collection::iter).map(|it| it.name).collect();
         let mut found = Collection::new(kind);
         for chunk in members.chunks(LOOKUPS_MAX) {
-            let told = self.ask(self.database, &[&[name, key], chunk].concat())?;
-            for (member, line) in chunk.iter().zip(body_of(&told).split(|&byte| byte == b'\n')) {
+            let response = self.ask(self.database, &[&[name, key], chunk].concat())?;
+            for (member, line) in chunk.iter().zip(body_of(&response).split(|&byte| byte == b'\n'))
+            {
                 include(&mut found, member, line.trim_ascii_end())?;
             }
             self.space().check_result(&found)?;
@@ -248,8 +249,8 @@ fn is_written(entry: Option<&Entry>) -> bool {
 }
 
 /// Adds a member to `found` if the reply of `SMISMEMBER` or `ZMSCORE` says that it exists.
-fn include(found: &mut Collection<'_>, member: &[u8], told: &[u8]) -> Result<(), Failure> {
-    match told {
+fn include(found: &mut Collection<'_>, member: &[u8], response: &[u8]) -> Result<(), Failure> {
+    match response {
         b":1" => _ = found.add(member),
         [b',', score @ ..] => {
             found.set_score(member, float::read_leniently(score).ok_or(MALFORMED)?);

@@ -5,7 +5,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_commands::{Command, Id};
 
 use super::combining::combine;
-use super::format::{RECALL, REMEMBER, Told, WATCHED};
+use super::format::{RECALL, REMEMBER, Response, WATCHED};
 use super::groups::{Queries, Target, push_query, query};
 use super::listing::Listing;
 use super::run::Run;
@@ -20,7 +20,7 @@ use crate::commands::transactions::{exec, once};
 use crate::commands::{keyspace, notifications, scripts};
 
 /// The state of a rehearsal's run, which its keyspace carries.
-pub(super) struct Stage {
+pub(super) struct RunState {
     pub(super) run: Run,
     pub(super) listing: Listing,
     /// The calls that the primary slot runs at the commit, each as an argument.
@@ -38,9 +38,9 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         Id::CALL_ONCE => run_once(space, args, reply),
         Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
             notifications::publish(space, args, reply)?;
-            on_stage(space, |stage, _| {
-                push_argument(&mut stage.closing, &call_of(args.all));
-                stage.run.check_room(3 * stage.closing.len())
+            with_rehearsal(space, |state, _| {
+                push_argument(&mut state.closing, &call_of(args.all));
+                state.run.check_room(3 * state.closing.len())
             })
         }
         Id::CALL_KEYSPACE => {
@@ -54,11 +54,14 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     }
 }
 
-fn on_stage<T>(space: &mut Keyspace<'_>, work: impl FnOnce(&mut Stage, &Keyspace<'_>) -> T) -> T {
+fn with_rehearsal<T>(
+    space: &mut Keyspace<'_>,
+    work: impl FnOnce(&mut RunState, &Keyspace<'_>) -> T,
+) -> T {
     let mut any = space.rehearsal.take().expect("it is a rehearsal's");
-    let stage: &mut Stage = any.downcast_mut().expect("nothing else is put there");
-    let result = work(stage, space);
-    space.state_mut().distant.1 = stage.run.growth;
+    let state: &mut RunState = any.downcast_mut().expect("nothing else is put there");
+    let result = work(state, space);
+    space.state_mut().distant.1 = state.run.growth;
     space.rehearsal = Some(any);
     result
 }
@@ -68,7 +71,7 @@ fn run_everywhere(
     args: (Args<'_>, Args<'_>),
     reply: &mut Reply,
 ) -> Outcome {
-    on_stage(space, |stage, space| stage.listing.run(&mut stage.run, space, args, reply))
+    with_rehearsal(space, |state, space| state.listing.run(&mut state.run, space, args, reply))
 }
 
 fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -77,10 +80,12 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     let is_whole = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]))
         && !is_sorted_by_caller(space, args);
     let apart = taken_apart(args.id()).filter(|_| !is_whole);
-    on_stage(space, |Stage { run, listing, .. }, space| {
+    with_rehearsal(space, |RunState { run, listing, .. }, space| {
         listing.fetch_with(run, &keys)?;
         if is_whole {
-            return run.execute(space.scope.database, args).map(|told| reply.encoded(&told));
+            return run
+                .execute(space.scope.database, args)
+                .map(|response| reply.encoded(&response));
         }
         if apart.is_some() {
             return run.fetch(&keys, Queries::new());
@@ -90,11 +95,11 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     })?;
     if let Some(handler) = apart {
         // Only the commands that move an element have a push or `SADD` among their parts.
-        on_stage(space, |Stage { run, .. }, _| {
+        with_rehearsal(space, |RunState { run, .. }, _| {
             run.is_carrying = run.groups.setting.version.rules().carries_elements();
         });
         let outcome = handler(space, args, reply);
-        on_stage(space, |stage, _| stage.run.is_carrying = false);
+        with_rehearsal(space, |state, _| state.run.is_carrying = false);
         outcome?;
     }
     if reply.len() == start {
@@ -107,15 +112,15 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (watched, queued) = split_exec(&args.all[1..]).ok_or(MALFORMED)?;
     let mut watched = watched.to_vec();
-    let is_unchanged = on_stage(space, |Stage { run, .. }, _| {
+    let is_unchanged = with_rehearsal(space, |RunState { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
         for [key, sign] in &watched {
             push_query(queries.entry(groups.slot_of(key)).or_default(), &[WATCHED, key, sign]);
         }
         let replies = groups.ask(Target::Slots, queries)?.into_iter().flat_map(|it| it.1);
-        for ([key, sign], told) in watched.iter().zip(replies) {
-            let is_same = told? == [1];
+        for ([key, sign], response) in watched.iter().zip(replies) {
+            let is_same = response? == [1];
             let expected: &[u8] = if is_same { b"*0\r\n" } else { b"_\r\n" };
             let check = call_of([&b"EXEC"[..], b"1", key, sign]);
             groups.record(groups.slot_of(key), (&check, expected), false);
@@ -134,7 +139,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// Runs `ONCE`. Its record is in the primary slot, which checks it once more at the commit.
 fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
-    let remembered = on_stage(space, |Stage { run, .. }, _| -> Told {
+    let remembered = with_rehearsal(space, |RunState { run, .. }, _| -> Response {
         let queries = [(run.groups.slot_of(key), query(&[RECALL, key, token, sequence]))];
         let mut replies = run.groups.ask(Target::Slots, queries.into())?;
         replies.pop().and_then(|mut it| it.1.pop()).ok_or(MALFORMED)?
@@ -147,6 +152,6 @@ fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let outcome = space.call(call, reply);
     reply.catch(start, outcome)?;
     let call = call_of([REMEMBER, token, sequence, &once::to_remember(reply, start)]);
-    on_stage(space, |stage, _| push_argument(&mut stage.closing, &call));
+    with_rehearsal(space, |state, _| push_argument(&mut state.closing, &call));
     Ok(())
 }

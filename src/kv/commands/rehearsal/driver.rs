@@ -11,7 +11,7 @@ use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
 use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
 
-use super::dispatch::{Stage, dispatch};
+use super::dispatch::{RunState, dispatch};
 use super::groups::{Groups, Queries};
 use super::link::{Link, Setting, Situation};
 use super::listing::Listing;
@@ -20,7 +20,7 @@ use crate::api::limits::Limits;
 use crate::calls::failure::{Failure, MALFORMED, fixed_limit};
 use crate::calls::named_keys::visit_keys;
 use crate::calls::{whole, work};
-use crate::commands::cross::home::run_call;
+use crate::commands::cross::primary::run_call;
 use crate::planted::{Mistake, makes};
 
 /// How often a call that only reads runs before it locks its keys.
@@ -128,11 +128,11 @@ fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
             return;
         }
         let run = Run::new(Groups::new(link.clone(), setting.clone(), number));
-        let (stage, reply) = script.run(run);
+        let (state, reply) = script.run(run);
         if setting.ranges.is_none() {
-            script.keys.extend(stage.run.used_keys().cloned());
+            script.keys.extend(state.run.used_keys().cloned());
         }
-        if conclude(stage, reply, number) {
+        if conclude(state, reply, number) {
             return;
         }
     }
@@ -152,7 +152,7 @@ fn release_copies(link: &Link) -> Result<(), Failure> {
 
 /// Has a run's keys validated, and its writes committed. Returns whether the rehearsal is over.
 fn conclude(
-    Stage { mut run, mut closing, .. }: Stage,
+    RunState { mut run, mut closing, .. }: RunState,
     reply: Result<Vec<u8>, Failure>,
     number: u32,
 ) -> bool {
@@ -176,7 +176,7 @@ fn conclude(
 
 impl Script<'_> {
     /// Runs the call once. The result is an error only if the call meets a limit.
-    fn run(&self, mut run: Run) -> (Stage, Result<Vec<u8>, Failure>) {
+    fn run(&self, mut run: Run) -> (RunState, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
         let begun = self.fetch(&mut run);
         let (mut copies, room) = (empty_state(Rules::NEWEST, run.groups.date()), run.room());
@@ -186,7 +186,7 @@ impl Script<'_> {
         (space.limits, space.sources) = (&limits, self.sources.clone());
         space.origin.place.index.0 = run.groups.setting.nonce;
         let (listing, closing) = (Listing::default(), Vec::new());
-        space.rehearsal = Some(Box::new(Stage { run, listing, closing }));
+        space.rehearsal = Some(Box::new(RunState { run, listing, closing }));
         space.begin_work();
         let mut reply = space.outer_reply(Vec::new());
         let args = space.maybe_note_reads(&self.args);
@@ -195,13 +195,13 @@ impl Script<'_> {
             .catch(0, outcome)
             .and_then(|()| work::check(0))
             .and_then(|()| whole::check_reply(&space, &reply));
-        space.tell_reads(&mut reply);
-        let stage = space.rehearsal.take().and_then(|it| it.downcast().ok());
-        let stage: Stage = *stage.expect("it was put there");
+        space.append_read_keys(&mut reply);
+        let state = space.rehearsal.take().and_then(|it| it.downcast().ok());
+        let state: RunState = *state.expect("it was put there");
         let mut notes = Vec::new();
         space.state_mut().script_notes.get_mut().drain(Some(&mut notes));
-        stage.run.groups.link.0.borrow_mut().notes = notes;
-        (stage, outcome.map(|()| reply.into_bytes()))
+        state.run.groups.link.0.borrow_mut().notes = notes;
+        (state, outcome.map(|()| reply.into_bytes()))
     }
 
     /// Does the first round, which fetches the keys that are known and gives the run its date.

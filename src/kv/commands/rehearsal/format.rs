@@ -9,7 +9,7 @@ use sunstar_store::table::{Entry, cost_of};
 use sunstar_txn::encoding::{take, take_argument, take_word};
 
 use crate::calls::failure::{Failure, limit, worded};
-use crate::commands::cross::hold::ExecutionContext;
+use crate::commands::cross::prepared::ExecutionContext;
 
 /// Queries about the slot itself. `FETCH key bytes` and `CHECK key` get a [`Description`].
 pub(super) const FETCH: &[u8] = b"FETCH";
@@ -40,7 +40,7 @@ pub(super) const REMEMBER: &[u8] = b"REMEMBER";
 pub(super) const PART_BYTES: usize = 512 << 10;
 
 /// The reply to a query.
-pub(super) type Told = Result<Vec<u8>, Failure>;
+pub(super) type Response = Result<Vec<u8>, Failure>;
 
 /// What precedes the queries of an `ASK`.
 #[derive(Clone, Copy)]
@@ -106,8 +106,8 @@ pub(super) fn digest_of_write(request_digest: u64, reply: &[u8]) -> u64 {
     content_hash::of_bytes(request_digest, reply)
 }
 
-pub(super) fn write_told(told: &Told, out: &mut Vec<u8>) {
-    let (status, bytes) = match told {
+pub(super) fn write_response(response: &Response, out: &mut Vec<u8>) {
+    let (status, bytes) = match response {
         Ok(reply) => (0, &reply[..]),
         Err(failure) => (1 + u8::from(failure.is_limit()), failure.text().as_bytes()),
     };
@@ -115,11 +115,11 @@ pub(super) fn write_told(told: &Told, out: &mut Vec<u8>) {
     push_argument(out, bytes);
 }
 
-pub(super) fn take_told(bytes: &mut &[u8]) -> Option<Told> {
-    let ([status], told) = (take(bytes)?, take_argument(bytes)?);
-    let text = || String::from_utf8_lossy(told).into_owned();
+pub(super) fn take_response(bytes: &mut &[u8]) -> Option<Response> {
+    let ([status], response) = (take(bytes)?, take_argument(bytes)?);
+    let text = || String::from_utf8_lossy(response).into_owned();
     Some(match status {
-        0 => Ok(told.to_vec()),
+        0 => Ok(response.to_vec()),
         1 => Err(worded(text())),
         _ => Err(limit(text())),
     })

@@ -9,14 +9,14 @@ use sunstar_store::encoding::content_hash;
 use sunstar_txn::dating::SKEW_MAX_MS;
 use sunstar_txn::rehearsal::{Bodies, Cue};
 
-use super::format::{Header, PLAN, REPLAY, Reading, Told, digest_of_write, take_told};
+use super::format::{Header, PLAN, REPLAY, Reading, Response, digest_of_write, take_response};
 use super::link::{Link, Setting};
 use crate::api::limits::Limits;
 use crate::calls::failure::Failure;
 use crate::calls::memory::size;
 use crate::calls::remote::digest_of;
 use crate::calls::work;
-use crate::commands::cross::hold::ExecutionContext;
+use crate::commands::cross::prepared::ExecutionContext;
 
 /// The instructions that a round counts as, so that an endless loop over new keys ends. Under a lock on all slots every
 /// other client waits meanwhile, so there a round counts for more.
@@ -27,7 +27,7 @@ const LOCKED_ROUND_WORK: u64 = 2_000;
 const ENVELOPE_BYTES: usize = 160;
 
 /// The failure that ends a run which has to be repeated.
-pub(super) const STALE: Failure = Failure::Held;
+pub(super) const STALE: Failure = Failure::Locked;
 
 /// Queries for each of some slots.
 pub(super) type Queries = BTreeMap<Slot, Vec<u8>>;
@@ -210,7 +210,7 @@ impl Groups {
         &mut self,
         slot: Slot,
         queries: Vec<u8>,
-    ) -> Result<(Vec<Told>, (u64, u32)), Failure> {
+    ) -> Result<(Vec<Response>, (u64, u32)), Failure> {
         let mut all = self.exchange(Target::Copies, Queries::from([(slot, queries)]))?;
         let Exchange { header, replies, .. } = all.pop().expect("one was asked");
         Ok((replies, (header.scratch, header.reads)))
@@ -221,7 +221,7 @@ impl Groups {
         &mut self,
         target: Target,
         queries: Queries,
-    ) -> Result<Vec<(Slot, Vec<Told>)>, Failure> {
+    ) -> Result<Vec<(Slot, Vec<Response>)>, Failure> {
         Ok(self.exchange(target, queries)?.into_iter().map(|it| (it.slot, it.replies)).collect())
     }
 
@@ -258,7 +258,7 @@ impl Groups {
                 if target == Target::Copies && own.is_kept {
                     own.scratch = Some((exchange.header.scratch, exchange.header.reads));
                 }
-                exchange.replies.extend(std::iter::from_fn(|| take_told(&mut rest)));
+                exchange.replies.extend(std::iter::from_fn(|| take_response(&mut rest)));
                 if let Some(Err(failure)) = exchange.replies.last().filter(|it| is_limit(it)) {
                     return Err(failure.clone());
                 }
@@ -301,7 +301,7 @@ struct Exchange {
     header: Header,
     queries: Vec<u8>,
     sent: usize,
-    replies: Vec<Told>,
+    replies: Vec<Response>,
 }
 
 impl Exchange {
@@ -328,6 +328,6 @@ pub(super) fn query(words: &[&[u8]]) -> Vec<u8> {
     call_of([call_of(words)])
 }
 
-fn is_limit(told: &Told) -> bool {
-    told.as_ref().is_err_and(Failure::is_limit)
+fn is_limit(response: &Response) -> bool {
+    response.as_ref().is_err_and(Failure::is_limit)
 }

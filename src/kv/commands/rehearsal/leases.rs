@@ -8,7 +8,7 @@ use sunstar_base::Slot;
 use sunstar_txn::rehearsal::Bodies;
 
 use super::format::Header;
-use crate::commands::cross::hold::ExecutionContext;
+use crate::commands::cross::prepared::ExecutionContext;
 
 /// The leases by the number of their copy. A run has at most one in a slot, beside one that gathers the fragments of long queries.
 #[derive(Default)]

@@ -70,7 +70,7 @@ impl Link {
         meter::pause();
         let mut mailbox = self.0.borrow_mut();
         if mailbox.is_cancelled {
-            return Err(Failure::Held);
+            return Err(Failure::Locked);
         }
         Ok(std::mem::take(&mut mailbox.receipts))
     }

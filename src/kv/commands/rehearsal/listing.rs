@@ -42,7 +42,7 @@ pub(super) struct Listing {
     /// How many entries the last round has looked at.
     count: u64,
     /// The keys of the last reply, from the first that is not fetched.
-    told: VecDeque<Vec<u8>>,
+    response: VecDeque<Vec<u8>>,
 }
 
 impl Listing {
@@ -79,7 +79,7 @@ impl Listing {
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_room(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {
-            self.told = replies.iter().flat_map(|told| strings_in(told)).collect();
+            self.response = replies.iter().flat_map(|response| strings_in(response)).collect();
         }
         merge(caller, args.id(), &replies, reply)
     }
@@ -109,10 +109,11 @@ impl Listing {
         // No cursor lies between keys whose hashes are alike.
         let alike = self.ahead.iter().skip(size(count)).take_while(|it| Some(it.0) == last).count();
         let page = self.ahead.drain(..self.ahead.len().min(size(count) + alike));
-        self.told = page.map(|(_, key)| key).filter(|key| !is_gone(run, database, key)).collect();
+        self.response =
+            page.map(|(_, key)| key).filter(|key| !is_gone(run, database, key)).collect();
         let next = last.filter(|_| !self.ahead.is_empty()).unwrap_or(self.next);
         self.scan = (scan.0, next);
-        pages::write(next, self.told.iter().map(Vec::as_slice), reply)
+        pages::write(next, self.response.iter().map(Vec::as_slice), reply)
     }
 
     fn read_ahead(
@@ -125,8 +126,8 @@ impl Listing {
         let head = [LIST, &cursor.to_le_bytes(), &self.count.to_le_bytes(), &[database]];
         let slot = run.groups.first_of(pages::place_of(cursor).0);
         let (mut replies, _) = run.groups.ask_copy(slot, query(&[&head, options].concat()))?;
-        let told = replies.pop().ok_or(MALFORMED)??;
-        let mut rest = &told[..];
+        let response = replies.pop().ok_or(MALFORMED)??;
+        let mut rest = &response[..];
         self.next = take_word(&mut rest).ok_or(MALFORMED)?;
         let keys = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
         self.ahead.extend(keys.map(|(cursor, key)| (cursor, key.to_vec())));
@@ -135,15 +136,16 @@ impl Listing {
 
     /// Prefetches for a command on these keys. If the first was listed and is not fetched yet, the keys listed after it are fetched too.
     pub(super) fn fetch_with(&mut self, run: &mut Run, keys: &[&[u8]]) -> Outcome {
-        if self.told.is_empty() || run.has_met(keys[0]) {
+        if self.response.is_empty() || run.has_met(keys[0]) {
             return Ok(());
         }
-        let Some(at) = self.told.iter().take(SEARCHED_KEYS).position(|it| it == keys[0]) else {
+        let Some(at) = self.response.iter().take(SEARCHED_KEYS).position(|it| it == keys[0]) else {
             return Ok(());
         };
-        self.told.drain(..at);
+        self.response.drain(..at);
         run.forget_keys(2 * KEPT_KEYS);
-        let next = self.told.iter().chain(self.ahead.iter().map(|(_, key)| key)).take(FETCHED_KEYS);
+        let next =
+            self.response.iter().chain(self.ahead.iter().map(|(_, key)| key)).take(FETCHED_KEYS);
         let all: Vec<_> = next.map(Vec::as_slice).chain(keys.iter().copied()).collect();
         run.fetch(&all, Queries::new())
     }

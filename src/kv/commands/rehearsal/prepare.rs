@@ -19,11 +19,11 @@ use crate::calls::failure::{Failure, MALFORMED, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::LIMIT;
 use crate::calls::reply::{Bound, Reply};
-use crate::commands::blocking::Owed;
-use crate::commands::cross::answers::tell;
-use crate::commands::cross::hold::{ExecutionContext, Hold};
+use crate::commands::blocking::OwedKeys;
+use crate::commands::cross::answers::write_answer;
+use crate::commands::cross::prepared::{ExecutionContext, Prepared};
 use crate::commands::cross::proposal::{Proposal, validity_of};
-use crate::commands::cross::{holding, home, transfers};
+use crate::commands::cross::{participant, primary, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{Mistake, makes};
 
@@ -57,14 +57,14 @@ pub(crate) fn prepare(
 ) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
     let plan = Plan::read(space, &body).ok_or(MALFORMED)?;
-    let Some(hold) = holding::admit(space, proposal, extent, reply)? else { return Ok(()) };
+    let Some(prepared) = participant::admit(space, proposal, extent, reply)? else { return Ok(()) };
     let [PUT, head, &[flags], part] = body[..] else {
-        return settle(space, (proposal, hold), &plan, None, reply);
+        return settle(space, (proposal, prepared), &plan, None, reply);
     };
-    hold.remove(space);
-    holding::keep(space, &hold, 0..0)?;
+    prepared.remove(space);
+    participant::keep(space, &prepared, 0..0)?;
     let is_staged = stage(space, proposal.transaction.nonce, head, (flags, part))?;
-    tell(reply, &Answer::Receipt(if is_staged { &[] } else { CHANGED }))
+    write_answer(reply, &Answer::Receipt(if is_staged { &[] } else { CHANGED }))
 }
 
 /// `COMMIT`: validates the primary slot's part of a plan, executes it, and decides the transaction.
@@ -77,20 +77,20 @@ pub(crate) fn commit(
 ) -> Outcome {
     let writers = slots_of(writers).ok_or(MALFORMED)?;
     let plan = Plan::read(space, &arguments_of(body).unwrap_or_default()).ok_or(MALFORMED)?;
-    let fence = home::fence_of(space);
+    let fence = primary::fence_of(space);
     if proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
         reply.encoded(&[&Answer::Aborted.to_bytes()[..], &fence.to_le_bytes()].concat());
         return Ok(());
     }
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
     let ending = Ending { writers, closing: closing.collect() };
-    let Some(hold) = holding::admit(space, proposal, extent, reply)? else { return Ok(()) };
-    settle(space, (proposal, hold), &plan, Some(ending), reply)
+    let Some(prepared) = participant::admit(space, proposal, extent, reply)? else { return Ok(()) };
+    settle(space, (proposal, prepared), &plan, Some(ending), reply)
 }
 
 fn settle(
     space: &mut Keyspace<'_>,
-    (proposal, mut hold): (&Proposal, Hold),
+    (proposal, mut prepared): (&Proposal, Prepared),
     plan: &Plan<'_>,
     ending: Option<Ending<'_>>,
     reply: &mut Reply,
@@ -98,17 +98,19 @@ fn settle(
     // The writes take memory twice: in the call, and in the record.
     let (bytes, terms) = (2 * plan.writes.len(), proposal.terms.ok_or(MALFORMED)?);
     space.check_working_memory(bytes)?;
-    hold.circumstances = plan.context.unwrap_or(hold.circumstances);
+    prepared.context = plan.context.unwrap_or(prepared.context);
     let start = space.state_mut().savepoint();
-    hold.remove(space);
+    prepared.remove(space);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
     let data = space.tables().all_data().bytes;
-    let how = (Owed::new(terms.is_shared), ending.is_some());
-    let (compared, usage) = space.using(proposal.usage(&hold), |space| {
-        space.holding(bytes, |space| hold.apply(space, |space| plan.compare(space, how)))
+    let how = (OwedKeys::new(terms.is_shared), ending.is_some());
+    let (compared, usage) = space.using(proposal.usage(&prepared), |space| {
+        space.with_working_memory(bytes, |space| {
+            prepared.apply(space, |space| plan.compare(space, how))
+        })
     });
     let own = validity_of(space, &usage);
-    let validity = if hold.circumstances.date() == terms.date { own } else { own.apart() };
+    let validity = if prepared.context.date() == terms.date { own } else { own.apart() };
     let others = if ending.is_some() { terms.validity } else { Validity::default() };
     let is_same = !matches!(compared, Ok(false))
         && !own.has_lapsed()
@@ -117,11 +119,11 @@ fn settle(
     let ending = ending.filter(|_| is_same && compared.is_ok());
     let growth = if is_same { space.tables().bytes().saturating_sub(before) } else { 0 };
     let brings_data = space.brings_data && growth > 0;
-    let fits = space.weigh_prepared(hold.transaction.nonce, data);
+    let fits = space.check_prepared_data(prepared.transaction.nonce, data);
     if ending.is_none() {
         space.roll_back(savepoint);
     }
-    if let Some(refusal) = proposal.judge(space, &mut hold, usage, ending.is_none()) {
+    if let Some(refusal) = proposal.judge(space, &mut prepared, usage, ending.is_none()) {
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
     }
@@ -130,12 +132,12 @@ fn settle(
     }
     if is_same {
         compared.and(fits)?;
-        hold.writes = plan.writes.to_vec();
+        prepared.writes = plan.writes.to_vec();
     }
     proposal.begin_answer(&Answer::Receipt(if is_same { &[] } else { CHANGED }), reply);
-    proposal.end_answer(space, (&hold, validity), reply);
+    proposal.end_answer(space, (&prepared, validity), reply);
     space.brings_data = brings_data;
-    holding::keep(space, &hold, before..before + growth)
+    participant::keep(space, &prepared, before..before + growth)
 }
 
 /// Adds a part to a staged value. Returns false if the earlier parts are gone, because a resolver has aborted the transaction.
@@ -173,7 +175,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Executes the writes, and returns whether keys and replies are as in the rehearsal. The keys are locked even if they are not.
-    fn compare(&self, space: &mut Keyspace<'_>, how: (Owed, bool)) -> Result<bool, Failure> {
+    fn compare(&self, space: &mut Keyspace<'_>, how: (OwedKeys, bool)) -> Result<bool, Failure> {
         let (mut signs, mut is_same) = (self.signs, true);
         while let Some((sign, key)) = take_word(&mut signs).zip(take_argument(&mut signs)) {
             space.check_key(key)?;
@@ -185,18 +187,18 @@ impl<'a> Plan<'a> {
         }
         let writes = arguments_of(self.writes).unwrap_or_default();
         let mut receipt = Reply::inner(Vec::new(), Bound::NONE);
-        let tried = holding::try_out(space, &writes, how, &mut receipt);
+        let tried = participant::try_out(space, &writes, how, &mut receipt);
         if !is_same {
             return Ok(false);
         }
         tried?;
         let (receipt, mut digest) = (receipt.into_bytes(), 0_u64);
         let mut rest = &receipt[..];
-        while let Some((request, told)) = take_word(&mut rest).zip(take_argument(&mut rest)) {
-            if let [LIMIT, text @ ..] = told {
+        while let Some((request, response)) = take_word(&mut rest).zip(take_argument(&mut rest)) {
+            if let [LIMIT, text @ ..] = response {
                 return Err(limit(String::from_utf8_lossy(text).into_owned()));
             }
-            digest = digest.wrapping_add(digest_of_write(request, told));
+            digest = digest.wrapping_add(digest_of_write(request, response));
         }
         Ok(digest == self.digest)
     }
@@ -213,13 +215,15 @@ impl Ending<'_> {
     fn commit(self, space: &mut Keyspace<'_>, proposal: &Proposal, reply: &mut Reply) -> Outcome {
         for call in &self.closing {
             match call[..] {
-                [REMEMBER, token, sequence, told] => once::remember(space, [token, sequence, told]),
+                [REMEMBER, token, sequence, response] => {
+                    once::remember(space, [token, sequence, response])
+                }
                 [b"PUBLISH" | b"SPUBLISH", ..] => space.call(call, &mut Reply::default()),
                 _ => Err(MALFORMED),
             }
             .map_err(|failure| failure.reworded(str::to_owned))?;
         }
         transfers::unstage(space, proposal.transaction.nonce);
-        home::decide(space, &proposal.transaction, self.writers, reply)
+        primary::decide(space, &proposal.transaction, self.writers, reply)
     }
 }

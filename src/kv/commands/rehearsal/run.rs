@@ -17,7 +17,9 @@ use sunstar_store::slots::Moment;
 use sunstar_store::table::{Entry, Meta, Name};
 use sunstar_txn::encoding::take_word;
 
-use super::format::{CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Told};
+use super::format::{
+    CHECK, DESCRIBE, Description, FETCH, LOAD, PART, PART_BYTES, Part, RUN, Response,
+};
 use super::groups::{Groups, Queries, Target, push_query, query};
 use super::scratch::execute;
 use crate::api::allowance::{Allowance, Room};
@@ -26,7 +28,7 @@ use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::{Keyspace, Origin};
 use crate::calls::memory::size;
 use crate::calls::{Args, Handler, Outcome};
-use crate::commands::cross::hold::ExecutionContext;
+use crate::commands::cross::prepared::ExecutionContext;
 use crate::commands::cross::transfers::CARRY;
 use crate::commands::dispatch::run_command;
 use crate::state::State;
@@ -179,8 +181,8 @@ impl Run {
             push_query(own, &[name, key, &bytes_max.to_le_bytes()]);
         }
         let replies = self.groups.ask(target, queries)?.into_iter().flat_map(|(_, it)| it);
-        for (key, told) in keys.into_iter().zip(replies) {
-            let found = Description::read(&told?).ok_or(MALFORMED)?;
+        for (key, response) in keys.into_iter().zip(replies) {
+            let found = Description::read(&response?).ok_or(MALFORMED)?;
             let Description { sign, removals, databases, offset, .. } = found;
             let (is_loaded, distant) = (self.groups.has_ranges(), Some((0, 0)));
             let known =
@@ -209,7 +211,7 @@ impl Run {
     }
 
     /// Executes a command whose keys share a slot.
-    pub(super) fn execute(&mut self, database: u8, args: Args<'_>) -> Told {
+    pub(super) fn execute(&mut self, database: u8, args: Args<'_>) -> Response {
         let keys: Vec<_> = args.keys().collect();
         self.meet(database, &keys)?;
         for key in &keys {
@@ -230,17 +232,22 @@ impl Run {
         }
     }
 
-    pub(super) fn execute_here(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Told {
+    pub(super) fn execute_here(
+        &mut self,
+        keys: &[&[u8]],
+        request: &[u8],
+        writes: bool,
+    ) -> Response {
         let (ordinal, before) = (self.next_ordinal(keys[0], writes), self.copies.nominal_bytes());
-        let told = self.on_copies(keys[0], |space| execute(space, ordinal, request))?;
+        let response = self.on_copies(keys[0], |space| execute(space, ordinal, request))?;
         if writes {
             self.growth += self.copies.nominal_bytes() - before;
-            self.record(keys, (request, &told), false)?;
+            self.record(keys, (request, &response), false)?;
         }
-        Ok(told)
+        Ok(response)
     }
 
-    fn execute_there(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Told {
+    fn execute_there(&mut self, keys: &[&[u8]], request: &[u8], writes: bool) -> Response {
         let (slot, ordinal) = (self.groups.slot_of(keys[0]), self.next_ordinal(keys[0], writes));
         let mut queries = query(&[RUN, &ordinal.to_le_bytes(), request]);
         for key in keys {
@@ -251,7 +258,7 @@ impl Run {
         }
         self.groups.participant(slot).is_kept |= writes;
         let mut replies = self.ask_about(keys, queries)?.into_iter();
-        let told = replies.next().ok_or(MALFORMED)??;
+        let response = replies.next().ok_or(MALFORMED)??;
         for (key, described) in keys.iter().zip(replies) {
             let found = Description::read(&described?).ok_or(MALFORMED)?;
             let before = self.distant_cost(key).unwrap_or(found.cost);
@@ -259,9 +266,9 @@ impl Run {
             self.take_in(key, &found)?;
         }
         if writes {
-            self.record(keys, (request, &told), true)?;
+            self.record(keys, (request, &response), true)?;
         }
-        Ok(told)
+        Ok(response)
     }
 
     /// The ordinal from which a command draws random numbers. A write's is its place among the writes of its slot.
@@ -299,7 +306,7 @@ impl Run {
         &mut self,
         keys: &[&[u8]],
         queries: Vec<u8>,
-    ) -> Result<Vec<Told>, Failure> {
+    ) -> Result<Vec<Response>, Failure> {
         self.load(keys);
         Ok(self.groups.ask_copy(self.groups.slot_of(keys[0]), queries)?.0)
     }
@@ -318,8 +325,8 @@ impl Run {
         }
         let (mut replies, scratch) =
             self.groups.ask_copy(slot, query(&[PART, key, &[database]]))?;
-        let told = replies.pop().ok_or(MALFORMED)??;
-        let mut rest = &told[..];
+        let response = replies.pop().ok_or(MALFORMED)??;
+        let mut rest = &response[..];
         let part = Part::take(&mut rest);
         self.groups.go_on_with(slot, part.as_ref().filter(|it| !it.is_last).map(|_| scratch));
         Ok(part.map(|part| (part, take_word(&mut rest).unwrap_or(0))))
@@ -330,8 +337,8 @@ impl Run {
         let Some(cost) = self.distant_cost(key) else { return Ok(()) };
         self.check_room(size(cost))?;
         let described = query(&[DESCRIBE, key, &(PART_BYTES as u64).to_le_bytes()]);
-        let told = self.ask_about(&[key], described)?.pop().ok_or(MALFORMED)??;
-        let found = Description::read(&told).ok_or(MALFORMED)?;
+        let response = self.ask_about(&[key], described)?.pop().ok_or(MALFORMED)??;
+        let found = Description::read(&response).ok_or(MALFORMED)?;
         self.take_in(key, &found)?;
         for database in
             (0..DATABASES).filter(|it| !found.is_whole() && found.databases >> it & 1 == 1)
@@ -414,8 +421,8 @@ impl Run {
             push_query(queries.entry(Slot::of_key(key)).or_default(), &[CHECK, key]);
         }
         let replies = self.groups.ask(Target::Slots, queries)?.into_iter().flat_map(|(_, it)| it);
-        for (key, told) in keys.iter().zip(replies) {
-            let (found, known) = (Description::read(&told?).ok_or(MALFORMED)?, &self.keys[key]);
+        for (key, response) in keys.iter().zip(replies) {
+            let (found, known) = (Description::read(&response?).ok_or(MALFORMED)?, &self.keys[key]);
             // A key that is not there has no version, and may have come and gone.
             let was_missed = self.databases & !known.databases != 0;
             if found.sign != known.sign

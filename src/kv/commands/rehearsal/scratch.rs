@@ -19,7 +19,7 @@ use sunstar_txn::envelope::{Extent, StepCall};
 
 use super::format::{
     ASIDE, CHECK, DESCRIBE, Description, FETCH, Header, LIST, LOAD, PART, Part, RECALL, REPLAY,
-    RUN, Reading, STAGED, Told, WATCHED, sign_of, write_told,
+    RUN, Reading, Response, STAGED, WATCHED, sign_of, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -27,8 +27,8 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
-use crate::commands::cross::answers::tell;
-use crate::commands::cross::holding::{DRAWS_APART, admit};
+use crate::commands::cross::answers::write_answer;
+use crate::commands::cross::participant::{DRAWS_APART, admit};
 use crate::commands::cross::proposal::Proposal;
 use crate::commands::cross::transfers;
 use crate::commands::keyspace::pages::Page;
@@ -45,7 +45,7 @@ struct Asking<'a> {
     header: Header,
     scratch: &'a mut Scratch,
     /// The range that the rehearsal has locked from this slot on, if it uses the whole keyspace.
-    run: Option<RangeInclusive<Slot>>,
+    range: Option<RangeInclusive<Slot>>,
     /// The instructions that the commands have taken so far.
     work: u64,
 }
@@ -62,16 +62,17 @@ pub(crate) fn ask(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Rep
         // This is also how a gateway releases a copy, which no lock may delay.
         space.state().scratches.borrow_mut().take(header.scratch);
     }
-    let Some(mut hold) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
+    let Some(mut prepared) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
     let kept = space.state().scratches.borrow_mut().take(header.scratch);
     let mut scratch = kept.unwrap_or_default();
     let mut receipt = Err(STALE);
-    if scratch.reads == header.reads && hold.last.is_none() == (extent == Extent::Slot) {
-        let run = hold.last.map(|last| space.slot..=last);
-        let mut asking = Asking { header, scratch: &mut scratch, run, work: 0 };
+    if scratch.reads == header.reads && prepared.last.is_none() == (extent == Extent::Slot) {
+        let range = prepared.last.map(|last| space.slot..=last);
+        let mut asking = Asking { header, scratch: &mut scratch, range, work: 0 };
         let usage;
-        (receipt, usage) = space.using(proposal.usage(&hold), |space| asking.answer(space, body));
-        if let Some(refusal) = proposal.judge(space, &mut hold, usage, false) {
+        (receipt, usage) =
+            space.using(proposal.usage(&prepared), |space| asking.answer(space, body));
+        if let Some(refusal) = proposal.judge(space, &mut prepared, usage, false) {
             // Only a slot's own keys are locked, so the same read will do.
             keep(space, header, scratch);
             return proposal.refuse(space, refusal, reply);
@@ -79,7 +80,7 @@ pub(crate) fn ask(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Rep
     } else if scratch.reads == header.reads.wrapping_add(1) {
         receipt = Ok(std::mem::take(&mut scratch.receipt));
     }
-    tell(reply, &Answer::Receipt(&[]))?;
+    write_answer(reply, &Answer::Receipt(&[]))?;
     match receipt {
         Ok(receipt) => {
             reply.encoded(&receipt);
@@ -106,7 +107,7 @@ fn keep(space: &Keyspace<'_>, header: Header, scratch: Box<Scratch>) {
 
 impl Asking<'_> {
     /// Runs the queries, and returns the receipt. It ends with the first query that meets a limit.
-    fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Told {
+    fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Response {
         let joined;
         let mut queries = match &self.scratch.fragments[..] {
             _ if self.header.has_more => &[],
@@ -119,15 +120,15 @@ impl Asking<'_> {
         let mut replies = Vec::new();
         while let Some(query) = take_argument(&mut queries) {
             space.begin_work();
-            let told = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
+            let response = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
                 Err(Failure::Elsewhere) => return Err(STALE),
-                told => told.transpose(),
+                response => response.transpose(),
             };
-            if let Some(told) = &told {
-                write_told(told, &mut replies);
+            if let Some(response) = &response {
+                write_response(response, &mut replies);
             }
             space.check_working_memory(2 * replies.len())?;
-            if told.is_some_and(|told| told.is_err_and(|it| it.is_limit())) {
+            if response.is_some_and(|response| response.is_err_and(|it| it.is_limit())) {
                 break;
             }
         }
@@ -145,7 +146,7 @@ impl Asking<'_> {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let number = |mut bytes: &[u8]| take_word(&mut bytes).ok_or(MALFORMED);
         let (slot, tables) = (space.slot, space.tables());
-        let told = match *query {
+        let response = match *query {
             [FETCH, key, bytes_max] => {
                 // Counts as a use for eviction in every database: the commands run on a copy, and their database is not known here.
                 if tables.notes_use() {
@@ -199,12 +200,12 @@ impl Asking<'_> {
             }
             [name @ (RUN | ASIDE), ordinal, request] => {
                 let ordinal = number(ordinal)?;
-                let told = self.on_copy(space, |copy| {
-                    copy.run.take_if(|_| name == ASIDE);
+                let response = self.on_copy(space, |copy| {
+                    copy.range.take_if(|_| name == ASIDE);
                     execute(copy, ordinal, request)
                 });
                 self.work += meter::used();
-                told
+                response
             }
             [DESCRIBE, key, bytes_max] => {
                 Ok(Description::of(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
@@ -214,21 +215,21 @@ impl Asking<'_> {
                 let mut search = Search::read(options, space.rules())?;
                 search.count = number(count)?;
                 let cursor = number(cursor)?;
-                let told = self.on_copy(space, |copy| {
+                let response = self.on_copy(space, |copy| {
                     copy.in_database(database, |copy| list(copy, cursor, &search))
                 });
                 self.work += meter::used();
-                told
+                response
             }
             _ => Err(MALFORMED),
         };
-        told.map(Some)
+        response.map(Some)
     }
 
     fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
         self.scratch.tables.get_or_insert_with(|| {
             let mut tables =
-                if self.run.is_some() { space.tables().fork() } else { SlotTables::scratch() };
+                if self.range.is_some() { space.tables().fork() } else { SlotTables::scratch() };
             tables.set_moment(Moment { rules: space.rules(), ..Moment::default() });
             tables
         })
@@ -240,8 +241,8 @@ impl Asking<'_> {
         let mut state = State::of(self.scratch.tables.take().expect("they were just made"));
         let bounds = (space.origin, space.limits, space.room);
         let mut copy = Keyspace::write(&mut state, space.dispatcher, space.slot, bounds);
-        (copy.owner, copy.scope.is_across) = (space.owner, self.run.is_some());
-        copy.run.clone_from(&self.run);
+        (copy.owner, copy.scope.is_across) = (space.owner, self.range.is_some());
+        copy.range.clone_from(&self.range);
         // The copies of other rehearsals come out of the same room.
         copy.working_bytes = size(space.state().scratches.borrow().bytes());
         let result = self.header.context.apply(&mut copy, work);
@@ -271,7 +272,7 @@ impl Asking<'_> {
 }
 
 /// Executes a request as the write with this ordinal would be at the commit. Returns its reply.
-pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Told {
+pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
     let args = arguments_of(request).ok_or(MALFORMED)?;
     space.draw_from(ordinal << DRAWS_APART);
     let mut reply = space.inner_reply(Vec::new());
@@ -281,7 +282,7 @@ pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) ->
 }
 
 /// Describes a key. The read goes on past a lock, so that the rehearsal waits for all its keys at once.
-fn describe(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Told {
+fn describe(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
     space.check_key(key)?;
     _ = space.use_key(key, LockMode::Shared);
     Ok(Description::of(space.tables(), space.slot, key, bytes_max).to_bytes())
@@ -296,7 +297,7 @@ fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
 }
 
 /// Encodes a page of `SCAN`: the next cursor, and each key after its own cursor.
-fn list(space: &Keyspace<'_>, cursor: u64, search: &Search<'_>) -> Told {
+fn list(space: &Keyspace<'_>, cursor: u64, search: &Search<'_>) -> Response {
     let Page { keys, next } = Page::read(space, cursor, search)?;
     let mut bytes = next.to_le_bytes().to_vec();
     for (cursor, key) in keys {

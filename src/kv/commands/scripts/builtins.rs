@@ -42,8 +42,8 @@ fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     ];
     let is_named = |name| args[1..].iter().any(|word| is(word, name));
     let all = args.len() == 1 || ["all", "everything", "default"].into_iter().any(is_named);
-    let told = SECTIONS.into_iter().filter(|(name, _)| all || is_named(name));
-    reply.bulk(told.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n").as_bytes());
+    let response = SECTIONS.into_iter().filter(|(name, _)| all || is_named(name));
+    reply.bulk(response.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n").as_bytes());
     Ok(())
 }
 
@@ -66,7 +66,7 @@ fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 /// `TIME`: the entry's date, which stands still while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.remote.iter_mut().for_each(|remote| remote.has_told_time = true);
+    space.remote.iter_mut().for_each(|remote| remote.has_read_time = true);
     let millis = space.date();
     reply.array(2);
     reply.bulk((millis / 1_000).to_string().as_bytes());

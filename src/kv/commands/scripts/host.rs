@@ -51,17 +51,18 @@ impl sunstar_lua::Host for Host<'_, '_> {
 
     fn call_as(&mut self, name: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
-        let (held, is_whole) = (self.space.tables().nominal_bytes(), self.space.is_whole());
+        let (held, is_undoable) = (self.space.tables().nominal_bytes(), self.space.is_undoable());
         let mut outcome = self.execute(name, args, &mut reply, &mut work);
-        if is_whole && !outcome.as_ref().is_err_and(Failure::is_limit) {
+        if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit) {
             outcome = whole::check_running(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
                 .and(outcome);
         }
         if let Err(failure) = outcome {
             let is_non_local = matches!(failure, Failure::Elsewhere);
-            let failure = if is_non_local && self.space.diverts { Failure::Held } else { failure };
-            if is_whole && failure.is_limit() {
+            let failure =
+                if is_non_local && self.space.may_go_across { Failure::Locked } else { failure };
+            if is_undoable && failure.is_limit() {
                 self.limit = Some(failure);
                 return u64::MAX;
             }
@@ -181,9 +182,9 @@ impl Host<'_, '_> {
         let is_nested = matches!(args.id(), Id::CALL_MEMORY | Id::CALL_OBJECT);
         let names = if is_nested || args.command.is_subcommand() { 2 } else { 1 };
         let name = args[..names].join(&b'|').to_ascii_lowercase();
-        let is_amended = self.space.rules().follows_redis_7_4();
+        let follows_redis_7_4 = self.space.rules().follows_redis_7_4();
         let amend = |need| match need {
-            Need::Key(key, _) if args.id() == Id::PFCOUNT && !is_amended => {
+            Need::Key(key, _) if args.id() == Id::PFCOUNT && !follows_redis_7_4 => {
                 Need::Key(key, KeyAccess::ALL)
             }
             need => need,
@@ -194,7 +195,7 @@ impl Host<'_, '_> {
         sunstar_meter::surcharge(grants.take_steps() / 2);
         verdict.map_err(|denial| {
             let (reason, object) = match denial {
-                Denial::Unmet(_, Need::AllKeys(pattern)) if is_amended => {
+                Denial::Unmet(_, Need::AllKeys(pattern)) if follows_redis_7_4 => {
                     return worded(denial_of_pattern(args.all, pattern));
                 }
                 Denial::Command => ("command", &name[..]),

@@ -36,7 +36,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     // The arguments take memory twice: in the call and in the interpreter.
     let bytes = reply.copied() + 2 * args.iter().map(|it| it.len()).sum::<usize>();
     space.check_working_memory(bytes)?;
-    space.holding(bytes, |space| interpret(space, args, reply))
+    space.with_working_memory(bytes, |space| interpret(space, args, reply))
 }
 
 fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -59,7 +59,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
         space.draw(usize::MAX)
     };
     meter::charge(RUN_WORK + 30 * rest.len() as u64);
-    let (is_whole, brought_data) = (space.is_whole(), space.brings_data);
+    let (is_undoable, brought_data) = (space.is_undoable(), space.brings_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
     let collects_garbage = space.rules().collects_garbage();
     let invocation = Invocation {
@@ -97,10 +97,10 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     }
     let has_overrun = match &result {
         // Cluster version 3 also counted a script that only returned such an error.
-        Ok(reply) => !is_whole && Signal::in_reply(reply) == Some(Signal::ScriptExceeded),
+        Ok(reply) => !is_undoable && Signal::in_reply(reply) == Some(Signal::ScriptExceeded),
         Err(exceeded) => command_limit.is_none() && !matches!(exceeded, Exceeded::Reply(_)),
     };
-    let runs_again = matches!(command_limit, Some(Failure::Held | Failure::NoRoom(_)));
+    let runs_again = matches!(command_limit, Some(Failure::Locked | Failure::NoRoom(_)));
     let mut notes = space.state().script_notes.borrow_mut();
     notes.end_script(!runs_again);
     notes.last_stop = if has_overrun { Stop::JustNow } else { notes.last_stop };
@@ -111,7 +111,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     }
     match result {
         Ok(result) => reply.encoded(&result),
-        Err(exceeded) if is_whole => {
+        Err(exceeded) if is_undoable => {
             let failure = command_limit.unwrap_or_else(|| limit(exceeded.into_text()));
             return Err(failure.reworded(|text| format!("{text}. The script has changed nothing")));
         }

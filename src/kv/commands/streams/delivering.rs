@@ -110,7 +110,13 @@ impl<'a> Reader<'a> {
         let [group, consumer] =
             query.reader.ok_or(fixed("ERR Missing GROUP option for XREADGROUP"))?;
         check_name(consumer)?;
-        Ok(Self { query, group, consumer, date_ms: space.date(), room: space.drained_bytes_max() })
+        Ok(Self {
+            query,
+            group,
+            consumer,
+            date_ms: space.date(),
+            room: space.keepable_reply_bytes(),
+        })
     }
 
     fn share(&self, space: &Keyspace<'_>, key: &'a [u8], id: &[u8]) -> Result<Share<'a>, Failure> {

@@ -112,7 +112,7 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::read(space, args, 2)?;
-    if space.is_amended() && space.value(args[1])?.is_none() {
+    if space.has_corrected_replies() && space.value(args[1])?.is_none() {
         // An absent key gives null, even if the expiry is invalid.
         reply.maybe_text(space.look_up_value(args[1])?);
         return Ok(());

@@ -34,7 +34,7 @@ pub(super) fn count_decimal(
 ) -> Outcome {
     // `None` stands for an infinite number.
     let read = |text: &[u8]| match Decimal::read(text) {
-        None if !(space.is_amended() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
+        None if !(space.has_corrected_replies() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
         number => Ok(number),
     };
     let held = space.value(args[1])?.map_or(Some(&b"0"[..]), Text::short);

@@ -46,7 +46,7 @@ impl<'a> Options<'a> {
                 b"KEEPTTL" if stores && options.until.is_none() => options.keep = true,
                 b"PERSIST" if !stores && options.until.is_none() => options.persist = true,
                 name if let Some(until) = Until::named(name) => {
-                    let clashes = |(held, _)| held != until || !space.is_amended();
+                    let clashes = |(held, _)| held != until || !space.has_corrected_replies();
                     if options.keep || options.persist || options.until.is_some_and(clashes) {
                         return Err(SYNTAX);
                     }

@@ -62,14 +62,14 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let start = reply.len();
         match run_queued(space, call, reply) {
             Ok(()) => {}
-            Err(Failure::Held) if space.remote.is_none() => {
+            Err(Failure::Locked) if space.remote.is_none() => {
                 // The transaction waits for all its keys at once.
                 for args in queued.iter().filter_map(|call| arguments_of(call)) {
                     named_keys::of_command(&args, space.usage.keys.get_mut());
                 }
-                return Err(Failure::Held);
+                return Err(Failure::Locked);
             }
-            Err(failure) if failure.is_limit() && space.is_whole() => {
+            Err(failure) if failure.is_limit() && space.is_undoable() => {
                 return Err(failure.reworded(transaction_discarded));
             }
             Err(failure) => {
@@ -77,7 +77,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
                 reply.error(failure.text());
             }
         }
-        if space.is_whole() {
+        if space.is_undoable() {
             whole::check_reply(space, reply).map_err(|it| it.reworded(transaction_discarded))?;
         }
     }
@@ -85,7 +85,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {
-    if !space.is_whole() && reply.len() > REPLIES_MAX {
+    if !space.is_undoable() && reply.len() > REPLIES_MAX {
         let text = "ERR not executed: the replies before it fill the transaction's";
         return Err(fixed(text));
     }

@@ -68,7 +68,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Err(wrong_arity(args[0]));
     };
     let call = Call::resolve(space, call);
-    let is_polled = (space.diverts || space.remote.is_some())
+    let is_polled = (space.may_go_across || space.remote.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
     let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
     let sequence = number::natural(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
@@ -80,8 +80,9 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if record.is_closed {
         return Err(CLOSED);
     }
-    if let Some((_, told)) = record.told.iter().find(|(told, _)| *told == sequence) {
-        reply.encoded(told);
+    if let Some((_, response)) = record.response.iter().find(|(response, _)| *response == sequence)
+    {
+        reply.encoded(response);
         return Ok(());
     }
     if sequence <= record.floor {
@@ -90,10 +91,10 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     check_room(space, token)?;
     let start = reply.len();
     if let Err(failure) = call.run(space, reply) {
-        let is_diverted = space.diverts && matches!(failure, Failure::Elsewhere);
-        if is_diverted
+        let goes_across = space.may_go_across && matches!(failure, Failure::Elsewhere);
+        if goes_across
             || matches!(failure, Failure::WouldBlock(_))
-            || failure.is_limit() && space.is_whole()
+            || failure.is_limit() && space.is_undoable()
         {
             return Err(failure);
         }
@@ -122,10 +123,13 @@ pub(crate) fn to_remember(reply: &Reply, start: usize) -> Cow<'_, [u8]> {
 }
 
 /// Keeps the reply of a command that has run elsewhere, under a sequence that is not [settled](is_settled).
-pub(crate) fn remember(space: &mut Keyspace<'_>, [token, sequence, told]: [&[u8]; 3]) -> Outcome {
+pub(crate) fn remember(
+    space: &mut Keyspace<'_>,
+    [token, sequence, response]: [&[u8]; 3],
+) -> Outcome {
     let (ends, mut record) = (end_of(space, token)?, Record::of(space, token));
     check_room(space, token)?;
-    record.remember(number::natural(sequence).ok_or(NOT_AN_INTEGER)?, told);
+    record.remember(number::natural(sequence).ok_or(NOT_AN_INTEGER)?, response);
     space.put_record(token, &record.encode(), ends);
     Ok(())
 }
@@ -178,8 +182,8 @@ fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     reply.bulk(b"floor");
     reply.integer(record.floor.cast_signed());
     reply.bulk(b"sequences");
-    reply.array(record.told.len());
-    for (sequence, _) in record.told {
+    reply.array(record.response.len());
+    for (sequence, _) in record.response {
         reply.integer(sequence.cast_signed());
     }
     Ok(())
@@ -191,7 +195,7 @@ pub(crate) fn is_settled(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) ->
         let record = Record::of(space, token);
         record.is_closed
             || sequence <= record.floor
-            || record.told.iter().any(|(told, _)| *told == sequence)
+            || record.response.iter().any(|(response, _)| *response == sequence)
     })
 }
 
@@ -235,7 +239,7 @@ struct Record {
     /// No sequence at or below the floor is executed any more.
     floor: u64,
     /// Sequences, ascending, each with its first reply.
-    told: Vec<(u64, Vec<u8>)>,
+    response: Vec<(u64, Vec<u8>)>,
 }
 
 impl Record {
@@ -246,12 +250,13 @@ impl Record {
 
     /// Remembers a reply, and drops the lowest sequences for which there is no room any more.
     fn remember(&mut self, sequence: u64, reply: &[u8]) {
-        let at = self.told.partition_point(|(told, _)| *told < sequence);
-        self.told.insert(at, (sequence, reply.to_vec()));
-        let bytes =
-            |told: &[(u64, Vec<u8>)]| told.iter().map(|(_, told)| told.len()).sum::<usize>();
-        while self.told.len() > SEQUENCES_MAX || bytes(&self.told) > REPLIES_MAX {
-            let (lowest, _) = self.told.remove(0);
+        let at = self.response.partition_point(|(response, _)| *response < sequence);
+        self.response.insert(at, (sequence, reply.to_vec()));
+        let bytes = |response: &[(u64, Vec<u8>)]| {
+            response.iter().map(|(_, response)| response.len()).sum::<usize>()
+        };
+        while self.response.len() > SEQUENCES_MAX || bytes(&self.response) > REPLIES_MAX {
+            let (lowest, _) = self.response.remove(0);
             self.floor = self.floor.max(lowest);
         }
     }
@@ -259,7 +264,7 @@ impl Record {
     fn encode(&self) -> Vec<u8> {
         let mut out = vec![RECORD_FORMAT, u8::from(self.is_closed)];
         out.extend_from_slice(&self.floor.to_le_bytes());
-        for (sequence, reply) in &self.told {
+        for (sequence, reply) in &self.response {
             out.extend_from_slice(&sequence.to_le_bytes());
             let length = u32::try_from(reply.len()).expect("at most REPLIES_MAX");
             out.extend_from_slice(&length.to_le_bytes());
@@ -271,13 +276,13 @@ impl Record {
     fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
         let mut reader = Reader(bytes);
         let [_format, state] = reader.array()?;
-        let (floor, mut told) = (reader.word()?, Vec::new());
+        let (floor, mut response) = (reader.word()?, Vec::new());
         while !reader.0.is_empty() {
             let sequence = reader.word()?;
             let length = u32::from_le_bytes(reader.array()?);
-            told.push((sequence, reader.take(length as usize)?.to_vec()));
+            response.push((sequence, reader.take(length as usize)?.to_vec()));
         }
-        Ok(Self { is_closed: state == 1, floor, told })
+        Ok(Self { is_closed: state == 1, floor, response })
     }
 }
 
@@ -295,11 +300,11 @@ mod tests {
                 record.remember(sequence, b":1\r\n");
             }
         }
-        assert_eq!((record.told.len(), record.floor), (SEQUENCES_MAX, 72));
+        assert_eq!((record.response.len(), record.floor), (SEQUENCES_MAX, 72));
         // The late one came within the window that was left, and took the place of the lowest.
-        assert!(record.told.iter().all(|(sequence, _)| *sequence > record.floor));
+        assert!(record.response.iter().all(|(sequence, _)| *sequence > record.floor));
         assert_eq!(Record::decode(&record.encode()), Ok(record.clone()));
         record.remember(300, &vec![b'x'; REPLIES_MAX]);
-        assert_eq!((record.told.len(), record.floor), (1, 200));
+        assert_eq!((record.response.len(), record.floor), (1, 200));
     }
 }

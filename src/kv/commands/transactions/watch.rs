@@ -72,9 +72,9 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 }
 
 /// Releases the mark of a key that a client with this sign no longer watches.
-pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
-    space.in_database(database_in(told), |space| {
-        if !space.has(key) && sign_of(space, key).is_some_and(|sign| sign.as_bytes() == told) {
+pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) {
+    space.in_database(database_in(response), |space| {
+        if !space.has(key) && sign_of(space, key).is_some_and(|sign| sign.as_bytes() == response) {
             space.release(key);
         }
     });
@@ -84,15 +84,15 @@ pub(super) fn forget(space: &mut Keyspace<'_>, key: &[u8], told: &[u8]) {
 pub(crate) fn is_unchanged(
     space: &mut Keyspace<'_>,
     key: &[u8],
-    told: &[u8],
+    response: &[u8],
 ) -> Result<bool, Failure> {
     // A `WATCH` from before the upgrade keeps the meaning that it had.
-    if space.has_marks() && told != WAS_ABSENT {
-        let sign = space.in_database(database_in(told), |space| sign_of(space, key));
-        return Ok(sign.is_some_and(|sign| sign.as_bytes() == told));
+    if space.has_marks() && response != WAS_ABSENT {
+        let sign = space.in_database(database_in(response), |space| sign_of(space, key));
+        return Ok(sign.is_some_and(|sign| sign.as_bytes() == response));
     }
-    let told = number::natural(told).ok_or(NOT_AN_INTEGER)?;
-    Ok(told == version_of(space, key).unwrap_or(0))
+    let response = number::natural(response).ok_or(NOT_AN_INTEGER)?;
+    Ok(response == version_of(space, key).unwrap_or(0))
 }
 
 fn sign_of(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {

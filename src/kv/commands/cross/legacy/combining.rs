@@ -11,7 +11,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::workbench::among;
+use crate::commands::cross::scratch_tables::run_on;
 use crate::commands::keys::sort;
 use crate::state::State;
 
@@ -27,15 +27,15 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         return Ok(());
     }
     if matches!(args.id(), Id::SORT | Id::SORT_RO) {
-        let named = among(space, &mut state, |guests| sort::keys_of_patterns(guests, args))?;
+        let named = run_on(space, &mut state, |copies| sort::keys_of_patterns(copies, args))?;
         if !bring(space, &mut state, &(&named - &sources))? {
             return Ok(());
         }
     }
-    among(space, &mut state, |guests| guests.dispatch(args, reply))?;
+    run_on(space, &mut state, |copies| copies.dispatch(args, reply))?;
     for key in BTreeSet::from_iter(targets) {
-        let value = among(space, &mut state, |guests| fetch(guests.at_key(key), key))?;
-        space.holding(size(state.tables.bytes()), |space| {
+        let value = run_on(space, &mut state, |copies| fetch(copies.at_key(key), key))?;
+        space.with_working_memory(size(state.tables.bytes()), |space| {
             store(space, key, value.flatten().as_ref())
         })?;
     }
@@ -50,9 +50,9 @@ fn bring(
 ) -> Result<bool, Failure> {
     let mut has_all = true;
     for key in keys {
-        match space.holding(size(state.tables.bytes()), |space| fetch(space, key))? {
+        match space.with_working_memory(size(state.tables.bytes()), |space| fetch(space, key))? {
             Some(Some(value)) if has_all => {
-                among(space, state, |guests| store(guests.at_key(key), key, Some(&value)))?;
+                run_on(space, state, |copies| store(copies.at_key(key), key, Some(&value)))?;
                 space.check_room(size(state.tables.bytes()))?;
             }
             value => has_all &= value.is_some(),

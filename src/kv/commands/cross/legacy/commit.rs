@@ -9,7 +9,7 @@ use crate::planted::{Mistake, makes};
 
 /// Executes a committed write as cluster version 4 did. In a range of slots it has the limits of version 3, and is lost if it meets one.
 pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>) {
-    if space.run.is_none() {
+    if space.range.is_none() {
         space.begin_work();
     } else if makes(Mistake::CommitMeetsLimit) {
         work::begin(u64::MAX, &Terms { elements_max: 2, ..work::FIRST_TERMS });

@@ -1,39 +1,39 @@
 //! `CLAIM` of cluster version 4: a pipeline's lock, which closes whole slots to everybody but pipelines on other keys.
 
 use sunstar_base::locked_key::{LockedKey, locked_keys_of};
-use sunstar_store::table::records::claim_name;
+use sunstar_store::table::records::slot_lock_name;
 use sunstar_txn::{Answer, CLAIMED_MAX};
 
 use crate::calls::Outcome;
 use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::commands::cross::answers::tell;
+use crate::commands::cross::answers::write_answer;
 use crate::locks::leases::LEASE_MS;
 
 /// Locks those of the keys that are free, and answers with the others.
 pub(crate) fn lock(
     space: &mut Keyspace<'_>,
     nonce: u64,
-    stakes: &[u8],
+    keys: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    let stakes = locked_keys_of(stakes).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
+    let keys = locked_keys_of(keys).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
     // A transaction that has locked a range may remove all records of its slots.
-    let can_keep = tables.held_range(space.slot..=space.slot).is_none();
+    let can_keep = tables.locked_range(space.slot..=space.slot).is_none();
     let is_free = |it: &LockedKey| {
-        can_keep && tables.serves_or_is_claimed(it.slot()) && !tables.is_key_claimed(*it)
+        can_keep && tables.serves_or_has_slot_lock(it.slot()) && !tables.is_key_in_slot_lock(*it)
     };
-    let (mut granted, refused): (Vec<_>, _) = stakes.into_iter().partition(is_free);
+    let (mut granted, refused): (Vec<_>, _) = keys.into_iter().partition(is_free);
     // The second pipeline in a slot shuts out a third. Locks that overlap without end would never let other clients in.
-    for stake in granted.iter_mut().filter(|it| tables.is_claimed(it.slot())) {
-        *stake = LockedKey::whole(stake.slot());
+    for key in granted.iter_mut().filter(|it| tables.has_slot_lock(it.slot())) {
+        *key = LockedKey::whole(key.slot());
     }
     granted.dedup();
     if !granted.is_empty() {
         let expiry = space.now_ms() + LEASE_MS;
-        space.put_record(&claim_name(nonce, &granted), &[], expiry);
+        space.put_record(&slot_lock_name(nonce, &granted), &[], expiry);
     }
-    tell(reply, &Answer::Claimed(refused))
+    write_answer(reply, &Answer::Claimed(refused))
 }

@@ -15,7 +15,7 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::replies::{bulk_in, number_in};
 use crate::commands::cross::requests::ask;
-use crate::commands::cross::workbench::check_syntax;
+use crate::commands::cross::scratch_tables::check_syntax;
 
 /// A later date might overflow in the time of another slot, and so lie in the past.
 const LAST_DATE: i64 = i64::MAX - (1 << 48);
@@ -83,12 +83,12 @@ pub(super) fn fetch(
     space: &mut Keyspace<'_>,
     key: &[u8],
 ) -> Result<Option<Option<Value>>, Failure> {
-    let told = ask(space, &[b"DUMP", key])?.zip(ask(space, &[b"PEXPIRETIME", key])?);
+    let response = ask(space, &[b"DUMP", key])?.zip(ask(space, &[b"PEXPIRETIME", key])?);
     let lifetime = if space.rules().moves_lifetimes() { lifetime_of(space, key)? } else { None };
     let has_deadlines =
-        told.as_ref().and_then(|it| bulk_in(&it.0)).is_some_and(payload::has_deadlines);
+        response.as_ref().and_then(|it| bulk_in(&it.0)).is_some_and(payload::has_deadlines);
     let sent_at = if has_deadlines { date_at(space, key)? } else { None };
-    Ok(told.map(|(dumped, date)| {
+    Ok(response.map(|(dumped, date)| {
         let date = number_in(&date).clamp(0, LAST_DATE);
         let lifetime = lifetime.filter(|&it| it > 0 && date < LAST_DATE);
         Some(Value { payload: bulk_in(&dumped)?.to_vec(), date, lifetime, sent_at })

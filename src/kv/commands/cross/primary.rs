@@ -11,9 +11,9 @@ use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{Envelope, Extent};
 use sunstar_txn::{Answer, NO_FENCE, SlotRanges, Transaction};
 
-use super::answers::{begin_committed, tell};
-use super::hold::Hold;
-use super::holding::admit;
+use super::answers::{begin_committed, write_answer};
+use super::participant::admit;
+use super::prepared::Prepared;
 use super::proposal::{Proposal, validity_of};
 use super::transfers;
 use crate::calls::failure::{Failure, MALFORMED};
@@ -23,7 +23,7 @@ use crate::calls::reply::Reply;
 use crate::calls::usage::Usage;
 use crate::calls::wait::Attempt;
 use crate::calls::{Outcome, whole};
-use crate::commands::blocking::Owed;
+use crate::commands::blocking::OwedKeys;
 use crate::planted::{Mistake, makes};
 
 /// One run of a transaction's call at its primary.
@@ -46,7 +46,7 @@ struct Work<'a> {
 /// `TRY` and `TRYHOLD`: runs the call, and commits it if the receipts answer all its requests.
 pub(crate) fn attempt(
     space: &mut Keyspace<'_>,
-    (mut proposal, keeps_hold): (Proposal, bool),
+    (mut proposal, locks_primary): (Proposal, bool),
     (receipts, call): (&[u8], &[&[u8]]),
     reply: &mut Reply,
 ) -> Outcome {
@@ -54,32 +54,34 @@ pub(crate) fn attempt(
     let opened = work.open(space)?;
     let is_first = proposal.transaction.fence == NO_FENCE && receipts.is_empty();
     if !is_first && proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
-        return tell(reply, &Answer::Aborted);
+        return write_answer(reply, &Answer::Aborted);
     }
     proposal.transaction.fence = fence;
-    let Some(mut hold) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
-    proposal.date(space, &mut hold);
+    let Some(mut prepared) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
+    proposal.date(space, &mut prepared);
     let start = space.state_mut().savepoint();
-    hold.remove(space);
+    prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
-    let mut run = Run::of(space, (&proposal, &hold), opened);
+    let mut run = Run::of(space, (&proposal, &prepared), opened);
     let validity = run.validity(space, &proposal);
-    if let Some(date) = run.later_date(space, &hold, validity).filter(|_| proposal.terms.is_some())
+    if let Some(date) =
+        run.later_date(space, &prepared, validity).filter(|_| proposal.terms.is_some())
     {
         drop(run);
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
-        hold.circumstances.set_date(date);
-        run = Run::of(space, (&proposal, &hold), work.open(space)?);
+        prepared.context.set_date(date);
+        run = Run::of(space, (&proposal, &prepared), work.open(space)?);
     }
-    let Run { outcome, reply: told, remote, usage, is_too_large } = run;
-    if remote.needs_runs {
+    let Run { outcome, reply: response, remote, usage, is_too_large } = run;
+    if remote.needs_ranges {
         space.roll_back(savepoint);
-        return tell(reply, &Answer::NeedsRuns);
+        return write_answer(reply, &Answer::NeedsRuns);
     }
-    let is_stale = proposal.terms.is_some_and(|it| !it.holds_at(hold.circumstances.date()));
+    let is_stale = proposal.terms.is_some_and(|it| !it.holds_at(prepared.context.date()));
     let needs = remote.needs(is_stale);
-    if let Some(refusal) = proposal.judge(space, &mut hold, usage, keeps_hold && !needs.is_empty())
+    if let Some(refusal) =
+        proposal.judge(space, &mut prepared, usage, locks_primary && !needs.is_empty())
     {
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
@@ -88,15 +90,15 @@ pub(crate) fn attempt(
         return outcome;
     }
     if needs.is_empty() {
-        return commit(space, (&proposal.transaction, &remote), outcome.map(|()| told), reply);
+        return commit(space, (&proposal.transaction, &remote), outcome.map(|()| response), reply);
     }
     space.roll_back(savepoint);
-    if keeps_hold {
-        hold.store(space, 0);
+    if locks_primary {
+        prepared.store(space, 0);
         space.exempt_record();
     }
     proposal.begin_answer(&Answer::Needs(fence, needs), reply);
-    proposal.end_answer(space, (&hold, validity), reply);
+    proposal.end_answer(space, (&prepared, validity), reply);
     Ok(())
 }
 
@@ -105,7 +107,7 @@ impl<'a> Work<'a> {
         let mut remote = Box::new(Remote::new(self.receipts).ok_or(MALFORMED)?);
         let call = match Envelope::read(self.call) {
             Some(Envelope::Ranges(firsts, call)) => {
-                remote.runs = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
+                remote.ranges = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
                 call
             }
             _ => self.call,
@@ -117,14 +119,14 @@ impl<'a> Work<'a> {
 impl Run {
     fn of(
         space: &mut Keyspace<'_>,
-        (proposal, hold): (&Proposal, &Hold),
+        (proposal, prepared): (&Proposal, &Prepared),
         (remote, call): (Box<Remote>, &[&[u8]]),
     ) -> Self {
         let mut reply = space.outer_reply(Vec::new());
         space.remote = Some(remote);
         space.attempt = if proposal.is_woken() { Attempt::Last } else { Attempt::Only };
-        let (outcome, usage) = space.using(proposal.usage(hold), |space| {
-            hold.circumstances.apply(space, |space| run_call(space, call, &mut reply))
+        let (outcome, usage) = space.using(proposal.usage(prepared), |space| {
+            prepared.context.apply(space, |space| run_call(space, call, &mut reply))
         });
         let is_too_large = matches!(outcome, Err(Failure::NoRoom(_))) && space.working_memory() > 0;
         Self {
@@ -147,10 +149,15 @@ impl Run {
 
     /// A later date at which the call has to run instead, if any (`txn/dating`). A script must not see an earlier time than
     /// the last script on its keys.
-    fn later_date(&self, space: &Keyspace<'_>, hold: &Hold, validity: Validity) -> Option<u64> {
+    fn later_date(
+        &self,
+        space: &Keyspace<'_>,
+        prepared: &Prepared,
+        validity: Validity,
+    ) -> Option<u64> {
         let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
-        let for_script = (self.remote.has_told_time && !hold.is_renewed).then(|| space.date());
-        for_expiry.max(for_script).filter(|&date| date > hold.circumstances.date())
+        let for_script = (self.remote.has_read_time && !prepared.is_renewed).then(|| space.date());
+        for_expiry.max(for_script).filter(|&date| date > prepared.context.date())
     }
 }
 
@@ -163,7 +170,7 @@ fn commit(
 ) -> Outcome {
     decide(space, transaction, remote.slots(), reply)?;
     match outcome {
-        Ok(told) => reply.append(told),
+        Ok(response) => reply.append(response),
         Err(failure) => reply.error(failure.text()),
     }
     Ok(())
@@ -199,7 +206,7 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
 /// Runs the calls of several clients, one after another. A limit undoes all of them.
 fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
-    let mut owed = Owed::new(space.rules().serves_waiters_between_calls());
+    let mut owed = OwedKeys::new(space.rules().serves_waiters_between_calls());
     for call in calls {
         let start = reply.len();
         let args = arguments_of(call).ok_or(MALFORMED)?;
@@ -216,13 +223,13 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
-    if let Ok(Some(hold)) = Hold::of(space, transaction) {
+    if let Ok(Some(prepared)) = Prepared::of(space, transaction) {
         // The transaction's own coordinator asks without a lease.
-        let has_lease = space.now_ms() < hold.until_ms || makes(Mistake::AskingRenewsHold);
+        let has_lease = space.now_ms() < prepared.until_ms || makes(Mistake::AskingRenewsHold);
         if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
         }
-        hold.remove(space);
+        prepared.remove(space);
         transfers::unstage(space, transaction.nonce);
     }
     let fence = fence_of(space);

@@ -12,8 +12,8 @@ use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::Extent;
 use sunstar_txn::{Answer, Transaction};
 
-use super::answers::{refuse, tell};
-use super::hold::{ExecutionContext, Hold};
+use super::answers::{refuse, write_answer};
+use super::prepared::{ExecutionContext, Prepared};
 use super::proposal::{Proposal, Refusal, validity_of};
 use super::{legacy, transfers};
 use crate::api::allowance::Room;
@@ -24,7 +24,7 @@ use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::{Bound, Reply};
 use crate::calls::usage::Role;
 use crate::calls::{Outcome, whole, work};
-use crate::commands::blocking::Owed;
+use crate::commands::blocking::OwedKeys;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in};
 use crate::planted::{Mistake, makes};
@@ -33,7 +33,7 @@ use crate::planted::{Mistake, makes};
 pub(crate) const DRAWS_APART: u32 = 40;
 
 /// `HOLD`: prepares these requests in this slot, or in the range from here to `last`. They replace the transaction's earlier ones.
-pub(crate) fn hold(
+pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
     (requests, extent): (&[u8], Extent),
@@ -43,8 +43,8 @@ pub(crate) fn hold(
     {
         return Err(MALFORMED);
     }
-    let Some(hold) = admit(space, proposal, extent, reply)? else { return Ok(()) };
-    grant(space, (proposal, hold), requests, reply)
+    let Some(prepared) = admit(space, proposal, extent, reply)? else { return Ok(()) };
+    grant(space, (proposal, prepared), requests, reply)
 }
 
 /// The record that the transaction is to get. `None` if others have locked whole slots; the answer then says so.
@@ -53,73 +53,77 @@ pub(crate) fn admit(
     proposal: &Proposal,
     extent: Extent,
     reply: &mut Reply,
-) -> Result<Option<Hold>, Failure> {
+) -> Result<Option<Prepared>, Failure> {
     match extent {
         Extent::Slot => {}
         Extent::Range(last) if last >= space.slot => {
-            return admit_to_run(space, proposal, last, reply);
+            return admit_to_range(space, proposal, last, reply);
         }
         _ => return Err(MALFORMED),
     }
-    match Hold::of(space, &proposal.transaction) {
-        Ok(own) => Ok(Some(Hold::new(space, proposal.transaction, own.as_ref()))),
-        Err(busy) => refuse(space, &busy, Conflict::with_hold(space.slot), reply).map(|()| None),
+    match Prepared::of(space, &proposal.transaction) {
+        Ok(own) => Ok(Some(Prepared::new(space, proposal.transaction, own.as_ref()))),
+        Err(busy) => {
+            refuse(space, &busy, Conflict::with_locked_slot(space.slot), reply).map(|()| None)
+        }
     }
 }
 
 /// Like [`admit`] for a range. The range keeps new locks away while it waits for the present ones, or a steady stream of
 /// them would starve it.
-fn admit_to_run(
+fn admit_to_range(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
     last: Slot,
     reply: &mut Reply,
-) -> Result<Option<Hold>, Failure> {
-    let (run, tables) = (space.slot..=last, space.tables());
-    let own = match Hold::of_run(space, &proposal.transaction, last) {
+) -> Result<Option<Prepared>, Failure> {
+    let (range, tables) = (space.slot..=last, space.tables());
+    let own = match Prepared::of_range(space, &proposal.transaction, last) {
         Ok(Some(own)) if own.last != Some(last) => return Err(MALFORMED),
         Ok(own) => own,
         Err(busy) => {
-            let held = tables.held_range(run).map_or(last, |other| last.min(*other.end()));
-            return refuse(space, &busy, Conflict::with_hold(held), reply).map(|()| None);
+            let held = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
+            return refuse(space, &busy, Conflict::with_locked_slot(held), reply).map(|()| None);
         }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
     if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
-        return tell(reply, &Answer::Lacks(lacked)).map(|()| None);
+        return write_answer(reply, &Answer::Lacks(lacked)).map(|()| None);
     }
     // A client with a reserved key could not run in a locked range. So it goes first, but only once.
     let turn = proposal.turn(space);
     let goes_first =
         |it: &Lock| turn.follows(it) || it.kind == LockKind::Reserved && turn.arrival.is_none();
     if own.is_none()
-        && let Some(conflict) = conflict_in(tables, &run, goes_first)
+        && let Some(conflict) = conflict_in(tables, &range, goes_first)
     {
         return proposal.refuse(space, Refusal::Locked(conflict), reply).map(|()| None);
     }
-    let mut hold = Hold {
+    let mut prepared = Prepared {
         last: Some(last),
         keys: None,
-        ..Hold::new(space, proposal.transaction, own.as_ref())
+        ..Prepared::new(space, proposal.transaction, own.as_ref())
     };
-    let holder =
-        conflict_in(tables, &run, |it| matches!(it.kind, LockKind::Prepared | LockKind::Pipeline));
-    if (holder.is_some() || tables.has_held_slot(&run)) && !makes(Mistake::RunOverHeldSlots) {
-        hold.drain();
-        hold.store(space, 0);
+    let holder = conflict_in(tables, &range, |it| {
+        matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
+    });
+    if (holder.is_some() || tables.has_locked_slot_in(&range)) && !makes(Mistake::RunOverHeldSlots)
+    {
+        prepared.drain();
+        prepared.store(space, 0);
         space.exempt_record();
         match holder {
             Some(conflict) => refuse(space, &Answer::Draining, conflict, reply)?,
-            None => tell(reply, &Answer::Draining)?,
+            None => write_answer(reply, &Answer::Draining)?,
         }
         return Ok(None);
     }
-    Ok(Some(hold))
+    Ok(Some(prepared))
 }
 
 fn grant(
     space: &mut Keyspace<'_>,
-    (proposal, mut hold): (&Proposal, Hold),
+    (proposal, mut prepared): (&Proposal, Prepared),
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
@@ -127,39 +131,43 @@ fn grant(
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
-    let (has_date, start) = (proposal.date(space, &mut hold), space.state_mut().savepoint());
-    hold.remove(space);
+    let (has_date, start) = (proposal.date(space, &mut prepared), space.state_mut().savepoint());
+    prepared.remove(space);
     proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
     let data = space.tables().all_data().bytes;
-    let owed = Owed::new(proposal.terms.is_some_and(|it| it.is_shared));
-    let (tried, usage) = space.using(proposal.usage(&hold), |space| {
-        space.holding(bytes, |space| {
-            hold.apply(space, |space| try_out(space, &requests, (owed, false), reply))
+    let owed = OwedKeys::new(proposal.terms.is_some_and(|it| it.is_shared));
+    let (tried, usage) = space.using(proposal.usage(&prepared), |space| {
+        space.with_working_memory(bytes, |space| {
+            prepared.apply(space, |space| try_out(space, &requests, (owed, false), reply))
         })
     });
     let growth = space.tables().bytes().saturating_sub(before);
-    let fits = space.weigh_prepared(hold.transaction.nonce, data);
+    let fits = space.check_prepared_data(prepared.transaction.nonce, data);
     // The record is larger than what its writes remove, and must not be refused where they would free memory.
     let brings_data = space.brings_data && growth > 0;
     space.roll_back(savepoint);
     let validity = validity_of(space, &usage);
-    if let Some(refusal) = proposal.judge(space, &mut hold, usage, true) {
+    if let Some(refusal) = proposal.judge(space, &mut prepared, usage, true) {
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
     }
-    proposal.end_answer(space, (&hold, if has_date { validity } else { validity.apart() }), reply);
+    proposal.end_answer(
+        space,
+        (&prepared, if has_date { validity } else { validity.apart() }),
+        reply,
+    );
     space.brings_data = brings_data;
-    hold.writes = tried?;
+    prepared.writes = tried?;
     fits?;
-    keep(space, &hold, before..before + growth)
+    keep(space, &prepared, before..before + growth)
 }
 
 /// Stores the record of a prepare whose writes make the tables grow over this range of bytes.
-pub(crate) fn keep(space: &mut Keyspace<'_>, hold: &Hold, bytes: Range<u64>) -> Outcome {
+pub(crate) fn keep(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<u64>) -> Outcome {
     space.room.check(bytes.end, space.brings_data)?;
-    hold.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { bytes.end - bytes.start });
-    if bytes.is_empty() && only_remove(space, &hold.writes) {
+    prepared.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { bytes.end - bytes.start });
+    if bytes.is_empty() && only_remove(space, &prepared.writes) {
         space.exempt_record();
     }
     Ok(())
@@ -178,14 +186,14 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 pub(crate) fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
-    (mut owed, is_final): (Owed, bool),
+    (mut owed, is_final): (OwedKeys, bool),
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
     for (request, number) in requests.iter().zip(0..) {
         let args = arguments_of(request).ok_or(MALFORMED)?;
         let call = Call::resolve(space, &args);
-        if !is_request(call, space.run.is_some()) && !transfers::is_one(space, call) {
+        if !is_request(call, space.range.is_some()) && !transfers::is_one(space, call) {
             return Err(MALFORMED);
         }
         // Only writes run again, so they are numbered by themselves.
@@ -207,7 +215,7 @@ pub(crate) fn try_out(
         space.check_working_memory(receipt.copied() + 2 * reply.len())?;
         let outcome = whole::check_running(space, reply.len()).and(outcome);
         if space.may_queue() {
-            return Err(Failure::Held);
+            return Err(Failure::Locked);
         }
         if let Err(failure @ Failure::NoRoom(_)) = outcome {
             return Err(failure);
@@ -234,21 +242,21 @@ pub(crate) fn try_out(
 }
 
 /// Whether a call can touch nothing but keys of its own slot, or of its range.
-fn is_request(call: Call<'_>, has_run: bool) -> bool {
-    call.scope.is_across == has_run
+fn is_request(call: Call<'_>, has_range: bool) -> bool {
+    call.scope.is_across == has_range
         && call.id().is_some_and(|id| match (id, call.args) {
             // Such an `EXEC` only checks one watched key.
             (Id::CALL_EXEC, [_, b"1", _, _])
             | (Id::CALL_CLOCK | Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
-            (Id::CALL_KEYSPACE, _) => has_run,
+            (Id::CALL_KEYSPACE, _) => has_range,
             _ => id.is_keyed(),
         })
 }
 
 /// `DROP`: releases the transaction's locks here. It may come twice, or after `RUN`.
 pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
-    if let Ok(Some(hold)) = Hold::of(space, it) {
-        hold.remove(space);
+    if let Ok(Some(prepared)) = Prepared::of(space, it) {
+        prepared.remove(space);
         transfers::unstage(space, it.nonce);
     }
     reply.ok();
@@ -260,19 +268,19 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 ///
 /// Fails if a write cannot run all the same, which is a bug. The call is then undone, so the record keeps its writes and the
 /// health rule `slot_held` names it.
-pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
-    let Ok(Some(mut hold)) = Hold::of(space, transaction) else { return Ok(()) };
-    hold.remove(space);
+pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
+    let Ok(Some(mut prepared)) = Prepared::of(space, transaction) else { return Ok(()) };
+    prepared.remove(space);
     if makes(Mistake::HeldRunsLater) {
-        hold.circumstances = ExecutionContext::of(space);
+        prepared.context = ExecutionContext::of(space);
     }
     if !makes(Mistake::RunNeedsRoom) {
         space.room = Room::UNLIMITED;
     }
     let is_unlimited = space.rules().commits_without_limits() && !makes(Mistake::CommitMeetsLimit);
     space.usage.role = Role::Exempt;
-    hold.apply(space, |space| -> Outcome {
-        let (mut writes, mut written) = (&hold.writes[..], 0);
+    prepared.apply(space, |space| -> Outcome {
+        let (mut writes, mut written) = (&prepared.writes[..], 0);
         while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
             space.draw_from((written + u64::from(makes(Mistake::RunDrawsAnew))) << DRAWS_APART);
             written += 1;
@@ -296,7 +304,7 @@ pub(crate) fn run_held(space: &mut Keyspace<'_>, transaction: &Transaction) -> O
 fn run_committed(space: &mut Keyspace<'_>, call: Call<'_>, is_last: bool) -> Outcome {
     let mut reply = Reply::outer(Vec::new(), Bound::NONE);
     // This flush was not tried out, so no memory is reserved for its journal.
-    let outcome = if is_last && space.run.is_some() && keyspace::is_flush(call) {
+    let outcome = if is_last && space.range.is_some() && keyspace::is_flush(call) {
         flush_without_limits(space, call, &mut reply)
     } else {
         work::begin(u64::MAX, &Terms::UNLIMITED);

@@ -11,25 +11,25 @@ use crate::state::State;
 
 /// Fails as the command would if none of its keys were there.
 pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    among(space, &mut State::scratch(space.tables().moment()), |guests| {
-        guests.dispatch(args, &mut Reply::default())
+    run_on(space, &mut State::scratch(space.tables().moment()), |copies| {
+        copies.dispatch(args, &mut Reply::default())
     })
 }
 
 /// Runs `work` on this state.
-pub(super) fn among<T>(
+pub(super) fn run_on<T>(
     space: &Keyspace<'_>,
     state: &mut State,
     work: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
-    let mut guests = Keyspace::write(
+    let mut copies = Keyspace::write(
         state,
         space.dispatcher,
         Slot::default(),
         (space.origin, space.limits, space.room),
     );
-    guests.scope = Scope { is_across: true, ..space.scope };
-    (guests.owner, guests.is_scripted) = (space.owner, space.is_scripted);
-    guests.working_bytes = size(space.held_bytes());
-    work(&mut guests)
+    copies.scope = Scope { is_across: true, ..space.scope };
+    (copies.owner, copies.is_scripted) = (space.owner, space.is_scripted);
+    copies.working_bytes = size(space.used_bytes());
+    work(&mut copies)
 }

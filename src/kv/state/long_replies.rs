@@ -12,9 +12,9 @@ const KEPT_MS: u64 = 30_000;
 
 /// The long replies that a replica keeps for one group.
 #[derive(Default)]
-pub(crate) struct HeldReplies(Vec<Held>);
+pub(crate) struct LongReplies(Vec<Kept>);
 
-struct Held {
+struct Kept {
     token: Token,
     parts: ReplyParts,
     /// How many clients have yet to fetch the reply's end.
@@ -22,9 +22,9 @@ struct Held {
     until_ms: u64,
 }
 
-impl HeldReplies {
+impl LongReplies {
     /// Keeps a reply, unless those before it take more than `bytes_max` already.
-    pub(crate) fn hold(
+    pub(crate) fn keep(
         &mut self,
         (parts, handle): (ReplyParts, Handle),
         bytes_max: usize,
@@ -32,10 +32,10 @@ impl HeldReplies {
     ) -> bool {
         self.expire(now_ms);
         let (token, until_ms) = (handle.token, now_ms + KEPT_MS);
-        if let Some(held) = self.0.iter_mut().find(|held| held.token == token) {
-            (held.readers, held.until_ms) = (held.readers.saturating_add(1), until_ms);
-        } else if self.0.iter().map(|held| held.parts.copied()).sum::<usize>() <= bytes_max {
-            self.0.push(Held { token, parts, readers: 1, until_ms });
+        if let Some(kept) = self.0.iter_mut().find(|kept| kept.token == token) {
+            (kept.readers, kept.until_ms) = (kept.readers.saturating_add(1), until_ms);
+        } else if self.0.iter().map(|kept| kept.parts.copied()).sum::<usize>() <= bytes_max {
+            self.0.push(Kept { token, parts, readers: 1, until_ms });
         } else {
             return false;
         }
@@ -49,11 +49,11 @@ impl HeldReplies {
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> bool {
-        let Some(held) = self.0.iter_mut().find(|held| held.token == *token) else { return false };
+        let Some(kept) = self.0.iter_mut().find(|kept| kept.token == *token) else { return false };
         let end = offset.saturating_add(length);
-        held.parts.blocks(offset..end).for_each(|block| out.extend_from_slice(block));
-        held.readers -= u32::from(end >= held.parts.len());
-        held.until_ms = now_ms + KEPT_MS;
+        kept.parts.blocks(offset..end).for_each(|block| out.extend_from_slice(block));
+        kept.readers -= u32::from(end >= kept.parts.len());
+        kept.until_ms = now_ms + KEPT_MS;
         self.expire(now_ms);
         true
     }
@@ -67,7 +67,7 @@ impl HeldReplies {
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.0.is_empty() {
-            self.0.retain(|held| held.readers > 0 && now_ms < held.until_ms);
+            self.0.retain(|kept| kept.readers > 0 && now_ms < kept.until_ms);
         }
     }
 }

@@ -7,7 +7,7 @@ use sunstar_store::effects::Event;
 use sunstar_store::slots::{Data, Ownership};
 
 /// The counts and slot states that a machine reports while a task has its content.
-pub(super) struct Outline {
+pub(super) struct Summary {
     pub(super) ownership: Rc<Ownership>,
     pub(super) counts: Counts,
     pub(super) data: Data,
@@ -25,7 +25,7 @@ pub(super) struct Counts {
 
 /// The events and changes of finished calls, which the host can take without waiting for a suspended call.
 #[derive(Default)]
-pub(crate) struct Untold {
+pub(crate) struct PendingEffects {
     pub(crate) events: Vec<Event>,
     pub(crate) changes: Vec<Change>,
 }

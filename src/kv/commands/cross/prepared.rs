@@ -27,11 +27,11 @@ pub(crate) struct ExecutionContext {
     string_max: u64,
 }
 
-pub(crate) struct Hold {
+pub(crate) struct Prepared {
     pub(crate) transaction: Transaction,
     /// The end of the lease, in the slot's time. Until then the coordinator is taken to be at work.
     pub(crate) until_ms: u64,
-    pub(crate) circumstances: ExecutionContext,
+    pub(crate) context: ExecutionContext,
     /// The last slot of the range, if the transaction locks a range that begins at this slot.
     pub(crate) last: Option<Slot>,
     /// The locked keys. `None` if the whole range is locked or, before cluster version 5, the whole slot.
@@ -112,20 +112,20 @@ impl ExecutionContext {
     }
 }
 
-impl Hold {
+impl Prepared {
     /// A record without requests, for a transaction that begins now or that continues its `own` earlier record.
     pub(crate) fn new(space: &Keyspace<'_>, transaction: Transaction, own: Option<&Self>) -> Self {
         let until_ms = space.now_ms() + u64::from(transaction.lease_ms);
         let same_calls = own.filter(|it| it.transaction.joins == transaction.joins);
-        let kept = same_calls.map(|it| it.circumstances).filter(|it| it.place.index != Index::ZERO);
-        let circumstances = kept.unwrap_or_else(|| ExecutionContext::of(space));
+        let kept = same_calls.map(|it| it.context).filter(|it| it.place.index != Index::ZERO);
+        let context = kept.unwrap_or_else(|| ExecutionContext::of(space));
         let last = own.and_then(|it| it.last);
         let keys =
             own.map_or_else(|| space.rules().locks_keys().then(Vec::new), |it| it.keys.clone());
         Self {
             transaction,
             until_ms,
-            circumstances,
+            context,
             last,
             keys,
             is_renewed: kept.is_some(),
@@ -135,7 +135,7 @@ impl Hold {
 
     /// Drops the context. Others may still write in the range, so a later step fixes the context.
     pub(crate) const fn drain(&mut self) {
-        self.circumstances.place.index = Index::ZERO;
+        self.context.place.index = Index::ZERO;
     }
 
     /// The record of `transaction` in the slot, or in a range that begins there. If it has none and others have locked the
@@ -155,24 +155,24 @@ impl Hold {
             return Ok(None);
         }
         let single = Self::named(space, transaction, None);
-        match (single, Self::of_run(space, transaction, space.slot)) {
+        match (single, Self::of_range(space, transaction, space.slot)) {
             (Ok(Some(own)), _) | (_, Ok(Some(own))) => Ok(Some(own)),
             (_, Err(busy)) | (Err(busy), _) => Err(busy),
             // A pipeline's lock waits for nobody, so anybody may wait for it.
-            _ if space.tables().is_claimed(space.slot) => Err(Answer::Busy(false)),
+            _ if space.tables().has_slot_lock(space.slot) => Err(Answer::Busy(false)),
             _ => Ok(None),
         }
     }
 
     /// Like [`Self::of`], but only for ranges that overlap the slots from this one to `last`. The owner of a range waits
     /// for all locks in it, so it counts as older than anybody.
-    pub(crate) fn of_run(
+    pub(crate) fn of_range(
         space: &Keyspace<'_>,
         transaction: &Transaction,
         last: Slot,
     ) -> Result<Option<Self>, Answer<'static>> {
-        let Some(run) = space.tables().held_range(space.slot..=last) else { return Ok(None) };
-        match Self::named(space, transaction, Some(*run.end())) {
+        let Some(range) = space.tables().locked_range(space.slot..=last) else { return Ok(None) };
+        match Self::named(space, transaction, Some(*range.end())) {
             Ok(Some(own)) => Ok(Some(own)),
             _ => Err(Answer::Busy(true)),
         }
@@ -215,10 +215,10 @@ impl Hold {
         space: &mut Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
-        space.run = self.last.map(|last| space.slot..=last);
+        space.range = self.last.map(|last| space.slot..=last);
         let scope = Scope { is_across: self.last.is_some(), ..space.scope };
-        let result = space.within(space.slot, scope, |space| self.circumstances.apply(space, work));
-        space.run = None;
+        let result = space.within(space.slot, scope, |space| self.context.apply(space, work));
+        space.range = None;
         result
     }
 
@@ -227,7 +227,7 @@ impl Hold {
         let mut bytes = Vec::with_capacity(80 + self.writes.len());
         bytes.extend(self.transaction.to_bytes());
         bytes.extend(self.until_ms.to_le_bytes());
-        self.circumstances.write(&mut bytes);
+        self.context.write(&mut bytes);
         sunstar_base::call::push_argument(&mut bytes, &self.writes);
         let Transaction { nonce, since, .. } = self.transaction;
         // The lock needs a key, or a transaction that locks a range would not wait for it.
@@ -247,16 +247,8 @@ impl Hold {
     pub(crate) fn decode(mut bytes: &[u8], last: Option<Slot>) -> Option<Self> {
         let bytes = &mut bytes;
         let (transaction, until_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
-        let circumstances = ExecutionContext::take(bytes)?;
+        let context = ExecutionContext::take(bytes)?;
         let writes = take_argument(bytes)?.to_vec();
-        Some(Self {
-            transaction,
-            until_ms,
-            circumstances,
-            last,
-            keys: None,
-            is_renewed: true,
-            writes,
-        })
+        Some(Self { transaction, until_ms, context, last, keys: None, is_renewed: true, writes })
     }
 }
