@@ -148,7 +148,7 @@ pub enum LockCall<'a> {
         ticket: u64,
         /// The keys to lock, encoded.
         keys: &'a [u8],
-        /// Those of the keys that several commands use.
+        /// The keys among `keys` that several commands use.
         recurring: &'a [u8],
     },
     /// [`Verb::Watch`] for a blocking command.

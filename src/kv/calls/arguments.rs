@@ -113,7 +113,7 @@ pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Result<u
 }
 
 /// Splits the arguments after `EXEC` into the watched keys, each with its sign, and the queued calls.
-pub(crate) fn split_exec<'a>(words: Words<'a>) -> Option<(&'a [[&'a [u8]; 2]], Words<'a>)> {
+pub(crate) fn split_exec(words: Words<'_>) -> Option<(&[[&[u8]; 2]], Words<'_>)> {
     let (count, rest) = words.split_first()?;
     let count = usize::try_from(number::natural(count)?).ok()?;
     let (watched, queued) = rest.split_at_checked(count.checked_mul(2)?)?;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use sunstar_base::signal::{self, Signal};
+use sunstar_base::signal;
 
 use super::wait::Wait;
 use crate::api::allowance::Shortage;
@@ -78,11 +78,6 @@ impl Failure {
         } else {
             limit(words(self.text()))
         }
-    }
-
-    /// What the failure means to its caller, if it has come from another slot as the text of a reply.
-    pub(crate) fn signal(&self) -> Option<Signal<'_>> {
-        Signal::read(self.text().as_bytes())
     }
 
     /// The text of the error reply.

@@ -6,7 +6,6 @@ use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Located, Name};
-use sunstar_txn::CROSS;
 use sunstar_txn::envelope::Envelope;
 
 use super::arguments::{Args, split_exec};

@@ -16,7 +16,7 @@ use sunstar_txn::SlotRanges;
 use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 
 use super::failure::{Failure, fixed_limit, limit, worded};
-use super::legacy::hints::Hints;
+use super::legacy::Hints;
 
 /// The byte that stands in a receipt for a limit that the request has met. The error's text follows.
 pub(crate) const LIMIT: u8 = 0;

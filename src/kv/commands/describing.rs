@@ -5,7 +5,6 @@ use sunstar_base::scope::Scope;
 use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
-use sunstar_txn::CROSS;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::{Envelope, StepCall};
 

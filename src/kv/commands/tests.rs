@@ -71,7 +71,7 @@ impl Host {
         text(&answer.reply.expect("a call has a reply"))
     }
 
-    /// The same in words, one space between them.
+    /// Runs a command that is given as words, with one space between them.
     fn say(&mut self, words: &str) -> String {
         self.call(&words.split(' ').collect::<Vec<_>>())
     }
@@ -111,7 +111,7 @@ impl Host {
     }
 }
 
-/// Of all keys with this tag.
+/// The slot of all keys with this tag.
 fn slot() -> Slot {
     Slot::of_key(b"{t}")
 }

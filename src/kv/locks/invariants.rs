@@ -1,9 +1,7 @@
 //! What must hold of a lock table between entries.
 
-use sunstar_base::Slot;
-use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
+use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::Located;
 
 use super::conflicts::{find, placeholder};
 use crate::state::transactions::transaction_of;

@@ -20,7 +20,6 @@ use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
     AHEAD, HasTables, Intent, Moment, Ownership, SlotState, SlotTables, fetch, fetch_for_calls,
 };
-use sunstar_store::table::records::WAITER;
 use sunstar_store::table::{Entry, Located, Name};
 use sunstar_txn::Unfinished;
 
@@ -38,7 +37,7 @@ use crate::planted::{Mistake, makes};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{SessionView, Sessions};
-use crate::state::waiters::Waiter;
+use crate::state::waiters::{Waiter, name_of};
 use crate::state::{State, transactions};
 
 /// The most expired keys that one entry removes. In cluster version 1 its commands remove no more.
@@ -267,7 +266,7 @@ impl Machine {
 
     /// Ends the lease of the waiter `id`, whose client may be gone. To be called within an entry.
     pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
-        let (tables, name) = (self.tables_mut(), [&[WAITER], id].concat());
+        let (tables, name) = (self.tables_mut(), name_of(id));
         if let Some(waiter) = Waiter::find(tables, slot, &name).filter(|_| tables.owns(slot)) {
             let record = Waiter { lease: 0, ..waiter }.encode();
             tables.live_cursor(slot, Name::of_record(&name)).put_keeping(&record);

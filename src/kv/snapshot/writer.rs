@@ -191,10 +191,8 @@ impl Snapshot {
             self.metadata = Metadata::default();
             return Next::Served(Slot::default());
         }
-        let length = u32::try_from(part.len()).expect("a part is of moderate size");
         out.push(kind::ANNEX);
-        out.extend_from_slice(&length.to_le_bytes());
-        out.extend_from_slice(part);
+        push_argument(out, part);
         Next::Metadata(at + part.len())
     }
 
@@ -251,10 +249,8 @@ impl Snapshot {
             Some((position, sequence, result)) => {
                 encode_result(out, sequence, &result);
                 if let Some(reply) = self.sessions[at].1.reply(sequence) {
-                    let length = u32::try_from(reply.len()).expect("replies are bounded");
                     out.push(kind::REPLY);
-                    out.extend_from_slice(&length.to_le_bytes());
-                    out.extend_from_slice(reply);
+                    push_argument(out, reply);
                 }
                 Next::Results(at, position + 1)
             }

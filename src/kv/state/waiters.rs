@@ -5,6 +5,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::encoding::{CutShort, Reader};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
+use sunstar_store::table::records::WAITER;
 
 /// A blocked client that waits, or has been served and has not collected its reply. Times are the slot's, in milliseconds.
 #[derive(Default)]
@@ -38,6 +39,10 @@ pub(crate) type Stamp = [u64; 3];
 
 /// The bit that is set in a record's length of the command if a [`Source`] follows.
 const HAS_SOURCE: u64 = 1 << 63;
+
+pub(crate) fn name_of(id: &[u8]) -> Vec<u8> {
+    [&[WAITER], id].concat()
+}
 
 pub(crate) fn token_of(name: &[u8]) -> u64 {
     Name::of_record(name).hash()

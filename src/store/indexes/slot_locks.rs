@@ -16,7 +16,7 @@ use crate::table::{Name, Table};
 pub(crate) struct SlotLockIndex {
     /// A few for each gateway.
     pub(crate) all: Vec<SlotLock>,
-    /// The slot of the call that is running, if that call belongs to the slot's slot lock.
+    /// The slot of the call that is running, if that call belongs to the pipeline that has locked it.
     pub(crate) entered: Cell<Option<Slot>>,
 }
 

@@ -1,4 +1,4 @@
-//! Which slots are held as a whole, and so are not served: by a transaction on the whole keyspace, or under cluster version 4.
+//! Which slots are locked as a whole, and so are not served: by a transaction on the whole keyspace, or under cluster version 4.
 
 use std::ops::RangeInclusive;
 
@@ -10,19 +10,19 @@ use crate::table::records::HOLD;
 use crate::table::{Entry, Name};
 
 impl SlotTables {
-    /// Whether a transaction holds the slot, or a pipeline has locked it.
+    /// Whether a transaction or a pipeline has locked the whole slot.
     #[inline]
     pub fn is_slot_locked(&self, slot: Slot) -> bool {
         self.has_locked_slots() && self.keeps_away(slot)
     }
 
-    /// The commands of a slot lock also pass the hold of a range, which is then waiting for that slot lock to end.
+    /// A pipeline's commands also pass the lock on a range, which is then waiting for that pipeline to end.
     #[inline(never)]
     fn keeps_away(&self, slot: Slot) -> bool {
         self.entered_slot() != Some(slot) && (self.prepared.has(slot) || self.has_slot_lock(slot))
     }
 
-    /// Whether any slot may be held or locked.
+    /// Whether any slot may be locked as a whole.
     #[inline]
     pub const fn has_locked_slots(&self) -> bool {
         self.prepared.has_any() || self.slot_locks.has_any()
@@ -33,12 +33,12 @@ impl SlotTables {
         self.ownership.served_count() == u32::from(SLOT_COUNT)
     }
 
-    /// A range that is held and has some of these slots.
+    /// A locked range that has some of these slots.
     pub fn locked_range(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
         self.prepared.range_among(slots)
     }
 
-    /// Whether one of these slots is held by itself, or locked.
+    /// Whether one of these slots is locked by itself, for a transaction or a pipeline.
     pub fn has_locked_slot_in(&self, slots: &RangeInclusive<Slot>) -> bool {
         self.prepared.has_single_among(slots)
             || self.slot_locks.has_any()

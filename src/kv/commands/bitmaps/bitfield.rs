@@ -9,6 +9,8 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 
+/// The end of the bit offsets that Redis accepts: 512 MiB.
+pub(super) const BITS_END: u64 = 1 << 32;
 pub(super) const BAD_OFFSET: Failure = fixed("ERR bit offset is not an integer or out of range");
 
 /// An integer's width and whether it has a sign.
@@ -108,7 +110,6 @@ impl Operation {
 
 /// Parses an integer's offset: in bits or, after a `#`, in integers of its width.
 fn offset_of(text: &[u8], width: Width) -> Result<usize, Failure> {
-    const BITS_END: u64 = 1 << 32;
     let (text, unit) = match text.strip_prefix(b"#") {
         Some(text) => (text, u64::from(width.bits)),
         None => (text, 1),

@@ -7,7 +7,7 @@ use sunstar_commands::{BitmapCommand, Id};
 use sunstar_meter as meter;
 use sunstar_store::string::Text;
 
-use self::bitfield::BAD_OFFSET;
+use self::bitfield::{BAD_OFFSET, BITS_END};
 use super::strings::{nearest_range, range_of};
 use crate::calls::arguments::{integer, is};
 use crate::calls::failure::{Failure, SYNTAX, fixed};
@@ -25,9 +25,6 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
         BitmapCommand::SETBIT => setbit,
     }
 }
-
-/// The end of the bit offsets that Redis accepts: 512 MiB.
-const BITS_END: u64 = 1 << 32;
 
 /// Parses a bit's offset.
 fn offset_of(text: &[u8]) -> Result<usize, Failure> {

@@ -30,8 +30,6 @@ use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::locks::Notice;
 
-use sunstar_store::table::records::WAITER;
-
 pub(super) use self::lines::has_watchers;
 use self::lines::{forget, leave, make_room, next_renewal, stand, waiter_at};
 pub(super) use self::owed::OwedKeys;
@@ -45,7 +43,7 @@ use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait, line_of};
 use crate::calls::{Outcome, whole};
 use crate::planted::{Mistake, makes};
-use crate::state::waiters::{Waiter, token_of};
+use crate::state::waiters::{Waiter, name_of, token_of};
 
 /// The most bytes of a command that waits, from cluster version 4 on and before it.
 const COMMAND_MAX: usize = 256 << 10;
@@ -68,7 +66,7 @@ pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply)
     if id.len() > ID_MAX || !Call::resolve(space, command).blocks(space) {
         return Err(SYNTAX);
     }
-    let name = [&[WAITER], id].concat();
+    let name = name_of(id);
     let reserved = reservations::enter(space, &name, command);
     let outcome = take_step(space, (step, &name), command, reply);
     reservations::release(space, &name, reserved);

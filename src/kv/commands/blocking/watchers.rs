@@ -8,7 +8,6 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::table::records::WAITER;
 use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::locks::{LOCKS, Notice, READY};
 
@@ -23,7 +22,7 @@ use crate::calls::usage::{Role, Usage};
 use crate::calls::wait::{Attempt, line_of};
 use crate::calls::{Args, Outcome};
 use crate::planted::{Mistake, makes};
-use crate::state::waiters::{Waiter, token_of};
+use crate::state::waiters::{Waiter, name_of, token_of};
 
 /// A blocking command on those of a client's keys that are in this group.
 struct Watch<'a> {
@@ -189,10 +188,6 @@ impl<'a> Watch<'a> {
             _ => true,
         }
     }
-}
-
-fn name_of(id: &[u8]) -> Vec<u8> {
-    [&[WAITER], id].concat()
 }
 
 fn ready_at(position: usize) -> Vec<u8> {

@@ -14,7 +14,7 @@ use super::transfers::CARRY;
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::legacy::guesses;
+use crate::calls::legacy::guess_for;
 use crate::calls::reply::Reply;
 use crate::calls::wait::Attempt;
 use crate::calls::{Args, Handler, Outcome};
@@ -115,7 +115,7 @@ fn pass_on(
     reply: &mut Reply,
 ) -> Outcome {
     let response = ask_at(space, key, &[&[&name_of(args)[..]], rest].concat())?;
-    reply.encoded(response.as_deref().unwrap_or_else(|| guesses::reply_to(args.id())));
+    reply.encoded(response.as_deref().unwrap_or_else(|| guess_for(args.id())));
     Ok(())
 }
 

@@ -82,8 +82,8 @@ fn admit_to_range(
         Ok(Some(own)) if own.last != Some(last) => return Err(MALFORMED),
         Ok(own) => own,
         Err(busy) => {
-            let held = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
-            return refuse(space, &busy, Conflict::with_locked_slot(held), reply).map(|()| None);
+            let locked = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
+            return refuse(space, &busy, Conflict::with_locked_slot(locked), reply).map(|()| None);
         }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
@@ -152,11 +152,8 @@ fn grant(
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
     }
-    proposal.end_answer(
-        space,
-        (&prepared, if has_date { validity } else { validity.apart() }),
-        reply,
-    );
+    let validity = if has_date { validity } else { validity.apart() };
+    proposal.end_answer(space, (&prepared, validity), reply);
     space.brings_data = brings_data;
     prepared.writes = tried?;
     fits?;
@@ -288,7 +285,7 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
             if is_unlimited {
                 run_committed(space, call, writes.is_empty())?;
             } else {
-                legacy::commit::run(space, call);
+                legacy::commit(space, call);
             }
         }
         Ok(())

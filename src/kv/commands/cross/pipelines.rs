@@ -1,6 +1,6 @@
 //! Keeps the order of a pipeline whose commands run in several groups at once.
 //!
-//! Its gateway first locks all their keys, and only then sends the commands. So whoever sees the effect of one command cannot
+//! The gateway first locks all the commands' keys, and only then sends the commands. So whoever sees the effect of one command cannot
 //! find the key of another as it was before. That is two-phase locking without a commit: each command stands by itself, and
 //! a lock that is left behind just lapses.
 

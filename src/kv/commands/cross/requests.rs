@@ -6,7 +6,7 @@ use sunstar_base::scope::Scope;
 
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
-use crate::calls::legacy::guesses::Request;
+use crate::calls::legacy::Request;
 use crate::calls::remote::digest_of;
 
 /// The reply to a request, or `None` if the primary slot has no receipt for it yet. A script then gets a guess.

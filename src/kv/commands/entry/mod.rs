@@ -2,10 +2,9 @@
 //! is finished.
 
 pub(crate) mod draft;
-mod lock_calls;
+mod envelopes;
 mod stage;
 mod staged_rights;
-mod steps;
 
 use sunstar_base::Slot;
 use sunstar_base::eviction::UNTOUCHED;
@@ -187,9 +186,11 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
     // These calls have no rows in the table of commands, so that no other call can contain them.
     let rules = space.rules();
     let outcome = match (&envelope, args) {
-        (Some(Envelope::Step(step)), _) if rules.has_holds() => steps::run(space, step, reply),
+        (Some(Envelope::Step(step)), _) if rules.has_holds() => {
+            envelopes::run_step(space, step, reply)
+        }
         (Some(Envelope::Locks(call)), _) if rules.locks_keys() => {
-            lock_calls::run(space, call, reply)
+            envelopes::run_lock_call(space, call, reply)
         }
         (_, [STAGE, ..]) if rules.has_long_values() => stage::step(space, args, carry_out, reply),
         _ if space.tables().is_slot_locked(space.slot) => {

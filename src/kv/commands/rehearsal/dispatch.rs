@@ -46,9 +46,12 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         Id::CALL_KEYSPACE => {
             let (all, command) = (&args.all[1..], Command::named(args[1]));
             let command = command.filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
-            run_everywhere(space, (args, Args { command, all }), reply)
+            let args = (args, Args { command, all });
+            with_rehearsal(space, |it, space| it.listing.run(&mut it.run, space, args, reply))
         }
-        id if keyspace::handler(id).is_some() => run_everywhere(space, (args, args), reply),
+        id if keyspace::handler(id).is_some() => with_rehearsal(space, |it, space| {
+            it.listing.run(&mut it.run, space, (args, args), reply)
+        }),
         _ if args.keys().next().is_none() => run_command(space, args, reply),
         _ => run_keyed(space, args, reply),
     }
@@ -64,14 +67,6 @@ fn with_rehearsal<T>(
     space.state_mut().distant.1 = state.run.growth;
     space.rehearsal = Some(any);
     result
-}
-
-fn run_everywhere(
-    space: &mut Keyspace<'_>,
-    args: (Args<'_>, Args<'_>),
-    reply: &mut Reply,
-) -> Outcome {
-    with_rehearsal(space, |state, space| state.listing.run(&mut state.run, space, args, reply))
 }
 
 fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

@@ -102,17 +102,8 @@ impl Groups {
     pub(super) fn new(link: Link, setting: Setting, number: u32) -> Self {
         let scratches = content_hash::of_words(setting.nonce, &[number.into()]);
         let (all, writers, date, bytes, is_stale) = Default::default();
-        Self {
-            link,
-            setting,
-            all,
-            writers,
-            date,
-            bytes,
-            limits: Limits { work_max: u64::MAX, ..Limits::STANDARD },
-            scratches,
-            is_stale,
-        }
+        let limits = Limits { work_max: u64::MAX, ..Limits::STANDARD };
+        Self { link, setting, all, writers, date, bytes, limits, scratches, is_stale }
     }
 
     pub(super) const fn has_ranges(&self) -> bool {

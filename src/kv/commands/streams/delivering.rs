@@ -94,7 +94,7 @@ pub(crate) fn check_apart(
     let reader = Reader::of(space, args)?;
     for (key, id) in reader.query.keys.iter().zip(reader.query.ids) {
         match ask(space, &[b"XPENDING", key, reader.group, b"-", b"+", b"0"]) {
-            Err(failure) if failure.signal() == Some(Signal::NoConsumerGroup) => {
+            Err(it) if Signal::read(it.text().as_bytes()) == Some(Signal::NoConsumerGroup) => {
                 return Err(no_group([key, reader.group], CONTEXT));
             }
             outcome => outcome?,

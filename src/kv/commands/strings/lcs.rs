@@ -4,7 +4,7 @@ use crate::calls::arguments::integer;
 use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::{Args, Outcome, number};
+use crate::calls::{Args, Outcome};
 
 /// The most pairs of bytes that are compared, which takes some ten milliseconds and 16 MiB.
 const CELLS_MAX: usize = 4 << 20;

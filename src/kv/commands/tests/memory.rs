@@ -7,7 +7,7 @@ use crate::{Allowance, Limits};
 
 const MIB: usize = 1 << 20;
 
-/// It has a list of 6 MiB, and one of 200 short elements.
+/// A host with a list of 6 MiB, and one of 200 short elements.
 fn host_of(version: ClusterVersion) -> Host {
     let mut host = Host::of_version(version);
     host.machine.set_limits(Limits { journal_max: 1 << 20, ..Limits::STANDARD });

@@ -25,6 +25,7 @@
 
 use std::borrow::Cow;
 
+use sunstar_base::call::push_argument;
 use sunstar_base::signal::{REPLY_FORGOTTEN, SEQUENCE_FORGOTTEN};
 use sunstar_commands::{Flags, Id};
 use sunstar_store::encoding::{CutShort, Reader};
@@ -266,9 +267,7 @@ impl Record {
         out.extend_from_slice(&self.floor.to_le_bytes());
         for (sequence, reply) in &self.response {
             out.extend_from_slice(&sequence.to_le_bytes());
-            let length = u32::try_from(reply.len()).expect("at most REPLIES_MAX");
-            out.extend_from_slice(&length.to_le_bytes());
-            out.extend_from_slice(reply);
+            push_argument(&mut out, reply);
         }
         out
     }

@@ -25,7 +25,7 @@ fn machine() -> Machine {
     machine
 }
 
-/// Its state in one piece.
+/// A machine's state in one piece.
 fn state() -> Vec<u8> {
     machine().snapshot().next_chunk(1 << 16).expect("there is a state")
 }

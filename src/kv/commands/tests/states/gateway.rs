@@ -14,7 +14,7 @@ use super::groups::{Fill, Groups, KEYS, SLOTS, START_MS};
 use super::{Fills, uses_keyspace};
 use crate::Notice;
 
-/// Of its own transactions and claims.
+/// The nonce of the gateway's own transactions and pipeline locks.
 const NONCE: u64 = 2;
 
 /// No command has so many steps that depend on each other.
@@ -42,13 +42,13 @@ pub(super) enum Form {
 pub(super) enum Route {
     /// One group has them all, and gets a read, a write or `BLOCK`.
     Direct,
-    /// The same by `LOCAL`, and always through the log.
+    /// The call is sent by `LOCAL`, and always through the log.
     Local,
-    /// The same in the claim of a pipeline.
+    /// The call is sent under a pipeline's lock.
     Claim,
     /// Each key is in a group of its own. The home is the slot of the key of this number.
     Across(usize),
-    /// The same with runs of slots, and a home without any of its keys.
+    /// The transaction locks ranges, and its primary slot has none of the call's keys.
     Runs,
 }
 

@@ -36,7 +36,7 @@ const RIVAL: u64 = 1;
 pub(super) enum Fill {
     Suited,
     Absent,
-    /// It is due, and not removed yet.
+    /// The key is due, and not removed yet.
     Expired,
     OtherType,
 }
@@ -214,13 +214,13 @@ impl Groups {
         (answer.status == Status::Ok).then(|| answer.reply.expect("it has one").to_vec())
     }
 
-    /// The same between entries.
+    /// Runs a call between entries.
     pub(super) fn read(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
         let answer = self.begin_entry(slot).call_for(Some(Owner::default()), slot, call);
         answer.ok().filter(|(status, _)| *status == Status::Ok).map(|(_, reply)| reply)
     }
 
-    /// Of each slot: its keys with their versions, and its records.
+    /// The content of each slot: its keys with their versions, and its records.
     pub(super) fn hashes(&self) -> [u64; KEYS_MAX + 1] {
         SLOTS.map(|slot| self.live(slot).map(Entry::content_hash).fold(0, u64::wrapping_add))
     }

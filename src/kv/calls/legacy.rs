@@ -1,13 +1,46 @@
-//! What a script gets in place of a reply that another slot has yet to give.
+//! The guesses that a script across groups got in cluster version 4, in place of replies that other slots had yet to give.
+//! Logs of that version replay by this code for ever. Later versions rehearse such scripts, and only use [`guess_for`].
 //!
-//! No guess is ever committed, so any would be correct. But a script that adds null to a number ends with an error, and
-//! then finds only one request in each round. The best guess follows from earlier replies about the same key.
+//! No guess is ever committed, so any would be correct. But with null for a guess, a script that adds it to a number or pops
+//! until it finds nothing would reveal only one request in each round. So earlier replies about the same key serve as *hints*.
+
+use std::collections::BTreeMap;
 
 use sunstar_base::decimal;
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_store::encoding::content_hash;
 
-use super::hints::Hints;
+/// Beyond `HINTS_MAX` hints, all are forgotten. A reply longer than `REPLY_MAX` is not kept.
+const HINTS_MAX: usize = 2_048;
+const REPLY_MAX: usize = 256;
+
+/// Replies by a hash of their request, or of its *kind*: its command and key.
+#[derive(Debug, Default)]
+pub(crate) struct Hints {
+    replies: BTreeMap<u64, Vec<u8>>,
+}
+
+impl Hints {
+    /// Keeps a reply unless there is one. The last reply of a loop is the one that ends it, and would hide all the others.
+    pub(crate) fn note(&mut self, hash: u64, reply: &[u8]) {
+        if self.get(hash).is_none() {
+            self.replace(hash, reply);
+        }
+    }
+
+    pub(crate) fn replace(&mut self, hash: u64, reply: &[u8]) {
+        if self.replies.len() == HINTS_MAX {
+            self.replies.clear();
+        }
+        if reply.len() <= REPLY_MAX {
+            self.replies.insert(hash, reply.to_vec());
+        }
+    }
+
+    pub(crate) fn get(&self, hash: u64) -> Option<&[u8]> {
+        self.replies.get(&hash).map(Vec::as_slice)
+    }
+}
 
 /// The length of the longest value that makes a hint. Longer ones need not be copied.
 const VALUE_MAX: usize = 200;
@@ -65,7 +98,7 @@ impl Request<'_> {
 }
 
 /// The guess without a hint: the reply for a key that does not exist. Empty where null is as good as anything.
-pub(crate) const fn reply_to(id: Id) -> &'static [u8] {
+pub(crate) const fn guess_for(id: Id) -> &'static [u8] {
     match id {
         Id::DEL
         | Id::DELEX
