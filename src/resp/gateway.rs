@@ -3,7 +3,7 @@
 use sunstar_wire::resp::Writer;
 
 use crate::access::Access;
-use crate::blocking::{Blocking, PERSISTENCE};
+use crate::blocking::{Blocking, RETURN_TIMEOUT};
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::node::{Parameter, Settings, View};
@@ -41,7 +41,7 @@ impl Gateway {
     /// A gateway without connections.
     pub fn new(settings: Settings, view: View) -> Self {
         let mut cx = Context::new(settings, view);
-        cx.calls.core.linger_for(PERSISTENCE);
+        cx.calls.core.linger_for(RETURN_TIMEOUT);
         cx.stats
             .parameters
             .preset(Parameter::KeepaliveSeconds, cx.settings.keepalive_seconds.into());
@@ -60,7 +60,7 @@ impl Gateway {
         }
     }
 
-    /// Asks every core; `compose` writes the reply once all have answered.
+    /// Sends a question to every core of the node; `compose` writes the reply once all have answered.
     pub(crate) fn ask(
         &mut self,
         state: &mut Connection,

@@ -21,7 +21,7 @@
 //! | `access`, `node_wide`, `tracking`, `blocking`, `routing`, `pubsub` | The topics, each with its own state |
 //! | `gateway.rs`, `commands`, `dispatch` | All of that state; handlers; the entry points |
 //!
-//! **Routes.** `plan/planner.rs` alone decides how a command reaches its groups. Its table shows the route of each kind of work.
+//! **Routes.** `plan/planner.rs` decides how a command on keys reaches its groups. Its table shows the route of each kind of work.
 //!
 //! **Order.** Redis executes a connection's commands one after another. Here the commands that arrive together are in flight
 //! together, as a *burst*. A read of a slot that the burst also writes travels with the writes (`connection/logged_reads.rs`), or

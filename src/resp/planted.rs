@@ -11,12 +11,12 @@ sunstar_base::planted_bugs! {
     PoppedForNobody,
     /// A client that closes its sending half is cut off at once.
     HalfCloseDropsCommands,
-    /// A read of several groups does not look whether its keys have changed meanwhile.
+    /// A read of several groups does not check whether its keys have changed between its two rounds.
     ReadsNotCompared,
-    /// The commands of a pipeline are sent whether or not their slots are claimed.
+    /// The commands of a locked batch are sent whether or not their locks were granted.
     ClaimsIgnored,
-    /// The reads of a pipeline count whatever the age of their keys.
+    /// The reads of a locked batch are accepted although their keys have changed too recently.
     AgesIgnored,
-    /// Transactions that share their rounds get each other's replies.
+    /// Clients that share a commit get each other's replies.
     MergedRepliesSwapped,
 }

@@ -17,25 +17,25 @@ use crate::context::Output;
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
 
-/// The local connection for the reads of barriers. The client core, which asks only leaders, never counts so far.
+/// The local connection for the reads of tracking barriers. The client core's own connection IDs never get this high.
 const BARRIERS: ConnectionId = ConnectionId(LOCAL | (LOCAL >> 1));
 
-/// One core's gateway with the routes of its client core. `S` names a socket.
+/// One core's gateway, with the links over which its client core reaches the nodes. `S` names a socket.
 #[derive(Debug)]
 pub struct Transport<S> {
-    /// Takes all events but those of routes.
+    /// The gateway, to which the driver passes all events except those of the links.
     pub gateway: Gateway,
-    routes: VecMap<ConnectionId, Route<S>>,
+    links: VecMap<ConnectionId, Link<S>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Route<S> {
+enum Link<S> {
     Local,
     Dialling,
     Remote(S),
 }
 
-/// One thing to do.
+/// The next action that the transport asks of its driver.
 #[derive(Debug)]
 pub enum TransportOutput<S> {
     /// Any output of the gateway but [`Output::Core`].
@@ -53,10 +53,10 @@ pub enum TransportOutput<S> {
 }
 
 impl<S: Copy> Transport<S> {
-    /// A transport without routes.
+    /// A transport that has no links yet.
     pub const fn new(mut gateway: Gateway) -> Self {
         gateway.enable_barriers();
-        Self { gateway, routes: VecMap::new() }
+        Self { gateway, links: VecMap::new() }
     }
 
     /// Shows `receive` the frames of a [`TransportOutput::Local`], in order.
@@ -70,7 +70,7 @@ impl<S: Copy> Transport<S> {
         self.gateway.cx.calls.core.lend_frames(own_name(connection), receive);
     }
 
-    /// Replies from this core's reactor.
+    /// Passes replies from this core's reactor to the client core, or to the tracking barriers.
     pub fn local_replies(&mut self, connection: ConnectionId, replies: Vec<LocalReply>, now: Time) {
         if connection == BARRIERS {
             for reply in replies {
@@ -86,30 +86,30 @@ impl<S: Copy> Transport<S> {
         }
     }
 
-    /// Bytes from another node.
+    /// Passes bytes from another node to the client core.
     pub fn received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.gateway.core_received(connection, bytes, now);
     }
 
     /// The reactor or another node has closed a connection, or it could not be made.
     pub fn route_closed(&mut self, connection: ConnectionId, now: Time) {
-        self.routes.remove(&own_name(connection));
+        self.links.remove(&own_name(connection));
         self.gateway.core_closed(own_name(connection), now);
     }
 
     /// Whether a [`TransportOutput::Dial`] is still wanted.
     pub fn is_dialling(&self, connection: ConnectionId) -> bool {
-        matches!(self.routes.get(&connection), Some(Route::Dialling))
+        matches!(self.links.get(&connection), Some(Link::Dialling))
     }
 
-    /// Answers a dial that is still wanted with a socket that is connecting, or with none if that failed.
+    /// Completes a [`TransportOutput::Dial`] with a socket that is connecting, or with `None` if that failed.
     pub fn dialled(&mut self, connection: ConnectionId, socket: Option<S>, now: Time) {
         let Some(socket) = socket else { return self.route_closed(connection, now) };
-        self.routes.insert(connection, Route::Remote(socket));
+        self.links.insert(connection, Link::Remote(socket));
         self.gateway.core_connected(connection, now);
     }
 
-    /// The next thing to do. `figures` is as for [`Gateway::poll_with`].
+    /// Returns the driver's next action. `figures` is as for [`Gateway::poll_with`].
     pub fn poll(
         &mut self,
         now: Time,
@@ -147,31 +147,31 @@ impl<S: Copy> Transport<S> {
         let is_here = view.map.node(view.node).is_some_and(|node| node.client_address == address);
         if is_here || address == self.gateway.client_address() {
             let node = (view.node, self.gateway.cx.settings.smp);
-            self.routes.insert(connection, Route::Local);
+            self.links.insert(connection, Link::Local);
             let (core, now) = self.core_at(now);
             core.handle_connected_locally(connection, node, now);
             return None;
         }
-        self.routes.insert(connection, Route::Dialling);
+        self.links.insert(connection, Link::Dialling);
         Some(TransportOutput::Dial(connection, address))
     }
 
     fn send(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
-        match *self.routes.get(&connection)? {
-            Route::Dialling => None,
-            Route::Remote(socket) => Some(TransportOutput::Forward(
+        match *self.links.get(&connection)? {
+            Link::Dialling => None,
+            Link::Remote(socket) => Some(TransportOutput::Forward(
                 socket,
                 self.gateway.cx.calls.core.take_unsent(connection),
             )),
-            Route::Local => Some(TransportOutput::Local(reactors_name(connection))),
+            Link::Local => Some(TransportOutput::Local(reactors_name(connection))),
         }
     }
 
     fn close(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
-        match self.routes.remove(&connection)? {
-            Route::Dialling => None,
-            Route::Remote(socket) => Some(TransportOutput::HangUp(socket)),
-            Route::Local => Some(TransportOutput::LocalClosed(reactors_name(connection))),
+        match self.links.remove(&connection)? {
+            Link::Dialling => None,
+            Link::Remote(socket) => Some(TransportOutput::HangUp(socket)),
+            Link::Local => Some(TransportOutput::LocalClosed(reactors_name(connection))),
         }
     }
 
@@ -182,7 +182,7 @@ impl<S: Copy> Transport<S> {
     }
 }
 
-/// What the reactor calls a local connection of the client core.
+/// The ID under which the reactor knows a local connection of the client core.
 const fn reactors_name(connection: ConnectionId) -> ConnectionId {
     ConnectionId(connection.0 | LOCAL)
 }

@@ -44,7 +44,7 @@ const CURRENT: &[Limit] = &[
     ("Data that one call", "kv/commands/blocking/mod.rs", "GROWTH_MAX"),
     ("Arguments of a blocking", "kv/commands/blocking/mod.rs", "COMMAND_MAX"),
     ("Time that a blocking", "resp/connection/blocked.rs", "OUTAGE_MAX"),
-    ("Time for [putting", "resp/blocking/returns.rs", "PERSISTENCE"),
+    ("Time for [putting", "resp/blocking/returns.rs", "RETURN_TIMEOUT"),
     ("Elements put back", "kv/commands/blocking/returns.rs", "RUN_MAX"),
     ("Nodes in a cluster", "base/limits.rs", "NODES_MAX"),
     ("Nodes that all connect", "base/limits.rs", "FIRST_NODES_MAX"),

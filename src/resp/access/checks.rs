@@ -10,7 +10,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery;
 use super::rights::{check, check_again, grants_of};
-use crate::connection::{Connection, OUTAGE_MAX, told};
+use crate::connection::{Connection, OUTAGE_MAX, abridged};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
@@ -18,14 +18,14 @@ use crate::protocol::{Args, NO_MAJORITY, Verdict};
 const CUT_OFF: &str =
     "CLUSTERDOWN The cluster is down: this node reaches no majority, or lacks the newest users";
 
-/// The gateway's use of its core's guard.
+/// The gateway's checks of logins and rights, made with its core's guard.
 #[derive(Debug)]
 pub(crate) struct Access {
-    /// The core's other ports use the same one.
+    /// The core's guard, which its other ports use too.
     pub(crate) guard: Rc<RefCell<Guard>>,
-    /// As the guard has it; every command looks here.
+    /// Whether the guard has the current users: a copy, because every command checks it.
     freshness: Freshness,
-    /// What scripts carry of a restricted user's rights, by its name. Cleared when the users change.
+    /// The rights of each restricted user as scripts carry them, by name. Cleared when the users change.
     grants: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -49,13 +49,13 @@ impl Access {
         self.freshness
     }
 
-    /// Goes by this guard from now on.
+    /// Checks clients against this guard from now on.
     pub(crate) fn follow(&mut self, guard: &Rc<RefCell<Guard>>) {
         (self.guard, self.freshness) = (guard.clone(), guard.borrow().freshness());
         self.grants.clear();
     }
 
-    /// The rights that a connection's script carries. Nothing for a user who may do everything.
+    /// The rights that a connection's script carries; empty for a user who may do everything.
     pub(crate) fn grants_for(&mut self, state: &Connection) -> &[u8] {
         let user = state.auth.login.as_ref().expect("scripts need a login").user();
         if user.has_all_rights() {
@@ -66,12 +66,12 @@ impl Access {
 
     /// Whether a connection's commands need no check.
     #[inline]
-    pub(crate) fn waves_through(&self, state: &Connection) -> bool {
+    pub(crate) fn needs_no_check(&self, state: &Connection) -> bool {
         self.freshness == Freshness::Current
             && state.auth.login.as_ref().is_some_and(Login::is_unrestricted)
     }
 
-    /// Lets a command pass, or says what has become of it.
+    /// Checks a command against the connection's login and rights. The error says whether it waits or was rejected.
     pub(crate) fn screen(
         &mut self,
         cx: &mut Context,
@@ -120,11 +120,11 @@ impl Access {
         if cx.sends_away(state.mode()) {
             return cx.send_away(state, called);
         }
-        // Workers exit on `CLUSTERDOWN`.
+        // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
         let blocks = called.has(Flags::BLOCKING) && state.multi.queued.is_none();
-        let (patience, error) =
+        let (timeout, error) =
             if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (cx.settings.patience, CUT_OFF) };
-        if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < patience {
+        if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < timeout {
             return Err(cx.try_later(state));
         }
         // Only `EXEC` refuses a transaction. Without its `MULTI`, the pipelined rest could run command by command.
@@ -137,7 +137,7 @@ impl Access {
         Err(cx.reject(state, called, error))
     }
 
-    /// `AUTH`, also as part of `HELLO`. A failure leaves the connection's user as it was.
+    /// Logs a connection in, for `AUTH` or `HELLO`. A failure leaves the connection's user as it was.
     pub(crate) fn log_in(
         &mut self,
         cx: &mut Context,
@@ -153,7 +153,7 @@ impl Access {
                 state.auth.login = Some(login);
                 Ok(())
             }
-            // A delay, because libraries would take any error for a wrong password.
+            // A throttled login is delayed, because libraries would take any error for a wrong password.
             Err(LoginError::Throttled) => Err(cx.try_later(state)),
             Err(error) => {
                 self.await_users(cx, state, called)?;
@@ -180,7 +180,7 @@ impl Access {
         self.guard.borrow_mut().log.limit(cx.stats.parameters.size(Parameter::RefusalsMax));
     }
 
-    /// This core's entries, under numbers that no other core uses.
+    /// This core's entries of `ACL LOG`, under IDs that no other core uses.
     pub(crate) fn refusals(&self, cx: &Context) -> Vec<LogEntry> {
         let (core, smp) = (u64::from(cx.settings.core), u64::from(cx.settings.smp));
         self.guard()
@@ -206,7 +206,7 @@ pub(crate) fn audit(state: &Connection, called: &'static Command, args: Args<'_>
         let outcome = if state.replies.failure.is_some() { "refused" } else { "accepted" };
         sunstar_acl::audit(
             &state.author(),
-            &told(called.id, args).join(&b' ').escape_ascii().to_string(),
+            &abridged(called.id, args).join(&b' ').escape_ascii().to_string(),
             outcome,
         );
     }

@@ -38,7 +38,7 @@ pub(super) fn is_discovery(
     is_open && cx.is_on(WITHOUT_PASSWORD)
 }
 
-/// One name must be a Sentinel's: a program that has forgotten its password is to get `NOAUTH`, and not silence.
+/// Whether a client without a login may subscribe. One name must be a Sentinel's, or a forgotten password would go unnoticed.
 fn may_subscribe(state: &Connection, args: Args<'_>, is_event: impl Fn(&[u8]) -> bool) -> bool {
     state.subscriptions().iter().sum::<usize>() + args.len() - 1 <= SUBSCRIPTIONS_MAX
         && args.from(1).all(|name| name.len() <= NAME_MAX)

@@ -20,23 +20,23 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-use super::rights::{Refusal, check, check_call, grants_of};
+use super::rights::{Violation, check, check_call, grants_of};
 
 /// A native client that was let in.
 #[derive(Debug)]
 pub struct NativeClient {
     login: Login,
     address: SocketAddr,
-    /// Of a restricted user.
+    /// The cipher that hides the real session IDs from a restricted user.
     cipher: Option<SessionCipher>,
-    /// As the guard has it.
+    /// Whether the guard had the current users when the client was last renewed.
     freshness: Freshness,
 }
 
-/// What becomes of a frame.
+/// What becomes of a native client's frame after its check.
 #[derive(Debug)]
 pub enum Screened {
-    /// It goes to the reactor.
+    /// The frame goes to the reactor.
     Passed,
     /// This frame goes to the reactor instead.
     Replaced(AlignedBuf),
@@ -51,7 +51,7 @@ impl NativeClient {
         Self { login, address, cipher, freshness: guard.freshness() }
     }
 
-    /// The same client after the guard has changed, unless its connection is to be closed.
+    /// This client with its rights after the guard has changed; `None` if its connection is to be closed.
     pub fn renewed(&self, guard: &Guard) -> Option<Self> {
         Some(Self::new(guard, guard.renew(&self.login)?, self.address))
     }
@@ -62,10 +62,10 @@ impl NativeClient {
         self.cipher.is_none() && self.freshness == Freshness::Current
     }
 
-    /// Judges a frame.
+    /// Checks a frame against the client's rights.
     ///
     /// # Errors
-    /// If it is no request.
+    /// If the frame is not a request.
     pub fn screen(
         &self,
         guard: &mut Guard,
@@ -114,13 +114,13 @@ impl NativeClient {
         } else if self.login.user().permits(Demand::administration(), Some(KeyAccess::READ)) {
             return Screened::Passed;
         } else {
-            self.log(guard, Refusal::command(b"backup"), now);
+            self.log(guard, Violation::command(b"backup"), now);
             Outcome::Denied
         };
         refused((backup.request, backup.group), outcome, ReplyBuilder::new())
     }
 
-    fn log(&self, guard: &mut Guard, refusal: Refusal, now: Time) {
+    fn log(&self, guard: &mut Guard, refusal: Violation, now: Time) {
         guard.log.add(
             refusal.into_event(self.login.user(), "native"),
             format!("addr={}", self.address),
@@ -194,7 +194,7 @@ fn owner_by(cipher: &SessionCipher) -> Owner {
     (cipher.encrypt(GroupId(0), SessionId(0)).0 | 1).to_le_bytes()
 }
 
-/// The frame is built anew: in a crafted one, the session's bytes could also be part of a key that was checked.
+/// Builds a frame anew. Patching a crafted one is unsafe: the session's bytes could also be part of a checked key.
 fn rebuild(
     operations: Operations<'_>,
     (user, owner): (&User, Owner),
@@ -225,14 +225,14 @@ fn rebuild(
 fn check_operation(
     (user, owner): (&User, Owner),
     operation: &Operation<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), Violation> {
     let args = (operation.kind == OperationKind::Call).then(|| arguments_of(operation.value));
     let Some(args) = args.flatten() else {
         return check_native(user, operation.kind.number(), operation.key);
     };
     if let Some(stage) = Stage::read(&args) {
         let is_own = stage.token().is_none_or(|token| token.starts_with(&owner));
-        return if is_own { Ok(()) } else { Err(Refusal::command(args[0])) };
+        return if is_own { Ok(()) } else { Err(Violation::command(args[0])) };
     }
     // Any command may have to wait for a lock.
     if let [LOCKS, verb, ..] = args[..]
@@ -246,8 +246,8 @@ fn check_operation(
     }
 }
 
-fn check_native(user: &User, kind: u8, key: &[u8]) -> Result<(), Refusal> {
+fn check_native(user: &User, kind: u8, key: &[u8]) -> Result<(), Violation> {
     let (command, args, count) =
-        command_of_operation(kind, key).ok_or_else(|| Refusal::command(b"(unknown)"))?;
+        command_of_operation(kind, key).ok_or_else(|| Violation::command(b"(unknown)"))?;
     check(user, command, &args[..count])
 }

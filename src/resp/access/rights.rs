@@ -23,13 +23,13 @@ const UNDECIDED: &str = "The user's patterns take too long to compare with this 
 
 /// A command that a user may not run.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct Violation {
     reason: Reason,
-    /// The command's name, the key or the channel.
+    /// The name of the command, key or channel that was denied.
     object: Vec<u8>,
-    /// No rule denies it: the check was given up.
+    /// No rule denies the command: the check took too long, and was given up.
     is_undecided: bool,
-    /// The error, if it is a pattern of `SORT`.
+    /// The error to reply with, if a pattern of `SORT` was denied.
     of_pattern: Option<String>,
 }
 
@@ -43,7 +43,11 @@ pub fn catalogue(name: &[u8]) -> Option<bool> {
 }
 
 /// Checks a command and, for `ONCE`, the command inside.
-pub(crate) fn check(user: &User, called: &'static Command, args: &[&[u8]]) -> Result<(), Refusal> {
+pub(crate) fn check(
+    user: &User,
+    called: &'static Command,
+    args: &[&[u8]],
+) -> Result<(), Violation> {
     if called.has(Flags::NO_AUTH) {
         return Ok(());
     }
@@ -57,16 +61,16 @@ pub(crate) fn check(user: &User, called: &'static Command, args: &[&[u8]]) -> Re
             None => Ok(()),
         })
         .map_err(|denial| match denial {
-            Denial::Command => Refusal::command(called.name.as_bytes()),
-            Denial::Unmet(_, need @ Need::AllKeys(pattern)) => Refusal {
+            Denial::Command => Violation::command(called.name.as_bytes()),
+            Denial::Unmet(_, need @ Need::AllKeys(pattern)) => Violation {
                 of_pattern: Some(denial_of_pattern(args, pattern)),
-                ..Refusal::unmet(need)
+                ..Violation::unmet(need)
             },
-            Denial::Unmet(_, need) => Refusal::unmet(need),
-            Denial::Undecided(need) => Refusal { is_undecided: true, ..Refusal::unmet(need) },
+            Denial::Unmet(_, need) => Violation::unmet(need),
+            Denial::Undecided(need) => Violation { is_undecided: true, ..Violation::unmet(need) },
         })?;
     match args.get(INNER..) {
-        // It has arguments but no keys, which no call has.
+        // `SWAPDB` has arguments but no keys, so `check_inner` would not accept it as a call.
         Some(inner @ [name, ..])
             if called.id == Id::ONCE && Id::SWAPDB.command().is_named(name) =>
         {
@@ -78,7 +82,7 @@ pub(crate) fn check(user: &User, called: &'static Command, args: &[&[u8]]) -> Re
 }
 
 /// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
-pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
+pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     if let [b"BLOCK", _, _, name, ..] = *args
         && name != b"BLOCK"
     {
@@ -92,22 +96,22 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
         _ => Command::called_by(args),
     };
     let called = called.filter(|it| !it.keys.is_empty() || it.publishes() || args.len() <= 2);
-    check(user, called.ok_or_else(|| Refusal::command(args[0]))?, args)
+    check(user, called.ok_or_else(|| Violation::command(args[0]))?, args)
 }
 
 /// Checks calls that the gateway composed earlier, given by their arguments. Restricted native clients cannot send their scope.
 pub(crate) fn check_again<'a>(
     user: &User,
     calls: impl IntoIterator<Item = Vec<&'a [u8]>>,
-) -> Result<(), Refusal> {
+) -> Result<(), Violation> {
     let present = LazyCell::new(|| grants_of(user));
     calls.into_iter().try_for_each(|args| {
         let args = unscoped(&args);
         match Command::of_call(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
-            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Refusal::command(b"eval")),
+            Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Violation::command(b"eval")),
             Some(Id::CALL_KEYSPACE) => {
-                let called = Command::named(args[1]).ok_or_else(|| Refusal::command(args[1]))?;
+                let called = Command::named(args[1]).ok_or_else(|| Violation::command(args[1]))?;
                 check(user, called, &args[1..])
             }
             _ => check_call(user, args),
@@ -115,7 +119,7 @@ pub(crate) fn check_again<'a>(
     })
 }
 
-/// A user's rights as a script carries them. Nothing for a user who may do everything.
+/// A user's rights as a script carries them; empty for a user who may do everything.
 pub(super) fn grants_of(user: &User) -> Vec<u8> {
     if user.has_all_rights() {
         return Vec::new();
@@ -123,7 +127,7 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
     let ((root, others), mut grants) = (user.selectors(), call_of([user.name()]));
     for selector in [root].into_iter().chain(others) {
         let (mut allowed, mut denied) = (Vec::new(), Vec::new());
-        // Of the subcommands, scripts can call only those with keys.
+        // Scripts can call only those subcommands that have keys.
         for command in
             Command::all_with_subcommands().filter(|it| !it.is_subcommand() || !it.keys.is_empty())
         {
@@ -132,7 +136,7 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
             names.push(command.name.to_owned());
         }
         let mut patterns = [selector.key_rules(), selector.channel_rules()].concat();
-        // Grants have only the shorter spelling.
+        // Grants know only the short spelling `~*` of the pattern for all keys.
         if let Some(all) = patterns.iter_mut().find(|pattern| *pattern == b"%RW~*") {
             *all = b"~*".to_vec();
         }
@@ -142,37 +146,37 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
 }
 
 /// Checks the calls that a transaction has queued.
-fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Refusal> {
+fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Violation> {
     calls.iter().try_for_each(|call| {
-        check_inner(user, &arguments_of(call).ok_or_else(|| Refusal::command(b"exec"))?)
+        check_inner(user, &arguments_of(call).ok_or_else(|| Violation::command(b"exec"))?)
     })
 }
 
-/// `EXEC count (key sign)* call*`.
-fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
+/// Checks the call of a transaction: `EXEC count (key sign)* call*`.
+fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     check(user, Id::EXEC.command(), &args[..1])?;
     let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
     let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
-    let (watched, calls) = parts.ok_or_else(|| Refusal::command(b"exec"))?;
+    let (watched, calls) = parts.ok_or_else(|| Violation::command(b"exec"))?;
     check_watched(user, watched)?;
     check_queued(user, calls)
 }
 
-fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Refusal> {
+fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {
     pairs.iter().step_by(2).try_for_each(|key| check(user, Id::WATCH.command(), &[b"WATCH", key]))
 }
 
-/// Commands that hold others do not nest, which bounds the recursion.
-fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Refusal> {
+/// Checks a call inside `EXEC` or `ONCE`. Commands that hold others do not nest, which bounds the recursion.
+fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     if args[0].eq_ignore_ascii_case(b"BLOCK")
         || [Id::EXEC, Id::ONCE].iter().any(|id| id.command().is_named(args[0]))
     {
-        return Err(Refusal::command(args[0]));
+        return Err(Violation::command(args[0]));
     }
     check_call(user, args)
 }
 
-impl Refusal {
+impl Violation {
     pub(super) fn command(name: &[u8]) -> Self {
         Self::of(Reason::Command, &name.to_ascii_lowercase())
     }
@@ -188,7 +192,7 @@ impl Refusal {
         Self { reason, object: object.to_vec(), is_undecided: false, of_pattern: None }
     }
 
-    /// What `ACL DRYRUN` says.
+    /// The reason for the refusal, as `ACL DRYRUN` gives it.
     pub(crate) fn explanation(&self, user: &User) -> String {
         if self.is_undecided {
             return UNDECIDED.to_owned();
@@ -199,7 +203,7 @@ impl Refusal {
         format!("User {name} has no permissions to {verb} the '{object}' {noun}")
     }
 
-    /// What the client is told.
+    /// The error that the client gets.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
             _ if let Some(error) = &self.of_pattern => error.clone(),

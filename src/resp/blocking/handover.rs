@@ -11,11 +11,11 @@ use crate::connection::{AT_ONCE_MAX, Connection, LongReply, Pending, Popped};
 use crate::context::{Context, Output};
 use crate::protocol::{Shared, write_encoded};
 
-/// How long a reset may take to arrive.
+/// How long a TCP reset may take to arrive from a client that has left.
 const PROBE_TIME: Micros = Micros::from_millis(100);
 
 impl Blocking {
-    /// Answers a blocking command with a reply that may have to be undone.
+    /// Answers a blocking command with popped elements, which go back if the client turns out to have left.
     pub(super) fn hand_over(
         &mut self,
         cx: &mut Context,
@@ -43,7 +43,7 @@ impl Blocking {
         }
     }
 
-    /// A connection is gone: puts back what was not written, last first.
+    /// Pushes back the popped elements that were not written to a closed connection, last first.
     pub(crate) fn give_back_unwritten(&mut self, cx: &mut Context, connection: ConnectionId) {
         let probe = self.probes.iter().position(|it| it.2.connection == connection);
         let Some(state) = cx.connections.get_mut(connection) else { return };
@@ -58,7 +58,7 @@ impl Blocking {
     }
 }
 
-/// `sent`: bytes of the reply that have gone ahead.
+/// Sends a reply with popped elements, and asks for a receipt. `sent`: how many of its bytes went ahead as a probe.
 fn deliver(
     cx: &mut Context,
     state: &mut Connection,

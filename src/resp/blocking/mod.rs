@@ -6,6 +6,6 @@ mod state;
 mod waits;
 
 pub(crate) use handover::release_record;
-pub(crate) use returns::PERSISTENCE;
+pub(crate) use returns::RETURN_TIMEOUT;
 pub(crate) use state::Blocking;
 pub(crate) use waits::{block, new_name, unblock, unblock_clients, wait_of};

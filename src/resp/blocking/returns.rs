@@ -12,13 +12,13 @@
 use sunstar_base::Micros;
 use sunstar_base::call::call_of;
 
-use super::state::{Blocking, Next, Return, Step};
+use super::state::{Blocking, Next, Return, ReturnStep};
 use crate::connection::{Pending, Popped, Progress};
 use crate::context::Context;
 use crate::protocol::Rope;
 
-/// How long the outcome of a step is waited for, and a return is tried.
-pub(crate) const PERSISTENCE: Micros = Micros::from_secs(600);
+/// How long the gateway waits for the outcome of a wait's step, and tries to push popped elements back.
+pub(crate) const RETURN_TIMEOUT: Micros = Micros::from_secs(600);
 
 /// The pause after a step that was rejected.
 const REST: Micros = Micros::from_millis(500);
@@ -32,7 +32,7 @@ impl Blocking {
         }
     }
 
-    /// The same once the step of `ticket` has its outcome.
+    /// Ends a wait, and puts back what was popped for it, once the step of `ticket` has its outcome.
     pub(super) fn give_back_after(
         &mut self,
         cx: &mut Context,
@@ -44,7 +44,7 @@ impl Blocking {
         self.returns.in_flight.insert(ticket, Return::new(popped, pending, cx.now));
     }
 
-    /// The step of `ticket` has its outcome.
+    /// Takes the outcome of a return's step, and sends the next step if there is one.
     pub(crate) fn advance_return(
         &mut self,
         cx: &mut Context,
@@ -55,7 +55,7 @@ impl Blocking {
         cx.calls.core.hurry(ticket as u64, false);
         match it.advance(progress) {
             Next::Step => self.submit_return(cx, it),
-            Next::Rest if cx.now.since(it.since) < PERSISTENCE => {
+            Next::Rest if cx.now.since(it.since) < RETURN_TIMEOUT => {
                 self.returns.resting.push_back((cx.now + REST, it));
             }
             Next::Done => {}
@@ -67,7 +67,7 @@ impl Blocking {
         }
     }
 
-    /// Repeats the steps that have rested.
+    /// Repeats the rejected steps whose pause is over.
     pub(crate) fn resume_returns(&mut self, cx: &mut Context) {
         while let Some((_, it)) = self.returns.resting.pop_front_if(|(at, _)| *at <= cx.now) {
             self.submit_return(cx, it);
@@ -77,13 +77,13 @@ impl Blocking {
     fn submit_return(&mut self, cx: &mut Context, it: Return) {
         let wait = &it.popped.wait;
         let (slot, call) = match (it.step, it.pushes.last()) {
-            (Step::Push, Some((slot, push))) => {
+            (ReturnStep::Push, Some((slot, push))) => {
                 let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
                 call.append(push);
                 (*slot, call)
             }
-            (Step::PlainPush, Some(push)) => push.clone(),
-            (Step::Return, _) => (wait.slot, wait.call("RETURN").into()),
+            (ReturnStep::PlainPush, Some(push)) => push.clone(),
+            (ReturnStep::Return, _) => (wait.slot, wait.call("RETURN").into()),
             _ => (wait.slot, wait.call("CANCEL").into()),
         };
         // Only a wait whose keys all but fill a call can be refused here, and the group has refused that too.

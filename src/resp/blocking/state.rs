@@ -13,7 +13,7 @@ use crate::protocol::Rope;
 #[derive(Debug, Default)]
 pub(crate) struct Blocking {
     pub(crate) returns: Returns,
-    pub(super) probes: Probes,
+    pub(super) probes: HalfCloseProbes,
 }
 
 impl Blocking {
@@ -23,29 +23,29 @@ impl Blocking {
     }
 }
 
-/// A core's returns.
+/// The popped elements that a core is pushing back, because their clients have left.
 #[derive(Debug, Default)]
 pub(crate) struct Returns {
-    /// By the tickets of their steps.
+    /// The returns that have a step in flight, by its ticket.
     pub(super) in_flight: BTreeMap<usize, Return>,
-    /// Each with the time at which its step is repeated, earliest first.
+    /// The returns whose step was rejected, each with the time at which it is repeated, earliest first.
     pub(super) resting: VecDeque<(Time, Return)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Return {
     pub(super) popped: Popped,
-    /// What the wait's steps were in flight as.
+    /// The blocking command that the elements were popped for.
     pub(super) pending: Pending,
-    pub(super) step: Step,
+    pub(super) step: ReturnStep,
     /// The calls that push the elements, last first.
     pub(super) pushes: Vec<(Slot, Rope)>,
     pub(super) since: Time,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// Begun while the client was there.
+pub(crate) enum ReturnStep {
+    /// The wait's own step, which was sent while the client was still there.
     Inherited,
     Return,
     Cancel,
@@ -54,7 +54,7 @@ pub(crate) enum Step {
 }
 
 impl Returns {
-    /// The return whose step has this ticket.
+    /// Takes out the return whose step has this ticket.
     pub(crate) fn take(&mut self, ticket: usize) -> Option<Return> {
         self.in_flight.remove(&ticket)
     }
@@ -74,17 +74,17 @@ pub(crate) enum Next {
 
 impl Return {
     pub(super) const fn new(popped: Popped, pending: Pending, since: Time) -> Self {
-        Self { popped, pending, step: Step::Inherited, pushes: Vec::new(), since }
+        Self { popped, pending, step: ReturnStep::Inherited, pushes: Vec::new(), since }
     }
 
     /// Chooses the first step, and returns whether there is one.
     pub(super) fn begin(&mut self) -> bool {
         if makes(Mistake::PoppedForNobody) {
-            self.step = Step::Cancel;
+            self.step = ReturnStep::Cancel;
         } else if self.popped.is_kept {
-            self.step = Step::Return;
+            self.step = ReturnStep::Return;
         } else {
-            (self.step, self.pushes) = (Step::Push, self.popped.pushes());
+            (self.step, self.pushes) = (ReturnStep::Push, self.popped.pushes());
         }
         self.popped.is_kept || !self.pushes.is_empty()
     }
@@ -94,23 +94,28 @@ impl Return {
         let (is_older, is_full, is_error) = (says(b"-ERR syntax"), says(b"-OOM"), says(b"-"));
         let popped = &mut self.popped;
         match (self.step, progress) {
-            (Step::Inherited, Progress::Waiting | Progress::Unknown) => popped.is_kept = true,
-            (Step::Inherited, Progress::Rejected(_)) => {}
+            (ReturnStep::Inherited, Progress::Waiting | Progress::Unknown) => popped.is_kept = true,
+            (ReturnStep::Inherited, Progress::Rejected(_)) => {}
             // A leader of an older release that is full refuses the step that it does not know.
-            (Step::Return, Progress::Rejected(Rejection::MemoryFull)) => {
-                return self.turn_to(Step::Cancel);
+            (ReturnStep::Return, Progress::Rejected(Rejection::MemoryFull)) => {
+                return self.turn_to(ReturnStep::Cancel);
             }
-            (Step::Return, _) if is_older => return self.turn_to(Step::Cancel),
-            (Step::Push, _) if is_older => return self.turn_to(Step::PlainPush),
+            (ReturnStep::Return, _) if is_older => return self.turn_to(ReturnStep::Cancel),
+            (ReturnStep::Push, _) if is_older => return self.turn_to(ReturnStep::PlainPush),
             (_, Progress::Rejected(_)) => return Next::Rest,
-            (Step::Return | Step::Cancel | Step::Push | Step::PlainPush, _) if is_full => {
+            (
+                ReturnStep::Return | ReturnStep::Cancel | ReturnStep::Push | ReturnStep::PlainPush,
+                _,
+            ) if is_full => {
                 return Next::Rest;
             }
-            (Step::Push | Step::PlainPush, Progress::Replied { .. }) if !is_error => {
+            (ReturnStep::Push | ReturnStep::PlainPush, Progress::Replied { .. }) if !is_error => {
                 self.pushes.pop();
                 return if self.pushes.is_empty() { Next::Done } else { Next::Step };
             }
-            (Step::Push | Step::PlainPush, _) | (_, Progress::Unknown) => return Next::Failed,
+            (ReturnStep::Push | ReturnStep::PlainPush, _) | (_, Progress::Unknown) => {
+                return Next::Failed;
+            }
             (_, Progress::Replied { reply, is_kept }) => {
                 (popped.reply, popped.is_kept) = (reply, is_kept);
             }
@@ -121,11 +126,11 @@ impl Return {
         if self.begin() { Next::Step } else { Next::Done }
     }
 
-    const fn turn_to(&mut self, step: Step) -> Next {
+    const fn turn_to(&mut self, step: ReturnStep) -> Next {
         self.step = step;
         Next::Step
     }
 }
 
-/// Replies of which one byte is sent, each with the time for the rest; earliest first.
-pub(crate) type Probes = VecDeque<(Time, Popped, Pending)>;
+/// The replies to half-closed clients of which one byte is sent, each with the time for the rest; earliest first.
+pub(crate) type HalfCloseProbes = VecDeque<(Time, Popped, Pending)>;

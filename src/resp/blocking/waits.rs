@@ -28,7 +28,7 @@ use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
 use crate::tracking::Tracker;
 
 /// Puts a blocking command in flight that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
-/// `may_cross`: the gateway takes the wait over if its keys part.
+/// `may_cross`: the gateway takes the wait over if its keys move to different groups.
 pub(crate) fn block(
     cx: &mut Context,
     state: &mut Connection,
@@ -36,7 +36,7 @@ pub(crate) fn block(
     (slot, may_cross): (Slot, bool),
     call: &Rope,
 ) -> Verdict {
-    // Its group would say the same.
+    // The command's group would answer with the same error.
     if call.len() > SHORT_MAX {
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
@@ -53,9 +53,9 @@ pub(crate) fn block(
     Verdict::Begun
 }
 
-/// A wait with a new name.
+/// A wait for this call, with a new ID.
 pub(crate) fn wait_of(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> Wait {
-    // What is reserved for its watchers is open to it.
+    // An ID with the prefix of the client's watchers may take the elements that are reserved for them.
     let name = state.waiting.across.as_ref().and_then(|it| it.name.as_ref());
     let id = match name {
         Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
@@ -68,7 +68,7 @@ pub(crate) fn new_name(cx: &mut Context, state: &Connection) -> String {
     format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..))
 }
 
-/// `has_ended`: the client's input has, so that it may have an element that is there, but not wait for one.
+/// Submits a wait's next step. `has_ended`: the client's input has ended, so it may pop an element but not wait for one.
 fn submit_step(
     cx: &mut Context,
     blocked: &mut Blocked,
@@ -87,7 +87,7 @@ fn submit_step(
 }
 
 impl Blocking {
-    /// A step has its outcome.
+    /// Takes the outcome of a blocking command's step, and renews the wait or answers the command.
     pub(crate) fn advance_blocked(
         &mut self,
         cx: &mut Context,
@@ -104,7 +104,7 @@ impl Blocking {
                 .expect("a call of this size was accepted before");
             cx.put_in_flight(blocked.ticket, pending);
             state.waiting.blocked = Some(blocked);
-            // The end of its input is noticed only if it is read.
+            // The end of the client's input is noticed only if its socket is read.
             cx.outbox.ready.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
         }
@@ -131,7 +131,7 @@ impl Blocking {
         go_on(cx, tracker, state);
     }
 
-    /// A pop has run as a transaction. Its elements reach its client or go back, like those of a wait.
+    /// Takes the reply of a pop that ran as a transaction. Its elements reach the client or go back, like those of a wait.
     pub(crate) fn take_popped(
         &mut self,
         cx: &mut Context,
@@ -202,7 +202,7 @@ impl Blocking {
             return self.break_off_wait(cx, state, pending, popped);
         }
         let is_nothing = *popped.reply == *NOTHING;
-        // A pop on keys of several groups whose element was gone goes on looking.
+        // If a try of a pop across groups finds its element gone, the command goes on waiting.
         let looks_on = is_nothing && state.prefetch.is_some();
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = !looks_on;
@@ -230,7 +230,7 @@ impl Blocking {
         self.give_back(cx, popped, pending);
     }
 
-    /// A client's input has ended. It does not wait any longer, but its command may still find an element at once.
+    /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
         let Some(ticket) = state.waiting.blocked.as_ref().map(|it| it.ticket) else { return };
@@ -251,7 +251,7 @@ impl Blocking {
         }
     }
 
-    /// `is_withdrawn`: no step is in flight. Then the next one leaves before any push that comes later.
+    /// Leaves a wait to `returns`. `is_withdrawn`: no step is in flight, so the next one leaves before any later push.
     fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
         let at = cx.wall_time();
         let state = cx.connections.get_mut(connection).expect("found by the caller");
@@ -287,7 +287,7 @@ impl Blocking {
         }
     }
 
-    /// Closes a connection once what it was answered is sent.
+    /// Closes a connection, such as another client's, once its replies so far are sent.
     pub(crate) fn close_other(&mut self, cx: &mut Context, connection: ConnectionId) {
         self.abandon_wait(cx, connection);
         if let Some(state) = cx.connections.get_mut(connection) {
@@ -297,7 +297,7 @@ impl Blocking {
     }
 }
 
-/// Has a command executed again whose keys have parted. It keeps its timeout.
+/// Executes a blocking command again whose keys have moved to different groups. It keeps its timeout.
 fn begin_anew(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
     state.settle(pending.place, true, |_| {});
     state.input.put_back(request);
@@ -314,13 +314,13 @@ fn go_on(cx: &mut Context, tracker: &mut Tracker, state: Box<Connection>) {
     let (connection, is_probed) = (state.id, state.burst.in_flight > 0);
     cx.connections.put_back(state);
     if is_probed {
-        // An invalidation would land within the reply.
+        // A probe has sent the reply's first byte, so an invalidation would land within the reply.
         tracker.end_tracking(cx, connection);
     }
     cx.proceed(connection);
 }
 
-/// Cancels a connection's wait; returns whether it had one. What was popped for it before is still delivered.
+/// Cancels a connection's wait; returns whether it had one. An element that was popped already is still delivered.
 pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Ending) -> bool {
     let Some(state) = cx.connections.get_mut(connection) else { return false };
     let mut is_unblocked = false;

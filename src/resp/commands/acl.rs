@@ -13,7 +13,7 @@ use crate::context::{Part, Question};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many, wrong_arity};
 
-/// Bits of a password that is asked for without saying how many.
+/// The default number of bits of `ACL GENPASS`.
 const PASSWORD_BITS: i64 = 256;
 
 const PASSWORD_BITS_MAX: i64 = 4_096;
@@ -39,7 +39,7 @@ pub(super) fn delete_users(
     edit_users(gateway, state, Edit::Delete(args.from(2).map(Vec::from).collect()))
 }
 
-/// Scripts call it after `SETUSER`, which has stored the users already.
+/// `ACL SAVE` does nothing. Deployment scripts call it after `SETUSER`, which has stored the users already.
 pub(super) fn save(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.ok()
 }
@@ -102,7 +102,7 @@ fn texts(all: impl ExactSizeIterator<Item: AsRef<[u8]>>, writer: &mut Writer<'_>
 }
 
 pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let told: Vec<String> = match args.len() {
+    let shown: Vec<String> = match args.len() {
         2 => Categories::all().names().collect(),
         3 => {
             let Some(category) = Categories::named(args.at(2)) else {
@@ -113,7 +113,7 @@ pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>
         }
         _ => return state.fail(&too_many(args)),
     };
-    state.reply(|writer| texts(told.iter(), writer))
+    state.reply(|writer| texts(shown.iter(), writer))
 }
 
 pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

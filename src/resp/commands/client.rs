@@ -1,4 +1,4 @@
-//! `CLIENT`: what a connection is called, and what it wishes.
+//! `CLIENT`: a connection's name, library and modes, and `CLIENT PAUSE`.
 
 use sunstar_base::Micros;
 use sunstar_base::decimal::read as integer;
@@ -11,7 +11,7 @@ use crate::protocol::{Args, SYNTAX, Verdict, too_many};
 pub(super) const BAD_NAME: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
-/// Whether clients may be called so.
+/// Whether `name` is a valid name for a client: printable ASCII without spaces.
 pub(super) fn is_plain_name(name: &[u8]) -> bool {
     name.iter().all(|byte| (b'!'..=b'~').contains(byte))
 }
@@ -52,7 +52,7 @@ pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
     state.ok()
 }
 
-/// As in Valkey, unknown capabilities are ignored.
+/// `CLIENT CAPA`. As in Valkey, unknown capabilities are ignored.
 pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.client.takes_redirects |= (2..args.len()).any(|at| args.is(at, "redirect"));
     state.ok()
@@ -62,7 +62,7 @@ fn switch(args: Args<'_>) -> Option<bool> {
     if args.is(2, "on") { Some(true) } else { args.is(2, "off").then_some(false) }
 }
 
-/// No client is evicted here: the wish is kept, and told by `CLIENT LIST`.
+/// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.
 pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let Some(wish) = switch(args) else { return state.fail(SYNTAX) };
     state.modes.no_evict = wish;

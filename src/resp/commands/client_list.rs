@@ -13,26 +13,27 @@ use crate::connection::{Connection, Ending, Filter};
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
-use crate::pubsub::Shape;
+use crate::pubsub::Format;
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let text = state.describe(gateway.cx.now);
     state.reply(|writer| writer.verbatim(&text))
 }
 
-/// `LIST`, `KILL` and `UNBLOCK`. A client that is held back by a pause is not blocked in the sense of the last.
+/// `CLIENT LIST`, `KILL` and `UNBLOCK`. `UNBLOCK` does not release a client that `CLIENT PAUSE` holds back.
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let question = match question_of(args, state.client.id, gateway.access.guard().users()) {
         Ok(question) => question,
         Err(error) => return state.fail(&error),
     };
-    let (shape, is_wide) = match &question {
-        Question::Clients(_) => (Shape::Clients, true),
-        // Whoever closes all clients of a kind may mean to drain this node.
-        Question::Kill(filter) => {
-            (if args.len() == 3 { Shape::Killed } else { Shape::Receivers }, filter.is_particular())
-        }
-        _ => (Shape::Receivers, true),
+    let (format, is_wide) = match &question {
+        Question::Clients(_) => (Format::Clients, true),
+        // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
+        Question::Kill(filter) => (
+            if args.len() == 3 { Format::Killed } else { Format::Receivers },
+            filter.is_particular(),
+        ),
+        _ => (Format::Receivers, true),
     };
     let cx = &gateway.cx;
     if is_wide
@@ -41,14 +42,14 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         && cx.version.lists_all_clients()
     {
         let batch = Request::Clients(state.client.id, &args.to_request()).into();
-        return gateway.pubsub.survey(&mut gateway.cx, state, batch, shape);
+        return gateway.pubsub.query(&mut gateway.cx, state, batch, format);
     }
     gateway.ask(state, question, move |_, parts, writer| {
         let mut sum = Answer::default();
         for part in parts {
             sum.add(answer_of(part));
         }
-        shape.write(&[sum], writer);
+        format.write(&[sum], writer);
     })
 }
 
@@ -73,7 +74,7 @@ fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, Strin
     Ok(Question::Unblock(client.cast_unsigned(), ending))
 }
 
-/// This core's answer to such a command of the client `asker`, whose node has checked it.
+/// This core's answer to a `CLIENT LIST`, `KILL` or `UNBLOCK` of the client `asker`, whose node has checked it.
 pub(super) fn serve_clients(
     (cx, blocking): (&mut Context, &mut Blocking),
     users: &Users,
@@ -84,7 +85,7 @@ pub(super) fn serve_clients(
     question.map_or_else(Answer::default, |it| answer_of(part_of_clients(cx, blocking, &it)))
 }
 
-/// This core's part of a question about clients. Those that are killed get the answers to what they have sent first.
+/// This core's answer to a question about clients. A killed client is first sent the replies that it is owed.
 pub(crate) fn part_of_clients(
     cx: &mut Context,
     blocking: &mut Blocking,

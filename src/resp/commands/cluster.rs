@@ -19,13 +19,12 @@ use crate::gateway::Gateway;
 use crate::node::View;
 use crate::protocol::{Args, DISABLED, Verdict};
 
-/// Said by a node that has just started. Clients would take a part of the slots for all there are; after an
-/// error they ask another node.
+/// The error of a node that has just started. Clients would take a partial map for complete; after an error they ask another.
 const PARTIAL: &str =
     "CLUSTERDOWN It is not known yet where clients reach the masters of all slots";
 
-/// Answers with what `write` says, unless clients are not to know of a cluster.
-fn told(
+/// Answers a cluster client with what `write` writes, and a plain client with the error that cluster support is disabled.
+fn cluster_reply(
     gateway: &mut Gateway,
     state: &mut Connection,
     write: impl FnOnce(&Gateway, &mut Writer<'_>),
@@ -36,33 +35,34 @@ fn told(
     state.reply(|writer| write(gateway, writer))
 }
 
-/// Never needed: a slot is served by one node until it is served by another.
+/// `ASKING` does nothing: a slot is served by one node until it is served by another.
 pub(super) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    told(gateway, state, |_, writer| writer.ok())
+    cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
 pub(super) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.modes.read_only = !state.mode().forwards();
-    told(gateway, state, |_, writer| writer.ok())
+    cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
 pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.modes.read_only = false;
-    told(gateway, state, |_, writer| writer.ok())
+    cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    told(gateway, state, |gateway, writer| writer.text(&gateway.cx.view.name(gateway.cx.view.node)))
+    let name = |view: &View| view.name(view.node);
+    cluster_reply(gateway, state, |gateway, writer| writer.text(&name(&gateway.cx.view)))
 }
 
-/// Also with forwarding: operators move and repair data by slot.
+/// `CLUSTER KEYSLOT` also works on a plain listener, because operators move and repair data by slot.
 pub(super) fn key_slot(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let slot = Slot::of_key(args.at(2)).number();
     state.reply(|writer| writer.integer(i64::from(slot)))
 }
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    told(gateway, state, |gateway, writer| {
+    cluster_reply(gateway, state, |gateway, writer| {
         let view = &gateway.cx.view;
         let served = view.map.ranges().into_iter().filter(|&(_, _, g)| view.leader(g).is_some());
         let served: u32 = served.map(|(first, last, _)| u32::from(last - first) + 1).sum();
@@ -97,7 +97,7 @@ impl View {
         joined(own.map(|(first, last, _)| (first, last))).into_iter()
     }
 
-    /// Whether clients can be told where each slot is served.
+    /// Whether this node knows the address at which each slot is served.
     fn knows_all_masters(&self) -> bool {
         let address = |group| self.address(self.primary(group)?, 0);
         self.map.ranges().into_iter().all(|(_, _, group)| address(group).is_some())
@@ -108,8 +108,7 @@ impl View {
         self.map.ranges().into_iter().map(|(_, _, group)| group).collect()
     }
 
-    /// Who answers for a group, then its members that answer for none of the `shards`; only who can be reached by
-    /// clients of Redis.
+    /// The node that answers for a group, then its members that answer for none of the `shards`; all with a Redis address.
     fn members(&self, group: GroupId, shards: &BTreeSet<GroupId>) -> Vec<NodeId> {
         let primary = self.primary(group);
         let info = self.map.group(group);
@@ -125,7 +124,7 @@ impl View {
     }
 }
 
-/// Runs that touch become one.
+/// Joins adjacent runs of slots.
 fn joined(runs: impl Iterator<Item = (u16, u16)>) -> Vec<(u16, u16)> {
     let mut joined: Vec<(u16, u16)> = Vec::new();
     for (first, last) in runs {
@@ -142,7 +141,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
         return state.fail(PARTIAL);
     }
     let listener = state.client.listener.index;
-    told(gateway, state, |gateway, writer| {
+    cluster_reply(gateway, state, |gateway, writer| {
         let shards = gateway.cx.view.shards();
         let ranges = gateway.cx.view.map.ranges().into_iter();
         let ranges = ranges
@@ -170,7 +169,7 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
         return state.fail(PARTIAL);
     }
     let listener = state.client.listener.index;
-    told(gateway, state, |gateway, writer| {
+    cluster_reply(gateway, state, |gateway, writer| {
         let shards = gateway.cx.view.shards();
         writer.array(shards.len());
         for &group in &shards {
@@ -221,7 +220,7 @@ fn shard_node(
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let listener = state.client.listener.index;
-    told(gateway, state, |gateway, writer| {
+    cluster_reply(gateway, state, |gateway, writer| {
         let mut text = String::new();
         for node in &gateway.cx.view.map.nodes {
             line_of(gateway, node.id, listener, &mut text);
@@ -248,7 +247,7 @@ fn line_of(gateway: &Gateway, node: NodeId, listener: usize, text: &mut String) 
     text.push('\n');
 }
 
-/// What to say of a node that is not known, if it is not.
+/// The error for a command that names an unknown node; `None` if the node is known.
 fn unknown_node(gateway: &Gateway, state: &Connection, args: Args<'_>) -> Option<String> {
     let wanted = args.text(2);
     let known =
@@ -256,15 +255,15 @@ fn unknown_node(gateway: &Gateway, state: &Connection, args: Args<'_>) -> Option
     (!known && !state.mode().forwards()).then(|| format!("ERR Unknown node {wanted}"))
 }
 
-/// Every node is a master: see above.
+/// `CLUSTER REPLICAS` lists none, because every node is presented as a master.
 pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match unknown_node(gateway, state, args) {
         Some(error) => state.fail(&error),
-        None => told(gateway, state, |_, writer| writer.array(0)),
+        None => cluster_reply(gateway, state, |_, writer| writer.array(0)),
     }
 }
 
-/// Nodes find out for themselves who is up.
+/// `CLUSTER COUNT-FAILURE-REPORTS` is always 0, because each node finds out for itself who is up.
 pub(super) fn failure_reports(
     gateway: &mut Gateway,
     state: &mut Connection,
@@ -272,13 +271,13 @@ pub(super) fn failure_reports(
 ) -> Verdict {
     match unknown_node(gateway, state, args) {
         Some(error) => state.fail(&error),
-        None => told(gateway, state, |_, writer| writer.integer(0)),
+        None => cluster_reply(gateway, state, |_, writer| writer.integer(0)),
     }
 }
 
-/// The connections by which this node finds out who is up. Nothing waits for them.
+/// `CLUSTER LINKS` lists the failure detector's connections to the nodes that are up, with empty buffers.
 pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    told(gateway, state, |gateway, writer| {
+    cluster_reply(gateway, state, |gateway, writer| {
         let view = &gateway.cx.view;
         let up = view.nodes.iter().filter(|&(&node, known)| known.is_up && node != view.node);
         writer.array(up.clone().count());

@@ -74,12 +74,12 @@ fn describe(command: &'static Command, writer: &mut Writer<'_>) {
 fn key_range(specs: &[Keys]) -> [i32; 3] {
     let all = specs.iter().filter(|keys| keys.search == Search::Range);
     let Some(first) = all.clone().map(|keys| keys.first).min() else { return [0; 3] };
-    // What counts from the end is behind all that does not.
+    // A negative position counts from the end, and so lies behind every positive one.
     let last = all.map(|keys| keys.last).max_by_key(|last| last.cast_unsigned());
     [first, last.unwrap_or(first), specs[0].step]
 }
 
-/// Where the keys are, in the words of Redis 7.
+/// Writes a command's key specifications, in the format of Redis 7.
 fn specify(specs: &[Keys], notes: Option<&str>, writer: &mut Writer<'_>) {
     writer.set(specs.len());
     for keys in specs {
@@ -135,17 +135,17 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
     step("find_keys", kind, None, numbers);
 }
 
-/// What is told of no command that is not there: a smaller map.
+/// `COMMAND DOCS`. Unknown names are left out of the reply.
 pub(super) fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() - 2 > NAMES_MAX {
         return state.fail(TOO_MANY_NAMES);
     }
-    let told: Vec<_> = if args.len() == 2 {
+    let shown: Vec<_> = if args.len() == 2 {
         Command::all().collect()
     } else {
         args.from(2).filter_map(Command::listed_as).collect()
     };
-    state.reply(|writer| document(&told, writer))
+    state.reply(|writer| document(&shown, writer))
 }
 
 fn document(all: &[&Command], writer: &mut Writer<'_>) {
@@ -161,7 +161,7 @@ fn document(all: &[&Command], writer: &mut Writer<'_>) {
         }
         if let Some(synopsis) = synopsis {
             writer.text("arguments");
-            synopsis.tell(writer);
+            synopsis.write(writer);
         }
         if command.is_container() {
             writer.text("subcommands");

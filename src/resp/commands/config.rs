@@ -36,7 +36,7 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     })
 }
 
-/// All settings are changed, or none.
+/// `CONFIG SET` changes all the settings that it names, or none.
 pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !args.len().is_multiple_of(2) {
         return state.fail("ERR syntax error");
@@ -62,7 +62,7 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     }
 }
 
-/// A node may have the stored settings before it has learnt the cluster's version.
+/// Whether the cluster stores settings. A node may have stored ones before it has learnt the cluster's version.
 fn can_store(gateway: &Gateway) -> bool {
     gateway.cx.version.has_settings() || !gateway.cx.stored.is_empty()
 }
@@ -105,12 +105,12 @@ fn assignments(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_own: boo
     Question::Change(parameters.into_iter().map(assign).collect())
 }
 
-/// Later than that of the values which the node starts with.
+/// The stamp of a change that is made now. It is later than the stamp of the values that the node starts with.
 fn stamp(gateway: &Gateway) -> Stamp {
     Stamp(gateway.cx.now.max(Time(1)), gateway.cx.settings.core)
 }
 
-/// `requirepass` is the default user's only password.
+/// `CONFIG SET requirepass`, which sets the default user's only password.
 fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 4 {
         return state
@@ -170,7 +170,7 @@ pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     store(gateway, state, Edit::Configure(stored), question)
 }
 
-/// Goes by this version of the cluster's settings. A node's own value gives way only to one that is new.
+/// Applies this version of the cluster's settings. A node's own value gives way only to a stored one that has changed.
 pub(crate) fn follow_settings(gateway: &mut Gateway, version: u64, stored: &ClusterSettings) {
     let (unusable, mut usable) =
         (unusable_settings(stored).collect::<Vec<_>>(), ClusterSettings::default());
@@ -190,12 +190,12 @@ pub(crate) fn follow_settings(gateway: &mut Gateway, version: u64, stored: &Clus
 }
 
 impl Gateway {
-    /// After how many seconds of silence a new client's system is to be asked whether it is still there; 0: never.
+    /// The current `tcp-keepalive`: the seconds of silence after which TCP probes a new client's connection; 0: never.
     pub const fn keepalive_seconds(&self) -> u64 {
         self.cx.stats.parameters.amount(Parameter::KeepaliveSeconds)
     }
 
-    /// The most that the node logs by its own settings. `loglevel` shows that until it is set.
+    /// Sets the level that the node's own settings give its log. `CONFIG GET loglevel` shows that until it is set.
     pub fn see_log_level(&mut self, level: LevelFilter) {
         let position = match level {
             LevelFilter::TRACE => 0,
@@ -207,7 +207,7 @@ impl Gateway {
         self.cx.stats.parameters.preset(Parameter::LogLevel, position);
     }
 
-    /// The filter of the node's log, once `loglevel` was set. Scripts send that for Redis, so it silences no audit.
+    /// The log filter for `loglevel`, once that was set. Tools set it as they would for Redis, so it never silences the audit.
     pub fn log_filter(&self) -> Option<&'static str> {
         const FILTERS: [&str; LOG_LEVELS.len()] = [
             "info,sunstar=trace",

@@ -19,40 +19,40 @@ const VALUE_MAX: usize = 4 << 10;
 
 const INT_MAX: i64 = i32::MAX as i64;
 
-/// Whose a setting is.
+/// Whether a setting is fixed, a node's own or the cluster's.
 pub(super) enum Kind {
-    /// It cannot be otherwise, so it can only be set to what it is.
+    /// The setting cannot change, so it can only be set to its current value.
     Fixed(fn(&Gateway) -> String),
-    /// The same, on the listener that the client came by.
+    /// The setting cannot change, and its value depends on the client's listener.
     OfListener(fn(Listener) -> String),
-    /// Each node has its own, until `CONFIG REWRITE` makes one the cluster's.
+    /// Each node has its own value, until `CONFIG REWRITE` makes one the cluster's.
     Node(Parameter, Form),
-    /// Likewise: the limits of each class of clients.
+    /// `client-output-buffer-limit`, which is each node's own as with `Node`.
     Limits,
-    /// The cluster stores it. With its default.
+    /// The cluster stores the setting. The text is its default.
     Cluster(Form, &'static str),
-    /// Likewise; by default it is the node's `--memory`.
+    /// `maxmemory`, which the cluster stores. By default it is the node's `--memory`.
     MaxMemory,
-    /// Likewise; at most the other replicas that have every write before it is answered.
+    /// `min-replicas-to-write`, which the cluster stores: at most the followers that have each write before its reply.
     MinReplicas,
-    /// Likewise, from cluster version 5 on: the classes of keyspace events.
+    /// `notify-keyspace-events`, which the cluster stores from version 5 on.
     Events,
 }
 
-/// What a value may be.
+/// The values that a setting may have.
 #[derive(Clone, Copy)]
 pub(super) enum Form {
-    /// A number from the first to the second.
+    /// A number between these bounds, inclusive.
     Number(i64, i64),
-    /// The same of bytes, perhaps with a unit.
+    /// A number of bytes between these bounds, perhaps with a unit.
     Bytes(i64, i64),
-    /// `yes` or `no`.
+    /// The value is `yes` or `no`.
     Switch,
     Choice(&'static [&'static str]),
     Policy,
-    /// Pairs of numbers.
+    /// The value is pairs of numbers, as for `save`.
     Numbers,
-    /// One or more words.
+    /// The value is one or more words.
     Names,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Changes {
 
 const COUNT: Form = Number(0, i64::MAX);
 
-/// The settings that mean something here, by name.
+/// The settings that have an effect here, by name.
 const EFFECTIVE: &[(&str, Kind)] = &[
     (PUBSUB_DEFAULT, Cluster(Choice(&["allchannels", "resetchannels"]), "resetchannels")),
     ("acllog-max-len", Node(Parameter::RefusalsMax, COUNT)),
@@ -110,7 +110,7 @@ const EFFECTIVE: &[(&str, Kind)] = &[
 const _: () =
     assert!(Eviction::SAMPLES == 5 && Eviction::LOG_FACTOR == 10 && Eviction::DECAY_MINUTES == 1);
 
-/// These tune parts of Redis that have no counterpart here. Tools read them and deployments set them, so they are stored.
+/// The settings for parts of Redis that have no counterpart here. Tools read and set them, so they are stored.
 const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("activedefrag", Cluster(Switch, "no")),
     ("activerehashing", Cluster(Switch, "yes")),
@@ -146,7 +146,7 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("zset-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),
 ];
 
-/// Older names, and what they stand for.
+/// The older names of settings, each with the current name.
 const ALIASES: &[(&str, &str)] = &[
     ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
     ("hash-max-ziplist-value", "hash-max-listpack-value"),
@@ -220,7 +220,7 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
         }
         Cluster(_, default) => stored.unwrap_or(default).to_owned(),
         MaxMemory => stored.map_or_else(|| gateway.cx.settings.memory.to_string(), str::to_owned),
-        // Groups may have shrunk since it was stored.
+        // The value is capped, because groups may have shrunk since it was stored.
         MinReplicas => stored
             .and_then(|it| it.parse().ok())
             .unwrap_or(0)
@@ -261,7 +261,7 @@ impl Kind {
         }
     }
 
-    /// What `text` makes of a node's own parameters.
+    /// The values of the node's own parameters that `text` sets.
     pub(super) fn parameters(&self, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
         match self {
             Node(parameter, Choice(choices)) => {
@@ -291,7 +291,7 @@ impl Changes {
         match kind {
             Fixed(_) | OfListener(_)
                 if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
-            // Older programs would pass over these.
+            // Older programs would ignore these two settings.
             _ if (*name == PUBSUB_DEFAULT || matches!(kind, MinReplicas))
                 && !gateway.cx.version.rules().has_provisioning_settings() =>
             {
@@ -375,7 +375,7 @@ fn read_limits(text: &str) -> Result<Vec<(Parameter, i64)>, &'static str> {
         let class = match limits[0].to_ascii_lowercase().as_str() {
             "normal" => Class::Normal,
             "slave" | "replica" => Class::Replica,
-            "pubsub" => Class::Listener,
+            "pubsub" => Class::PubSub,
             _ => return Err("Invalid client class specified in buffer limit configuration."),
         };
         let seconds = limits[3].parse().ok().filter(|&seconds: &i64| seconds >= 0);

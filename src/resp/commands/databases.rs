@@ -20,7 +20,7 @@ pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) ->
     state.ok()
 }
 
-/// Swaps in the whole cluster, also without `forward`. Unless that is atomic, one run of a group's slots after another.
+/// `SWAPDB` swaps in the whole cluster, also for a cluster client. Unless that is atomic, it goes one run of slots at a time.
 pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if let Err(error) = databases_to_swap(args.at(1), args.at(2)) {
         return state.fail(error);

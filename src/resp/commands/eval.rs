@@ -5,7 +5,7 @@
 //!                                └─ a miss ─▶ the registry in slot 0 ─▶ looked at again
 //! ```
 //!
-//! A SHA-1 always means the same source, so the cache is never wrong. A function's name does not: `functions`.
+//! A SHA-1 always means the same source, so the cache is never wrong. A function's name does not: see `function.rs`.
 
 use std::rc::Rc;
 
@@ -28,9 +28,9 @@ const INLINE_MAX: usize = 64;
 
 /// What is known of a script's call besides its bytes.
 pub(crate) struct Script {
-    /// Whether it may write.
+    /// Whether the script may write.
     pub(crate) way: Way,
-    /// If the call only names it.
+    /// The script's source, if the call only names it by its hash.
     pub(crate) source: Option<Rc<Source>>,
 }
 
@@ -58,7 +58,7 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     router.run_script(cx, state, (command, script.source), (slots, traits), args.within(2))
 }
 
-/// Writes the head of the call for one of the six commands into the submitter's buffer.
+/// Writes the head of the call for an `EVAL`, `EVALSHA` or `FCALL` into the submitter's buffer.
 /// The command's arguments follow it, from the number of keys on.
 pub(super) fn write_script_call(
     gateway: &mut Gateway,
@@ -106,8 +106,8 @@ fn flags_of(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> 
     words.join(&b' ')
 }
 
-/// The same inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments that follow
-/// the head. `None`: the command has to wait.
+/// [`write_script_call`] inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments
+/// that follow the head. `None`: the command has to wait.
 pub(crate) fn write_queued_script<'a>(
     gateway: &mut Gateway,
     state: &mut Connection,

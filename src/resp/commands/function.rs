@@ -72,23 +72,23 @@ fn adopt_libraries(
     Ok(gateway.scripts.libraries.clone())
 }
 
-fn tell_libraries(
+fn with_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
-    tell: impl FnOnce(&Libraries, &mut Writer<'_>),
+    write: impl FnOnce(&Libraries, &mut Writer<'_>),
 ) -> Verdict {
     match current_libraries(gateway, state) {
-        Ok(libraries) => state.reply(|writer| tell(&libraries, writer)),
+        Ok(libraries) => state.reply(|writer| write(&libraries, writer)),
         Err(unresolved) => state.give_up(unresolved),
     }
 }
 
-/// Cluster clients send the same change to every node, and expect each to succeed.
+/// Whether the client is a cluster client, which sends the same change to every node and expects each to succeed.
 fn is_asked_with_others(cx: &Context, state: &Connection) -> bool {
     !state.mode().forwards() && cx.view.map.nodes.len() > 1
 }
 
-/// `how`: `LOAD` or `RESTORE`.
+/// Has the registry store the libraries of these sources. `how` is `LOAD` or `RESTORE`.
 fn store_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
@@ -156,7 +156,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
         return state.fail("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
     }
-    // Without libraries it needs no write, and so works under any cluster version.
+    // Without libraries, a flush needs no write, and so works under any cluster version.
     match current_libraries(gateway, state) {
         Ok(libraries) if libraries.all.is_empty() => state.ok(),
         Ok(_) => store_libraries(gateway, state, b"RESTORE", "FLUSH", &[]),
@@ -165,13 +165,13 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 }
 
 pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    tell_libraries(gateway, state, |libraries, writer| {
+    with_libraries(gateway, state, |libraries, writer| {
         writer.bulk(&payload::of_functions(libraries.all.iter().map(|(_, source)| &source[..])));
     })
 }
 
 pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    tell_libraries(gateway, state, |libraries, writer| {
+    with_libraries(gateway, state, |libraries, writer| {
         writer.map(2);
         writer.text("running_script");
         writer.null();
@@ -239,7 +239,7 @@ fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
     }
 }
 
-/// The libraries of these sources, or the error of the first that is none. Those of this core's copy are not run again.
+/// The libraries of these sources, or the error of the first invalid one. Those that this core knows are not run again.
 fn describe_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,

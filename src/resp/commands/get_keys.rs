@@ -96,7 +96,7 @@ fn loosely_counted(args: Args<'_>, at: usize, destination: &[Found]) -> Vec<Foun
         .collect()
 }
 
-/// As C's `atoi`, which keeps the low 32 bits. `None` unless the text begins with a number that is not negative.
+/// Parses like C's `atoi`, which keeps the low 32 bits. `None` unless the text begins with a number that is not negative.
 fn leading_integer(text: &[u8]) -> Option<usize> {
     let text = text.trim_ascii_start();
     let text = text.strip_prefix(b"+").unwrap_or(text);

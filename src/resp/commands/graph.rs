@@ -1,12 +1,12 @@
-//! Numbers as a picture of letters, a column each: what `LATENCY GRAPH` draws.
+//! Draws numbers as a bar chart in ASCII, for `LATENCY GRAPH`.
 
-/// Lines that a column may fill.
+/// The height of the chart in lines.
 const LINES: usize = 4;
 
-/// A line's last part, by how much of it the column fills.
+/// The character at the top of a column, by how much of its line the column fills.
 const PARTS: [u8; 3] = *b"_o#";
 
-/// Columns side by side, at most.
+/// The most columns side by side.
 const COLUMNS_MAX: usize = 80;
 
 /// Draws each number with its label under it, from top to bottom; the highest fills its column.
@@ -35,7 +35,7 @@ fn filled(height: u64, max: u64) -> usize {
     usize::try_from(filled.min(parts - 1)).expect("few")
 }
 
-/// What is seen in the line `above` so many others of a column.
+/// The character of a column with `filled` parts, in the line that has `above` lines below it.
 fn part(filled: usize, above: usize) -> u8 {
     match filled.checked_sub(above * PARTS.len()) {
         None => b' ',

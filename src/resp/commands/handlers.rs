@@ -17,11 +17,11 @@ pub(crate) type Handler = fn(&mut Gateway, &mut Connection, Args<'_>) -> Verdict
 /// Where and when a command is executed.
 #[derive(Clone, Copy)]
 pub(crate) enum Run {
-    /// By the group of its keys.
+    /// The groups of the command's keys execute it.
     Keyed,
-    /// Here, in its turn among the replies.
+    /// The gateway executes the command at once, and its reply waits for the earlier ones.
     Here(Handler),
-    /// Here, when all before it is answered: it changes what the connection is, or tells of it.
+    /// The gateway executes the command once all earlier ones are answered: it changes or reports the connection's state.
     Alone(Handler),
 }
 

@@ -12,17 +12,17 @@ use crate::node_wide::followed_address;
 use crate::protocol::{Args, Verdict};
 use crate::stats::{Figures, Report, Sample};
 
-/// What the sections are written from.
+/// The facts from which the sections of `INFO` are written.
 #[derive(Clone, Copy)]
 struct Facts<'a> {
     cx: &'a Context,
-    /// The sum of all cores.
+    /// The sum of all cores' reports.
     report: &'a Report,
-    /// What the client would find: the keys of the groups led here, or for a plain client those of all.
+    /// The keys that the client would find: those of the groups led here, or for a plain client those of all groups.
     keys: &'a NodeFigures,
-    /// That of the client who asks.
+    /// The listener of the client that asks.
     listener: Listener,
-    /// That client takes the node for a Sentinel.
+    /// The client takes the node for a Sentinel.
     is_sentinel: bool,
 }
 
@@ -31,7 +31,7 @@ type Write = fn(Facts<'_>, &mut String);
 struct Section {
     name: &'static str,
     write: Write,
-    /// Told also to who does not ask for it.
+    /// Whether `INFO` without arguments includes the section.
     by_default: bool,
 }
 
@@ -60,22 +60,22 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let is_named = |name: &str| args.from(1).any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let all = is_named("all") || is_named("everything");
     let default = args.len() == 1 || is_named("default");
-    let is_told = |section: &&Section| {
+    let is_shown = |section: &&Section| {
         all || default && section.by_default || is_named(&section.name.to_ascii_lowercase())
     };
-    let told: Vec<&'static Section> = SECTIONS.iter().filter(is_told).collect();
+    let shown: Vec<&'static Section> = SECTIONS.iter().filter(is_shown).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
     let is_sentinel = listener.mode.forwards() && state.client.usage.is_for_sentinel();
-    let wants_all_keys = listener.mode.forwards() && told.iter().any(|it| it.name == "Keyspace");
+    let wants_all_keys = listener.mode.forwards() && shown.iter().any(|it| it.name == "Keyspace");
     let verdict = gateway.ask(state, Question::Report, move |cx, parts, writer| {
         let all_keys = match parts.last() {
-            Some(Part::Surveyed(answer)) => Some(sum_of_keys(answer)),
+            Some(Part::Cluster(answer)) => Some(sum_of_keys(answer)),
             _ => None,
         };
         let report = Report { scripts, ..sum_of(parts) };
         let keys = all_keys.as_ref().unwrap_or(&report.figures);
         let mut text = String::new();
-        for section in told {
+        for section in shown {
             if !text.is_empty() {
                 text.push_str("\r\n");
             }
@@ -94,14 +94,14 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     write!(text, "{line}\r\n").expect("a string takes everything");
 }
 
-/// Numbers, each under its name.
+/// Writes a line `name:number` for each number.
 fn numbers(text: &mut String, numbers: &[(&str, u64)]) {
     for (name, number) in numbers {
         line(text, format_args!("{name}:{number}"));
     }
 }
 
-/// What there is none of here and never was, by its names in Redis: programs that watch servers look for it.
+/// Writes 0 for each of these fields of Redis, which mean nothing here but which monitoring tools look for.
 fn none_of(text: &mut String, names: &str) {
     for name in names.split_whitespace() {
         line(text, format_args!("{name}:0"));
@@ -194,7 +194,7 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     );
 }
 
-/// `part` by `whole` with two decimals; of nothing it is nothing.
+/// Formats `part` divided by `whole` with two decimals; 0.00 if `whole` is 0.
 pub(super) fn hundredths(part: u64, whole: u64) -> String {
     let hundredths = u128::from(part) * 100 / u128::from(whole).max(1);
     let hundredths = if whole == 0 { 0 } else { hundredths };
@@ -213,7 +213,7 @@ fn human(bytes: u64) -> String {
     if unit == 0 { format!("{bytes}B") } else { format!("{size:.2}{}", units[unit]) }
 }
 
-/// What is acknowledged is in the log of most replicas, durably.
+/// The section `Persistence`. It shows the AOF as on, since every acknowledged write is durable on most replicas.
 fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     line(text, format_args!("loading:{}", u8::from(cx.service.loading.is_some())));
     if let Some(loading) = cx.service.loading {
@@ -231,7 +231,7 @@ fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut String) {
     line(text, format_args!("aof_last_rewrite_time_sec:-1"));
     line(text, format_args!("aof_current_rewrite_time_sec:-1"));
     line(text, format_args!("aof_last_bgrewrite_status:ok"));
-    // Redis says so of a disk that took no more.
+    // Redis reports a full disk in this field.
     let written = if report.figures.full_cores == 0 { "ok" } else { "err" };
     line(text, format_args!("aof_last_write_status:{written}"));
     line(text, format_args!("aof_current_size:{}", report.figures.log_bytes));
@@ -293,7 +293,7 @@ fn stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     );
 }
 
-/// Groups replicate, not nodes: see the section on Raft.
+/// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
 fn replication(Facts { cx, listener, .. }: Facts<'_>, text: &mut String) {
     if cx.outage(listener.mode).is_some() || cx.service.loading.is_some() {
         // Not `slave`: libraries that have seen that refuse writes until they look again.
@@ -335,7 +335,7 @@ fn cpu(Facts { cx, .. }: Facts<'_>, text: &mut String) {
 fn command_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     for (name, Figures { calls, took, rejected, failed, .. }) in report.statistics.of_commands() {
         let took = took.0;
-        // Tenths of hundredths are not worth a float.
+        // Two decimals need no floating point.
         let mean = u128::from(took) * 100 / u128::from(*calls).max(1);
         let (whole, hundredths) = (mean / 100, mean % 100);
         line(
@@ -354,11 +354,11 @@ fn error_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     }
 }
 
-/// At most an eighth too high each.
+/// The section `Latencystats`. Each percentile is at most an eighth too high.
 fn latency_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     for (name, figures) in report.statistics.of_commands() {
-        let Some(spread) = &figures.spread else { continue };
-        let [half, most, nearly_all] = [500, 990, 999].map(|share| spread.within(share));
+        let Some(histogram) = &figures.histogram else { continue };
+        let [half, most, nearly_all] = [500, 990, 999].map(|share| histogram.within(share));
         line(
             text,
             format_args!(

@@ -1,7 +1,7 @@
 //! `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `FLUSHALL`, `FLUSHDB`: the keys of all slots that clients look for at this
 //! node, and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
 //!
-//! Groups are asked of runs of slots, one after another: a slot is met by whoever serves it then.
+//! The runs of slots are read one after another, each from the group that serves it at that time.
 //!
 //! A cursor of `SCAN` is where to go on: the slot in the lower 14 bits, the place in it above them. Nothing is
 //! kept for it.
@@ -36,7 +36,7 @@ const CROWDED_KEYS_MAX: usize = 1 << 20;
 /// Calls that one `SCAN` makes where there are few keys, at most.
 const SCAN_CALLS_MAX: u32 = 16;
 
-/// What `SCANSLOTS` tells: where to go on, and keys.
+/// Decodes the reply to `SCANSLOTS`: the slot and the cursor to go on with, and the keys.
 fn scanned(reply: Reply) -> Result<(u16, i64, Vec<Reply>), Failure> {
     let Reply::Array(parts) = reply else { return Err(UNREADABLE) };
     match <[Reply; 3]>::try_from(parts) {
@@ -47,7 +47,7 @@ fn scanned(reply: Reply) -> Result<(u16, i64, Vec<Reply>), Failure> {
     }
 }
 
-/// What `COUNTSLOTS` tells: the slot behind, how many keys, and slots that have some.
+/// Decodes the reply to `COUNTSLOTS`: the slot to go on with, the number of keys, and slots that have keys.
 fn counted(reply: Reply) -> Result<(u16, i64, Vec<Slot>), Failure> {
     let (next, keys, slots) = scanned(reply)?;
     let slot = |reply: Reply| match reply {
@@ -83,7 +83,7 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         return state.fail("ERR invalid cursor");
     };
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
-    // What was never told may be anything.
+    // A cursor that this server never returned may have any bits set.
     let place = (cursor >> SLOT_BITS & u64::from(u32::MAX)).cast_signed();
     let words: Vec<Vec<u8>> = args.from(2).map(<[u8]>::to_vec).collect();
     let count = words.iter().position(|word| word.eq_ignore_ascii_case(b"count"));
@@ -99,10 +99,10 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 #[derive(Debug)]
 struct Scan {
     words: Vec<Vec<u8>>,
-    /// Keys wanted, about.
+    /// Roughly how many keys the client wants (`COUNT`).
     count: usize,
     calls_left: u32,
-    /// Where to go on; 0: nowhere.
+    /// The cursor to return; 0 when the scan is complete.
     cursor: i64,
     keys: Result<Vec<Reply>, Failure>,
 }
@@ -203,7 +203,7 @@ pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
 }
 
-/// Keys so far.
+/// A `DBSIZE` in flight, with the number of keys so far.
 #[derive(Debug)]
 struct Size(Result<i64, Failure>);
 
@@ -228,18 +228,18 @@ pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, args: Args<'
     let number = gateway.cx.random.u32(..);
     let job = Random { start, number, has_turned: false, key: Ok(Reply::Null) };
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        // There may be none served behind it.
+        // This node may serve no slot from `start` on.
         let from = steps.served_from(start).map_or(0, Slot::number);
         steps.count_from(from, 1);
     })
 }
 
-/// The first slot that has keys, from one chosen by chance on, and one of its keys.
+/// A `RANDOMKEY` in flight. It picks a key of the first slot that has any, from a random slot on.
 #[derive(Debug)]
 struct Random {
     start: u16,
     number: u32,
-    /// It has gone on from the last slot to the first.
+    /// The search has wrapped around from the last slot to the first.
     has_turned: bool,
     key: Result<Reply, Failure>,
 }
@@ -304,7 +304,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     })
 }
 
-/// Slot after slot, each at its own moment.
+/// A flush in flight that is not atomic: it empties one slot after another.
 #[derive(Debug)]
 struct Flush {
     /// Whether a slot was flushed.
@@ -318,7 +318,7 @@ impl MultiStep for Flush {
         match outcome {
             // Before cluster version 3 there is only database 0.
             Err(error) if error.is_unknown_call() => {}
-            // How many keys are left there.
+            // `FLUSHSLOT` returns how many keys are left in the slot.
             Ok(Reply::Integer(left)) => {
                 self.is_begun = true;
                 if left > 0 {
@@ -371,7 +371,7 @@ fn slot_number(text: &[u8]) -> Result<Slot, &'static str> {
     u16::try_from(number).ok().and_then(Slot::new).ok_or("ERR Invalid slot")
 }
 
-/// Asks of one slot, wherever it is led.
+/// Sends a read to one slot, wherever that is led, and answers the current command with its reply.
 fn ask_slot(cx: &mut Context, state: &mut Connection, slot: Slot, call: &[u8]) -> Verdict {
     if !state.takes(Way::Read) {
         return Verdict::Wait;

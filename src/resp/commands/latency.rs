@@ -86,23 +86,23 @@ pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Arg
     let wanted: Vec<String> = (2..args.len()).map(|at| args.text(at).to_lowercase()).collect();
     gateway.ask(state, Question::Report, move |_, parts, writer| {
         let statistics = sum_of(parts).statistics;
-        // A command's name stands for its words, too.
+        // A command's name also selects its subcommands.
         let is_wanted = |name: &str| {
             let command = name.split('|').next().unwrap_or(name);
             wanted.is_empty() || wanted.iter().any(|own| own == name || own == command)
         };
-        let told = statistics.of_commands().filter(|(name, _)| is_wanted(name));
-        let told =
-            told.filter_map(|(name, figures)| Some((name, figures, figures.spread.as_ref()?)));
-        let told: Vec<_> = told.collect();
-        writer.map(told.len());
-        for (name, figures, spread) in told {
+        let shown = statistics.of_commands().filter(|(name, _)| is_wanted(name));
+        let shown =
+            shown.filter_map(|(name, figures)| Some((name, figures, figures.histogram.as_ref()?)));
+        let shown: Vec<_> = shown.collect();
+        writer.map(shown.len());
+        for (name, figures, histogram) in shown {
             writer.text(name);
             writer.map(2);
             writer.text("calls");
             writer.integer(figures.calls.cast_signed());
             writer.text("histogram_usec");
-            let doublings = spread.doublings();
+            let doublings = histogram.doublings();
             writer.map(doublings.len());
             for (micros, calls) in doublings {
                 writer.integer(micros.cast_signed());

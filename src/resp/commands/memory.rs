@@ -1,4 +1,4 @@
-//! `MEMORY`: what the node's state takes. The allocator tells nothing.
+//! `MEMORY`: the memory that the node's state takes. The allocator reports no figures of its own.
 
 use sunstar_base::eviction::Eviction;
 
@@ -8,7 +8,7 @@ use crate::context::{Question, sum_of};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict};
 
-/// Percents of the limit from which on it is said to be little.
+/// The percentage of the limit from which on `MEMORY DOCTOR` warns that memory is scarce.
 const SCARCE: u64 = 90;
 
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {

@@ -39,4 +39,4 @@ pub use config_table::{checked_setting, unusable_settings};
 pub(crate) use eval::write_queued_script;
 pub(crate) use handlers::{Handler, Run, run_of};
 pub(crate) use sentinel::announce_changes;
-pub(crate) use surveys::Surveyed;
+pub(crate) use surveys::Responder;

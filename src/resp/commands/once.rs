@@ -29,7 +29,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if !inner.accepts(args.len() - INNER) {
         return gateway.cx.reject(state, command, &wrong_arity(inner.name));
     }
-    // Only a commit can remember the reply to a write on the whole keyspace.
+    // Under `ONCE`, only a commit can remember the reply to a write on the whole keyspace.
     let is_wide = inner.has(Flags::KEYSPACE) && !inner.reads();
     if !(inner.id.is_keyed()
         || inner.runs_script()
@@ -56,7 +56,7 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         Route::Wait(Line::Gateway) => {
             router.advance_wait(cx, state, &BlockingCommand::once(state, inner, args))
         }
-        // Groups would take the sequence for the mark of a try before the timeout.
+        // A sequence that ends in `?` would look to groups like the mark of a blocking command's try.
         Route::OneGroup(Call::Tentative { .. }) | Route::Commit if args.at(3).ends_with(b"?") => {
             cx.reject(state, command, NOT_AN_INTEGER)
         }
@@ -96,7 +96,7 @@ fn work_of(
     Ok(Work { primary, ..Work::command(rope_of(call, rest), slots, traits).with_source(source) })
 }
 
-/// A token is good for every slot, wherever it was made: here, if this node leads any.
+/// `SESSION OPEN`. Its token is good for every slot, so the call goes to any slot that can answer.
 pub(super) fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let command = state.called().container();
     let slot = gateway.cx.any_slot(state.mode());

@@ -6,7 +6,7 @@ use sunstar_wire::pubsub::{Audience, Kind, Request};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict, too_many};
-use crate::pubsub::{SUBSCRIBE, Shape, UNSUBSCRIBE, route_shard_channels};
+use crate::pubsub::{Format, SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     // A subscriber must find what the publisher wrote before.
@@ -22,7 +22,7 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
             Err(verdict) => return verdict,
         }
     };
-    // Before the message is copied, which may be long.
+    // Check this before the message is copied, which may be long.
     if gateway.pubsub.is_crowded() {
         return gateway.cx.postpone(state);
     }
@@ -35,7 +35,7 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
         state,
         audience,
         request.into(),
-        Shape::Receivers,
+        Format::Receivers,
     )
 }
 
@@ -44,31 +44,31 @@ pub(super) fn channels(gateway: &mut Gateway, state: &mut Connection, args: Args
         return state.fail(&too_many(args));
     }
     let kind = kind_of(state);
-    gateway.pubsub.survey(
+    gateway.pubsub.query(
         &mut gateway.cx,
         state,
         Request::List(kind, args.get(2).unwrap_or(b"*")).into(),
-        Shape::Names,
+        Format::Names,
     )
 }
 
 pub(super) fn numpat(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.pubsub.survey(
+    gateway.pubsub.query(
         &mut gateway.cx,
         state,
         Request::List(Kind::Pattern, b"*").into(),
-        Shape::NumberOfNames,
+        Format::NumberOfNames,
     )
 }
 
 pub(super) fn numsub(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let kind = kind_of(state);
     let batch = args.from(2).map(|channel| Request::Count(kind, channel)).collect();
-    gateway.pubsub.survey(
+    gateway.pubsub.query(
         &mut gateway.cx,
         state,
         batch,
-        Shape::SubscribersOf(args.from(2).map(Vec::from).collect()),
+        Format::SubscribersOf(args.from(2).map(Vec::from).collect()),
     )
 }
 

@@ -59,7 +59,7 @@ pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     })
 }
 
-/// `REPLCONF`.
+/// `REPLCONF`, of which only `rdb-only` has an effect.
 pub(super) fn configure_sync(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len().is_multiple_of(2) {
         return state.fail(SYNTAX);

@@ -45,7 +45,7 @@ pub(super) fn script_by_source(
         return Ok(program.clone());
     }
     sunstar_lua::check(source)?;
-    // The script does not need the registry's group to be available, nor waits for one that seems down.
+    // The script runs without the registry, and does not wait for the registry's group if that seems down.
     let words = [WRITE, b"CACHE", source];
     if state.prefetch.is_none() && gateway.cx.seems_down(Slot::default()) {
         gateway.cx.send_unawaited(Slot::default(), &call_of(words));
@@ -92,8 +92,8 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
 }
 
-/// A script runs on every replica, so none of them may cut it short. But one that runs away is soon stopped by its limit,
-/// and undone. A read of each group waits for that.
+/// `SCRIPT KILL` and `FUNCTION KILL`. A script runs on every replica, so none may cut it short. But a runaway script is
+/// soon stopped by its limit, and undone. A read of each group waits for that.
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let job = Kill { began: gateway.cx.now, is_stopped: false };
     gateway.begin_steps(state, Way::Read, job, |steps| {
@@ -109,7 +109,7 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 #[derive(Debug)]
 struct Kill {
     began: Time,
-    /// Whether a group has stopped a script since.
+    /// Whether a group has stopped a script since the `KILL` began.
     is_stopped: bool,
 }
 

@@ -22,7 +22,7 @@ pub(super) const FIRST_NAME: &str = "mymaster";
 
 type Fields = Vec<(&'static str, String)>;
 
-/// The node to name, with its address for this listener's clients.
+/// The node to name as the master, with its address for this listener's clients.
 fn master_for(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
     let node = master_of(cx)?;
     Some((node, cx.view.plain_address(node, cx.listeners.plain_position(listener))?))
@@ -40,7 +40,7 @@ fn answer(
         return state.fail(NO_PLAIN);
     }
     cx.review_service(gateway.access.freshness());
-    // Strangers must not use up the room for names.
+    // Clients that have not logged in must not use up the room for names.
     let may_add = |name| state.auth.login.is_some() || listed_names(cx).any(|it| it == name);
     let new = names.iter().filter(|&&name| may_add(name) && gateway.sentinel.remember(name));
     let new: Vec<String> = new.map(|&name| name.to_owned()).collect();
@@ -52,7 +52,7 @@ fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
     cx.stored.get(MASTER_NAMES).unwrap_or(FIRST_NAME).split(' ')
 }
 
-/// With a null, clients ask the next Sentinel.
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME`. Without a master the reply is null, and clients ask the next Sentinel.
 pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     answer(gateway, state, &[&args.text(2)], |cx, listener, writer| {
         let Some((_, (host, port))) = master_for(cx, listener) else { return writer.null_array() };
@@ -62,7 +62,7 @@ pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<
     })
 }
 
-/// node-redis asks the next Sentinel only after an error. Told of a master that is down, it asks this one again.
+/// `SENTINEL MASTER` fails without a majority, because node-redis asks the next Sentinel only after an error.
 pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let name = args.text(2);
     answer(gateway, state, &[&name], |cx, listener, writer| {
@@ -85,7 +85,7 @@ pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     })
 }
 
-/// Every node but the master. A node that names no master names none of these either, so clients ask the next Sentinel.
+/// `SENTINEL REPLICAS`: every node but the master. Without a master it lists none, so clients ask the next Sentinel.
 pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     answer(gateway, state, &[&args.text(2)], |cx, listener, writer| {
         let Some((master, (master_host, master_port))) = master_for(cx, listener) else {
@@ -187,7 +187,7 @@ fn others(
     others.filter_map(move |&node| Some((node, view.plain_address(node, position)?)))
 }
 
-/// A node that cannot tell who serves describes itself, as down.
+/// Describes the master. A node that cannot tell who serves describes itself, as down.
 fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Writer<'_>) {
     let (own, named) = (cx.view.node, master_for(cx, listener));
     let (node, address) =

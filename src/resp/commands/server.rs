@@ -1,4 +1,4 @@
-//! Of the server: `TIME`, `ROLE`, `MONITOR`, and `MODULE`, of which there are none.
+//! `TIME`, `ROLE`, `LOLWUT`, `MONITOR`, and `MODULE LIST`, which is always empty.
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
@@ -15,7 +15,7 @@ pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     })
 }
 
-/// Replicas are the concern of groups: to clients every node is a master without, unless a setting says otherwise.
+/// `ROLE`. Groups replicate, not nodes, so each node is a master without replicas, unless `sentinel-replica-role` is on.
 pub(super) fn role(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let master = followed_address(&gateway.cx, state.client.listener);
     state.reply(|writer| {

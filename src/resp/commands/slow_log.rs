@@ -17,7 +17,7 @@ use crate::stats::SlowCommand;
 /// Entries that `SLOWLOG GET` shows unless it is told how many.
 const SHOWN: usize = 10;
 
-/// The slow commands of all cores, the latest first, as many as the node is to remember.
+/// The slow commands of all cores, the latest first, at most `slowlog-max-len` of them.
 fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
     let commands = parts.into_iter().flat_map(|part| match part {
         Part::SlowCommands(commands) => commands,
@@ -47,12 +47,12 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         commands.truncate(count);
         writer.array(commands.len());
         for command in commands {
-            tell(&command, writer);
+            write_entry(&command, writer);
         }
     })
 }
 
-fn tell(command: &SlowCommand, writer: &mut Writer<'_>) {
+fn write_entry(command: &SlowCommand, writer: &mut Writer<'_>) {
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     writer.array(6);
     writer.integer(number(command.id));

@@ -1,6 +1,7 @@
 //! Commands that the brokers of Pub/Sub carry to every gateway of the cluster (`schema/pubsub.md`, request 7).
 //!
-//! Programs before cluster version 6 take each for a form of `CLIENT`. The words of the others are none that these accept.
+//! Programs before cluster version 6 take each for a form of `CLIENT`. So the other commands use words that `CLIENT` does
+//! not accept.
 
 use sunstar_wire::pubsub::{Answer, Batch, Request};
 use sunstar_wire::resp::{Protocol, RequestParser, Writer};
@@ -14,16 +15,16 @@ use crate::node::NodeFigures;
 use crate::node_wide::Sentinel;
 use crate::protocol::{Args, LIMITS};
 
-/// What a gateway needs to answer.
-pub(crate) struct Surveyed<'a> {
+/// The parts of a gateway that answer a query to all gateways of the cluster.
+pub(crate) struct Responder<'a> {
     pub(crate) access: &'a Access,
     pub(crate) blocking: &'a mut Blocking,
     pub(crate) sentinel: &'a mut Sentinel,
-    /// Looks at what this core holds.
+    /// Returns this core's current figures.
     pub(crate) figures: &'a dyn Fn() -> NodeFigures,
 }
 
-impl Surveyed<'_> {
+impl Responder<'_> {
     /// This core's answer to a command of the client `asker`, whose node has checked it.
     pub(crate) fn answer(&mut self, cx: &mut Context, asker: u64, command: &[u8]) -> Answer {
         let mut parser = RequestParser::default();
@@ -45,7 +46,7 @@ impl Surveyed<'_> {
     }
 }
 
-/// A client asks one Sentinel for its master, and may listen to any other.
+/// Sends names of masters to all gateways, because a client asks one Sentinel for its master, and may listen to any other.
 pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
     if names.is_empty() || !gateway.cx.version.lists_all_clients() {
         return;
@@ -54,15 +55,15 @@ pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
     for name in names {
         batch.push(Request::Clients(0, &command_of(&["SENTINEL", "ASKED", "FOR", name])));
     }
-    gateway.pubsub.tell_all(&mut gateway.cx, batch);
+    gateway.pubsub.broadcast(&mut gateway.cx, batch);
 }
 
 /// Has the keys of all nodes counted for the inquiry that was just asked, unless this node leads them all.
 ///
-/// A node that is of no use counts only its own, so that `INFO` can say so at once.
+/// A node that is loading or cut off counts only its own, so that `INFO` can say so at once.
 pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
     let (cx, view) = (&gateway.cx, &gateway.cx.view);
-    // Of a group with several leaders, only the first counts the keys.
+    // In a group with several leaders, only the first leader counts the keys.
     let is_here = |group| {
         view.leader(group) == Some(view.node) && view.map.lanes_of(group).all(|it| it == group)
     };
@@ -73,11 +74,11 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
     {
         let batch = Request::Clients(asker, &command_of(&["INFO", "KEYSPACE"])).into();
-        gateway.pubsub.survey_first(&mut gateway.cx, &mut gateway.inquiries, batch);
+        gateway.pubsub.query_first(&mut gateway.cx, &mut gateway.inquiries, batch);
     }
 }
 
-/// Answers are merged as sets, so each begins with its node and core.
+/// Encodes this core's counts of keys. Answers are merged as sets, so each begins with its node and core.
 fn encode_keys(cx: &Context, figures: &NodeFigures) -> Vec<u8> {
     let origin = [cx.view.node.0, cx.settings.core.into()];
     let totals = [figures.keys, figures.expiring_keys, figures.expiring_in_ms];

@@ -65,7 +65,7 @@ const INTEGERS: &[&str] = &[
 #[derive(Debug, PartialEq, Eq)]
 struct Argument {
     name: &'static str,
-    /// The word in capitals that it begins with.
+    /// The word in capitals that the argument begins with.
     token: Option<&'static str>,
     kind: Kind,
     is_optional: bool,
@@ -77,16 +77,16 @@ enum Kind {
     /// Nothing follows the token.
     Token,
     Value,
-    /// All of them, one after the other.
+    /// All of these arguments, one after the other.
     Block(Vec<Argument>),
-    /// One of them.
+    /// One of these arguments.
     OneOf(Vec<Argument>),
 }
 
-/// What `COMMAND DOCS` tells of a command's arguments; nothing of one that has none of its own.
+/// A command's arguments, as `COMMAND DOCS` describes them.
 pub(super) struct Synopsis {
     arguments: Vec<Argument>,
-    /// How many runs of keys `COMMAND INFO` tells of.
+    /// How many key specifications `COMMAND INFO` lists for the command.
     keys: usize,
 }
 
@@ -100,19 +100,19 @@ impl Synopsis {
         Some(Self { arguments, keys: command.keys.len() })
     }
 
-    pub(super) fn tell(&self, writer: &mut Writer<'_>) {
-        self.tell_all(&self.arguments, &mut 0, writer);
+    pub(super) fn write(&self, writer: &mut Writer<'_>) {
+        self.write_all(&self.arguments, &mut 0, writer);
     }
 
-    /// `keys`: how many were told before.
-    fn tell_all(&self, arguments: &[Argument], keys: &mut usize, writer: &mut Writer<'_>) {
+    /// Writes an array of arguments. `keys` counts the keys that were written before.
+    fn write_all(&self, arguments: &[Argument], keys: &mut usize, writer: &mut Writer<'_>) {
         writer.array(arguments.len());
         for argument in arguments {
-            self.tell_one(argument, keys, writer);
+            self.write_one(argument, keys, writer);
         }
     }
 
-    fn tell_one(&self, argument: &Argument, keys: &mut usize, writer: &mut Writer<'_>) {
+    fn write_one(&self, argument: &Argument, keys: &mut usize, writer: &mut Writer<'_>) {
         let Argument { name, token, ref kind, is_optional, is_repeated } = *argument;
         let flags = [(is_optional, "optional"), (is_repeated, "multiple")];
         let flags: Vec<&str> = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
@@ -145,14 +145,14 @@ impl Synopsis {
             }
             Kind::Block(all) | Kind::OneOf(all) => {
                 writer.text("arguments");
-                self.tell_all(all, keys, writer);
+                self.write_all(all, keys, writer);
             }
         }
     }
 }
 
 impl Argument {
-    /// In Redis' words.
+    /// The argument's type, as Redis names it.
     fn kind_name(&self) -> &'static str {
         match self.kind {
             Kind::Token => "pure-token",
@@ -227,12 +227,12 @@ impl Argument {
     }
 }
 
-/// Whether a word stands for itself.
+/// Whether a word of a synopsis is a literal token, such as `NX`.
 fn is_token(word: &str) -> bool {
     word.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'-'))
 }
 
-/// The next word or bracket.
+/// Takes the next word or bracket off a synopsis.
 fn next(line: &mut &'static str) -> Option<&'static str> {
     let text = line.trim_start();
     let end = text.find([' ', '[', ']', '<', '>', '|']).unwrap_or(text.len());
@@ -297,7 +297,7 @@ mod tests {
         let mut bytes = Vec::new();
         let called = Id::GETEX.command();
         let mut writer = Writer::new(&mut bytes, sunstar_wire::resp::Protocol::Resp3);
-        Synopsis::of(called).expect("a line").tell(&mut writer);
+        Synopsis::of(called).expect("a line").write(&mut writer);
         let text = String::from_utf8(bytes).expect("a text");
         let words: Vec<&str> = text.split("\r\n").filter(|it| !it.starts_with('$')).collect();
         let begin = "*2 %4 name key type key key_spec_index :0 display_text key %4 name expiration type oneof \

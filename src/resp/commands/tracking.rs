@@ -14,8 +14,7 @@ use crate::tracking::is_found;
 
 const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
 
-/// Whoever asks for it is told of changes from now on. Every core says so before it is answered: of what is
-/// read later, no change is missed.
+/// Turns tracking on for a client. The reply waits until every core reports changes, so that no later read misses one.
 fn begin_tracking(gateway: &mut Gateway, state: &mut Connection, wish: TrackingOptions) -> Verdict {
     let redirects = wish.target.is_some();
     let question = Question::Track(gateway.cx.settings.core, redirects.then(|| wish.clone()));
@@ -73,7 +72,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// The mode that is wished, `present` being the one that there is.
+    /// The mode that these options ask for, given the client's `present` one.
     fn mode(&self, present: Option<&Mode>) -> Result<Mode, String> {
         let switch = |what: &str| {
             format!(
@@ -105,7 +104,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// The prefixes named here, beside those that there are. No two of them may have a key in common.
+    /// Adds the prefixes of these options to the client's present ones. No two may have a key in common.
     fn add_prefixes(&self, mut prefixes: BTreeSet<Vec<u8>>) -> Result<Mode, String> {
         let error = |one: &[u8], which: &str, other: &[u8]| {
             let [one, other] = [one, other].map(String::from_utf8_lossy);
@@ -137,7 +136,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Those that begin with another, or with which another begins.
+/// The prefixes that begin with another of `prefixes`, or with which another begins.
 fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
     let (mut sorted, mut found) = (prefixes.to_vec(), BTreeSet::new());
     sorted.cold_sort();
@@ -222,6 +221,6 @@ pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -
     if tracking.mode != wanted {
         return state.fail(error);
     }
-    tracking.is_said = true;
+    tracking.has_caching = true;
     state.ok()
 }

@@ -2,7 +2,7 @@
 
 use crate::connection::{Connection, Shape};
 use crate::gateway::Gateway;
-use crate::plan::{Calls, Route, Transaction};
+use crate::plan::{ExecCall, Route, Transaction};
 use crate::protocol::{Args, Verdict};
 
 const SPOILED: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -58,21 +58,22 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         let shape = if transaction.plain.is_empty() { Shape::Transaction } else { Shape::Queued };
         let verdict = router.begin(cx, state, (command, shape), plan, work);
         if shape == Shape::Queued && verdict == Verdict::Begun {
-            state.multi.exec = Some(Box::new(transaction.into_script(Calls::Awaited, is_in_doubt)));
+            state.multi.exec =
+                Some(Box::new(transaction.into_exec(ExecCall::Awaited, is_in_doubt)));
         }
         return verdict;
     }
     state.reply(|writer| writer.array(transaction.count));
     if transaction.count > 0 {
-        // Without a key it is never asked for.
-        let calls = work.map_or(Calls::Awaited, |work| {
-            Calls::Due(
+        // If no command has a key, there is no call, and this value is never looked at.
+        let calls = work.map_or(ExecCall::Awaited, |work| {
+            ExecCall::Due(
                 transaction.called.first().map_or(command, |id| id.command().container()),
                 plan,
                 Box::new(work),
             )
         });
-        state.multi.exec = Some(Box::new(transaction.into_script(calls, false)));
+        state.multi.exec = Some(Box::new(transaction.into_exec(calls, false)));
     }
     Verdict::Done
 }

@@ -1,6 +1,6 @@
 //! `WATCH` and `UNWATCH`: keys whose change fails the next `EXEC`.
 //!
-//! What tells whether a key has changed is its *sign*, of which only the groups know what it means. A key that is
+//! A key's *sign* is a version token that shows whether it has changed. Only groups know what it means. A key that is
 //! not there has none until somebody asks for one, in an entry of its slot's log:
 //!
 //! ```text
@@ -23,7 +23,7 @@ use crate::routing::MultiStep;
 /// Bytes of watched keys that do not count against the budget, at most.
 const UNCHARGED_MAX: usize = 192 << 10;
 
-/// The calls of a `WATCH`.
+/// The parts of the steps of a `WATCH`: one reads the version tokens, and one marks the keys that are missing.
 const LOOK: u32 = 0;
 
 const MARK: u32 = 1;
@@ -37,12 +37,12 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if state.multi.queued.is_some() {
         return state.fail("ERR WATCH inside MULTI is not allowed");
     }
-    // It is alone: what is read behind it must not be older than the signs.
+    // `WATCH` is exclusive, because later reads must not be older than the version tokens that it fetches.
     if !state.is_settled() {
         return Verdict::Wait;
     }
     let command = state.called().container();
-    // Without forwarding they all share a slot.
+    // On a cluster listener, all watched keys must share a slot.
     let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
     let refusal = match keys::slot_of(watched.chain(args.from(1))) {
         Ok(found) => gateway.cx.moved(state, found.expect("there is one at least").1, Way::Write),
@@ -52,7 +52,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if let Some(refusal) = refusal {
         return gateway.cx.reject(state, command, &refusal);
     }
-    // What is watched already is watched since then.
+    // A key that is watched already keeps its first version token.
     let (watched, database) = (&mut state.multi.watched, state.modes.database);
     let (mut new, mut named, mut bytes) = (BTreeMap::<Slot, Signs>::new(), BTreeSet::new(), 0);
     for key in args.from(1).filter(|key| !watched.has(database, key) && named.insert(*key)) {
@@ -81,7 +81,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     })
 }
 
-/// Each key with its sign, once that is told.
+/// Watched keys, each with its version token (sign) once the group has returned that.
 type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// A `WATCH` in flight.
@@ -93,17 +93,17 @@ struct Watching {
 
 impl MultiStep for Watching {
     fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
-        let told = match outcome {
-            Ok(Reply::Array(told)) => told,
+        let found = match outcome {
+            Ok(Reply::Array(found)) => found,
             Ok(_) => Vec::new(),
             Err(error) => return self.error = Some(error),
         };
         let signs = self.signs.get_mut(&step.slot).expect("it was asked");
         let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
-        for ((_, sign), told) in unknown.zip(told) {
-            *sign = match told {
+        for ((_, sign), found) in unknown.zip(found) {
+            *sign = match found {
                 Reply::Bulk(sign) => Some(sign),
-                // Groups of the first cluster version tell numbers.
+                // Groups of the first cluster version return numbers as version tokens.
                 Reply::Integer(version) => Some(version.to_string().into_bytes()),
                 _ => None,
             };
@@ -121,9 +121,10 @@ impl MultiStep for Watching {
 
     fn finish(&mut self, state: &mut Connection) {
         if self.error.is_none() {
-            let (told, database) =
+            let (found, database) =
                 (mem::take(&mut self.signs).into_values().flatten(), state.modes.database);
-            told.filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? }))
+            found
+                .filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? }))
                 .for_each(|watched| state.multi.watched.add(watched));
         }
     }

@@ -15,24 +15,24 @@ pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
 /// A full group refuses whole frames, so a renewal may be refused for the sake of other clients' writes.
 const REFUSALS_MAX: u32 = 16;
 
-/// A wait, as its group knows it.
+/// A blocking command as its group knows it: by slot and ID.
 #[derive(Debug)]
 pub(crate) struct Wait {
     pub(crate) slot: Slot,
     pub(crate) id: String,
-    /// The command as a call.
+    /// The blocking command, encoded as a call.
     pub(crate) command: Vec<u8>,
 }
 
-/// A connection's command that may wait.
+/// A connection's blocking command that waits in one group.
 #[derive(Debug)]
 pub(crate) struct Blocked {
     pub(crate) wait: Wait,
-    /// That of the step in flight.
+    /// The ticket of the step in flight.
     pub(crate) ticket: usize,
-    /// Whether the group has said that it waits.
+    /// Whether the group has answered that the command waits.
     pub(crate) has_waited: bool,
-    /// Steps refused in a row.
+    /// How many steps in a row were refused for lack of memory.
     pub(crate) refusals: u32,
     pub(crate) ending: Option<Ending>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
@@ -49,7 +49,7 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
-    /// What its client is told; `None`: the same as at a timeout.
+    /// The error that the client gets; `None`: the null reply of a timeout.
     pub(crate) const fn error(self) -> Option<&'static str> {
         match self {
             Self::Timeout => None,
@@ -62,7 +62,7 @@ impl Ending {
     }
 }
 
-/// The outcome of a step.
+/// The outcome of one step of a wait in a group.
 pub(crate) enum Progress {
     Waiting,
     Cancelled,
@@ -99,7 +99,7 @@ impl Wait {
         [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
     }
 
-    /// The command's own timeout, unless it waits for ever.
+    /// The command's own timeout; `None` if it waits for ever.
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
         let id_of = |args: &[&[u8]]| Command::of_call(args.first()?).map(|it| it.id);

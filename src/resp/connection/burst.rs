@@ -13,16 +13,16 @@ use super::queue::{BURST_MAX, Queue, Reason};
 use super::replies::Replies;
 use crate::plan::{Call, Company, Order, Plan, Reach, Reached, Route, Sharing, Traits, Way};
 
-/// Commands in flight at once of a connection that has not been answered yet.
+/// The most writes in a connection's first burst. The limit doubles while replies are small.
 const BURST_FIRST: usize = 64;
 
-/// The same of reads, whose replies may be as large as values.
+/// The most reads in a connection's first burst. It is lower, because their replies may be as large as values.
 const READS_FIRST: usize = 16;
 
-/// The most reads that are in flight at once: after small values there may be large ones, and all these are held at once.
+/// The most reads in any burst. Large values may follow small ones, and all replies of a burst are in memory at once.
 const READS_MAX: usize = 128;
 
-/// Bytes of replies to a burst, as far as those to the last one tell.
+/// The size in bytes that a burst's replies should stay within, judging by the replies to the last burst.
 const BURST_REPLIES: usize = 1 << 20;
 
 /// Bytes that are reserved for replies before they are there, at most.
@@ -31,34 +31,34 @@ const RESERVE_MAX: usize = 16 << 10;
 /// The commands of a connection that are in flight together.
 #[derive(Debug)]
 pub(crate) struct Burst {
-    /// How many have no outcome.
+    /// How many of the burst's commands have no outcome.
     pub(crate) in_flight: usize,
-    /// What they read and write.
+    /// The slots that the burst's commands read and write.
     pub(crate) reached: Reached,
     pub(crate) logged_reads: LoggedReads,
-    /// What they are, for the slow log.
+    /// The arguments of the burst's commands, for the slow log.
     pub(crate) notes: Notes,
-    /// Set before the first command.
+    /// How the burst keeps its order. It is set before the first command joins.
     pub(crate) order: Order,
-    /// While commands join a chain that not all slots could.
+    /// The shard map, while commands join a chain and several groups have slots.
     map: Option<Rc<ShardMap>>,
-    /// Those that are not on their way to a group, once there have been any.
+    /// The commands that wait to be sent; `None` until the burst has had any.
     pub(crate) queue: Option<Box<Queue>>,
-    /// They count as in flight.
+    /// The `PUBLISH` commands that wait for the rest of the burst. They count as in flight.
     pub(crate) messages: Vec<HeldMessage>,
     /// How the commands in flight travel.
     pub(super) company: Company,
-    /// What stands for `company` once they have their outcomes: `Empty` or `Scattered`.
+    /// What `company()` returns once all commands have their outcomes: `Empty` or `Scattered`.
     afterwards: Company,
-    /// How many of its commands go to another slot than the first.
+    /// How many of the burst's commands go to another slot than the first.
     elsewhere: usize,
-    /// That of the first command.
+    /// The reach of the burst's first command.
     first: Reach,
-    /// Bytes of replies so far.
+    /// The size in bytes of the burst's replies so far.
     replied: usize,
-    /// Bytes of replies to the burst before, as far as they are reserved for this one.
+    /// The bytes to reserve for this burst's replies: the size of the last burst's, up to [`RESERVE_MAX`].
     expected: usize,
-    /// Commands of a burst, at most, if they are reads, and if they are not.
+    /// The most reads that a burst may have now; `writes_max` is the most writes.
     reads_max: usize,
     writes_max: usize,
 }
@@ -86,7 +86,7 @@ impl Default for Burst {
     }
 }
 
-/// What is to be sent next, when no command of a burst is on its way.
+/// What a burst has to send next, when none of its commands is on its way to a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stall {
     Queued,
@@ -94,13 +94,13 @@ pub(crate) enum Stall {
 }
 
 impl Burst {
-    /// Commands may join from now on. `map`: `None` if one group has all slots.
+    /// Lets commands join the burst. `map`: `None` if one group has all slots.
     #[inline]
     pub(crate) fn open(&mut self, order: Order, map: Option<&Rc<ShardMap>>) {
         (self.order, self.map) = (order, map.filter(|_| order == Order::Group).cloned());
     }
 
-    /// No more commands join.
+    /// Ends the time in which commands join the burst.
     #[inline]
     pub(crate) fn close(&mut self) {
         self.map = None;
@@ -132,7 +132,7 @@ impl Burst {
     ) -> Option<Plan> {
         let is_plain = plan.route == Route::OneGroup(Call::Plain);
         let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
-            // The planner has seen that the others travel the same way.
+            // The planner has checked that the commands in flight travel the same way.
             self.in_flight == 0 || self.has_room(plan.reach.way) && !self.reached.is_exclusive()
         } else {
             self.takes(plan.footprint())
@@ -153,7 +153,7 @@ impl Burst {
         joins.then_some(plan)
     }
 
-    /// If work has to wait because it is for another group, it and the commands behind it are better sent as a scattered burst.
+    /// If work has to wait because it is for another group, has the next burst planned as [`Company::Scattered`].
     fn note_waiting(&mut self, plan: Plan, traits: Traits) {
         let is_direct = self.company == Company::Direct;
         let is_elsewhere = if plan.route == Route::OneGroup(Call::Plain) {
@@ -167,12 +167,12 @@ impl Burst {
         }
     }
 
-    /// The commands that came together have needed several groups.
+    /// Notes that the commands that arrived together have needed several groups.
     pub(crate) const fn note_scattered(&mut self) {
         self.afterwards = Company::Scattered;
     }
 
-    /// Work has just begun that shares a commit with its burst.
+    /// Notes that work has just begun that shares a commit with its burst.
     pub(crate) const fn note_merged(&mut self, sharing: Sharing) {
         let riders = match (self.company, sharing) {
             (Company::Merged { riders }, Sharing::Rider) => riders + 1,
@@ -187,7 +187,7 @@ impl Burst {
         self.order == Order::Group && self.in_flight > 0
     }
 
-    /// `None` while an outcome is to come, or if all commands have theirs. The sequencer looks after a locked batch.
+    /// What waits to be sent; `None` while an outcome is to come, or if nothing waits. The sequencer sends locked batches.
     #[inline]
     pub(crate) fn stall(&self) -> Option<Stall> {
         let queue = self.queue.as_ref().filter(|_| self.company != Company::Locked);
@@ -200,7 +200,7 @@ impl Burst {
         })
     }
 
-    /// Notes a command's outcome. Returns whether the command is queued to be repeated without logged reads, instead of answered.
+    /// Notes a command's outcome. Returns whether the command is queued to be repeated outside the log, and not answered.
     #[inline]
     pub(crate) fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
         let Some(rejection) = self.logged_reads.refusal_of(pending, completion) else {
@@ -211,8 +211,7 @@ impl Burst {
         true
     }
 
-    /// # Panics
-    /// If more commands wait than are in flight, or if they wait for nothing.
+    /// Panics if more of the burst's commands wait than count as in flight, or if no outcome will come that lets them go on.
     pub(crate) fn check_invariants(&self) {
         let queued = self.queue.as_ref().map_or(0, |queue| queue.len());
         let waiting = queued + self.messages.len();
@@ -224,7 +223,7 @@ impl Burst {
         }
     }
 
-    /// Whether one of the commands reads what a write of `slot` has to follow.
+    /// Whether one of the burst's commands reads what a write of `slot` has to follow.
     fn has_read(&self, slot: Slot) -> bool {
         self.in_flight > 0 && self.reached.is_read(self.as_ordered(Way::Write.on(slot)).slot)
     }
@@ -272,7 +271,7 @@ impl Burst {
         if self.elsewhere > 0 && self.order != Order::None { self.in_flight } else { 0 }
     }
 
-    /// One of the commands has its outcome, for which `fill` makes the reply.
+    /// Answers one of the burst's commands. `fill` writes the reply, and returns the bytes that became ready to send.
     pub(super) fn settle(
         &mut self,
         replies: &mut Replies,
@@ -284,7 +283,7 @@ impl Burst {
         }
         self.replied += fill(replies);
         if self.in_flight == 0 {
-            // Those of a caching client may still wait for its invalidations.
+            // A caching client's replies may still be queued behind its invalidations.
             self.replied += replies.queued_bytes;
             self.end();
             if replies.shrink(BURST_FIRST) {
@@ -293,8 +292,7 @@ impl Burst {
         }
     }
 
-    /// The next burst is longer, unless the replies to this one were large. Where it had reads, those were
-    /// theirs, as far as is known.
+    /// Ends the burst, and lets the next be longer unless replies were large. Any reads are taken to have caused their size.
     fn end(&mut self) {
         self.queue = None;
         self.expected = self.replied.min(RESERVE_MAX);

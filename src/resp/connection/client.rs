@@ -8,37 +8,37 @@ use sunstar_commands::Id;
 
 use crate::node::Listener;
 
-/// Who is at the other end, as `CLIENT LIST` shows it.
+/// The client of a connection, as `CLIENT LIST` shows it.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// As `CLIENT ID` says: no other connection of the cluster has it.
+    /// The ID that `CLIENT ID` returns. No other connection of the cluster has it.
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     pub(super) local: SocketAddr,
     pub(crate) listener: Listener,
     pub(super) since: Time,
-    /// When it last sent anything.
+    /// When the client last sent anything.
     pub(crate) heard: Time,
     pub(crate) name: Vec<u8>,
     pub(crate) library: Vec<u8>,
     pub(crate) library_version: Vec<u8>,
-    /// Whether it has sent `CLIENT CAPA redirect`. Only filters ask: a plain listener never redirects.
+    /// Whether the client has sent `CLIENT CAPA redirect`. Only filters ask: a plain listener never redirects.
     pub(crate) takes_redirects: bool,
     pub(crate) usage: Usage,
 }
 
-/// What a client's commands so far say of what it takes the node for.
+/// Whether a client's commands so far show that it takes the node for a Sentinel or for a server of data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
-    /// It has sent `SENTINEL`.
+    /// The client has sent `SENTINEL`.
     pub(crate) has_asked_sentinel: bool,
-    /// It has sent a command that StackExchange.Redis sends only to servers of data. That library begins both kinds of
+    /// The client has sent a command that StackExchange.Redis sends only to servers of data. That library begins both kinds of
     /// connection with `SENTINEL MASTERS`, and those for data with `CLIENT` and `CONFIG` too.
     has_used_data: bool,
 }
 
 impl Usage {
-    /// The client has sent this command, or one of its subcommands.
+    /// Notes that the client has sent this command, or one of its subcommands.
     pub(crate) const fn note(&mut self, container: Id) {
         match container {
             Id::SENTINEL => self.has_asked_sentinel = true,
@@ -87,11 +87,11 @@ impl Client {
 /// Which user a connection is.
 #[derive(Debug)]
 pub(crate) struct Auth {
-    /// Nobody until it has given a password that is needed.
+    /// The connection's user; `None` until the client has given a password, if one is needed.
     pub(crate) login: Option<Login>,
-    /// When it connected or was reset: from then on it has a limited time to log in.
+    /// When the client connected or sent `RESET`. From then on it has a limited time to log in.
     pub(crate) reset_at: Time,
-    /// Since when its commands wait for the users to be current.
+    /// Since when the client's commands wait for this node to have the current users, or a majority.
     pub(crate) blocked_since: Option<Time>,
 }
 
@@ -103,8 +103,8 @@ pub(crate) struct Modes {
     pub(crate) read_only: bool,
     pub(crate) no_evict: bool,
     pub(crate) no_touch: bool,
-    /// It has said that `SYNC` is to send a file, and no changes after it.
+    /// The client has sent `REPLCONF rdb-only 1`, so `SYNC` sends a file and no changes after it.
     pub(crate) wants_file: bool,
-    /// It is shown what others execute.
+    /// The client has sent `MONITOR`.
     pub(crate) monitors: bool,
 }

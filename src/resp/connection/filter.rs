@@ -25,13 +25,13 @@ const REDIRECT: &str = "r";
 /// The clients that meet all of some criteria.
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
-    /// Each with whether it must hold or, after `NOT-`, must not. A later one replaces one of its kind, so they are few.
+    /// The criteria, each with whether it must hold or (`NOT-`) must not. A later one replaces an earlier one of its kind.
     criteria: Vec<(Criterion, bool)>,
     /// The client that asks, if `SKIPME` applies.
     skipped: Option<u64>,
 }
 
-/// `None` stands for what no client has: a malformed address, or the type of a replica.
+/// One condition on a client. `None` stands for what no client has: a malformed address, or the type of a replica.
 #[derive(Clone, Debug)]
 enum Criterion {
     Ids(BTreeSet<u64>),
@@ -51,12 +51,12 @@ enum Criterion {
 }
 
 impl Filter {
-    /// That of `CLIENT KILL address`.
+    /// The filter of the old form, `CLIENT KILL address`.
     pub(crate) fn of_address(text: &str) -> Self {
         Self { criteria: vec![(Criterion::Address(text.parse().ok()), true)], skipped: None }
     }
 
-    /// What follows `command`, which the client `me` has sent.
+    /// Parses the filter in the arguments of `command`, which the client with the ID `me` has sent.
     pub(crate) fn read(
         command: Id,
         args: Args<'_>,
@@ -90,7 +90,7 @@ impl Filter {
         self.criteria.push((criterion, must_hold));
     }
 
-    /// Whether it names its clients, by ID or address.
+    /// Whether the filter names particular clients, by ID or address.
     pub(crate) fn is_particular(&self) -> bool {
         self.criteria
             .iter()
@@ -105,7 +105,7 @@ impl Filter {
 }
 
 impl Criterion {
-    /// `option` is in upper case, and may begin with `NOT-`.
+    /// Parses one criterion. `option` is in upper case, and may begin with `NOT-`.
     fn read(option: &str, value: &[u8], users: &Users) -> Result<Self, String> {
         let (name, text) =
             (option.strip_prefix("NOT-").unwrap_or(option), String::from_utf8_lossy(value));
@@ -151,7 +151,7 @@ impl Criterion {
 
     fn holds(&self, connection: &Connection, now: Time) -> bool {
         let client = &connection.client;
-        // A client without a name does not have the empty one.
+        // An empty name in a filter matches no client, not even one without a name.
         let is_called = |own: &[u8], name: &[u8]| !own.is_empty() && own == name;
         match self {
             Self::Ids(ids) => ids.contains(&client.id),
@@ -174,14 +174,14 @@ impl Criterion {
     }
 }
 
-/// The numbers that `words` begin with. Unless it `is_strict`, one that no client can have is no error.
+/// Parses the client IDs that `words` begin with. An ID that no client can have is an error only if `is_strict`.
 fn read_ids(words: Args<'_>, is_strict: bool) -> Result<Vec<u64>, &'static str> {
     let ids: Vec<u64> =
         words.from(0).map_while(integer).map(|id| id.try_into().unwrap_or(0)).collect();
     if is_strict && (ids.is_empty() || ids.contains(&0)) {
         Err("ERR client-id should be greater than 0")
     } else if !is_strict && (ids.is_empty() || ids.len() + 1 == words.len()) {
-        // A single last word cannot be another filter.
+        // A filter has a name and a value, so a single word behind the IDs is a malformed ID.
         Err("ERR Invalid client ID")
     } else {
         Ok(ids)

@@ -11,7 +11,7 @@ use crate::protocol::{Budget, Charge};
 /// Bytes of a command that is parsed where it was received, at most: a value that fits a frame, and what surrounds it.
 pub(crate) const SHORT_MAX: usize = (1 << 20) + (128 << 10);
 
-/// Bytes of commands that wait for a burst to end, more or less: past it the socket is not read.
+/// Roughly the most bytes of commands that are read ahead while a burst is in flight. Then the socket is not read.
 pub const AHEAD_MAX: usize = 64 << 10;
 
 /// Bytes in one chunk of a [`Backlog`], at most.
@@ -20,22 +20,22 @@ const CHUNK_MAX: usize = 256 << 10;
 /// What a client has sent and the gateway has not executed.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
-    /// The next bytes are those from `start` on. They begin a command, or go on with `long`.
+    /// The received bytes. Those from `start` on are not executed yet: they begin a command, or continue `long`.
     pub(crate) query: Vec<u8>,
     pub(crate) start: usize,
-    /// The bytes behind them.
+    /// The received bytes that follow `query`.
     pub(crate) backlog: Backlog,
     pub(crate) parser: RequestParser,
     pub(crate) long: Option<Box<LongCommand>>,
     /// Where the command that is being executed begins in the bytes of its burst.
     pub(crate) command_offset: usize,
-    /// Slots of which it was told that they are elsewhere (`MOVED`), with what was said, until no input is left.
+    /// The `MOVED` error that the client has got for each slot. It is repeated until no input is left.
     pub(crate) moved: BTreeMap<Slot, String>,
-    /// Bytes that were executed since the client last took a reply.
+    /// The bytes of commands that were executed since the client last took a reply.
     pub(crate) executed: usize,
     /// The socket is not read until the gateway says so.
     pub(crate) is_paused: bool,
-    /// The client sends nothing more, or is sent away. What it has sent is executed, and then the connection is closed.
+    /// The client's input has ended, or the node sends it away. What it has sent is executed, then the connection closes.
     pub(crate) has_ended: bool,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Backlog {
 }
 
 impl Input {
-    /// Bytes that were not looked at, or are no whole command.
+    /// How many received bytes are not executed yet.
     pub(crate) const fn ahead(&self) -> usize {
         self.query.len() - self.start + self.backlog.bytes
     }
@@ -66,7 +66,7 @@ impl Input {
         }
     }
 
-    /// Has a command that was taken executed again, before all others.
+    /// Puts a command back in front of the input, to be executed again.
     pub(crate) fn put_back(&mut self, request: &[u8]) {
         self.query = [request, &self.query[self.start..]].concat();
         (self.start, self.parser) = Default::default();
@@ -87,7 +87,7 @@ impl Input {
     }
 
     fn extend(&mut self, bytes: &[u8]) {
-        // Only when that moves no more than was taken, so that the cost stays linear.
+        // Compact the buffer only if that moves no more bytes than were consumed, so that the cost stays linear.
         if self.start > 0 && self.start >= self.query.len() - self.start {
             self.query.drain(..std::mem::take(&mut self.start));
         }

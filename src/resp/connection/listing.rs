@@ -12,7 +12,7 @@ impl Connection {
         now.since(self.client.since).0 / 1_000_000
     }
 
-    /// Seconds since it last sent anything.
+    /// Seconds since the client last sent anything.
     pub(super) fn idle_time(&self, now: Time) -> u64 {
         now.since(self.client.heard).0 / 1_000_000
     }
@@ -63,7 +63,7 @@ pub(super) fn flags_of(client: &Connection) -> String {
         (client.is_blocked(), 'b'),
         (client.tracking.is_some(), 't'),
         (client.tracking.as_ref().is_some_and(|it| it.is_broken()), 'R'),
-        (client.is_listener(), 'B'),
+        (client.is_broadcast(), 'B'),
         (client.is_closing, 'c'),
         (client.modes.read_only, 'r'),
         (client.modes.no_evict, 'e'),

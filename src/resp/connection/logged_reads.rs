@@ -18,7 +18,7 @@ use sunstar_client::{Completion, Outcome, Place, Rejection};
 use super::pending::Pending;
 use crate::plan::{Order, Way};
 
-/// Mean bytes of a reply up to which reads are logged. Replicas hash and store each reply, and once a frame's
+/// The largest mean reply, in bytes, for which reads are logged. Replicas hash and store each reply, and once a frame's
 /// replies pass a megabyte its remaining commands, those of other connections too, need another round.
 const REPLY_SIZE_MAX: usize = 4 << 10;
 
@@ -27,11 +27,11 @@ const REPLY_SIZE_MAX: usize = 4 << 10;
 pub(crate) struct LoggedReads {
     /// In this burst a write followed a read of its slot. Becomes `expects_writes` at the burst's end.
     pub(crate) write_followed: bool,
-    /// Reads are logged even if nothing before them requires it.
+    /// Reads are logged even if no write precedes them, because writes are likely to follow.
     pub(crate) expects_writes: bool,
-    /// The last burst with reads passed [`REPLY_SIZE_MAX`].
+    /// The mean reply to the last burst with reads was larger than [`REPLY_SIZE_MAX`].
     pub(crate) has_large_replies: bool,
-    /// Present while a burst with logged reads is in flight.
+    /// What is needed to repeat the burst's commands; present while a burst with logged reads is in flight.
     pub(crate) fallback: Option<Box<Fallback>>,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct Fallback {
 }
 
 impl LoggedReads {
-    /// Bytes held for a fallback.
+    /// The bytes of memory that the fallback takes.
     pub(super) fn held(&self) -> usize {
         self.fallback.as_ref().map_or(0, |fallback| fallback.bytes.len())
     }
 
-    /// Every command is answered. `reply_size`: mean bytes of replies per read, if there were reads.
+    /// Learns from a burst that has ended. `reply_size`: the mean bytes of a reply, if the burst had reads.
     pub(super) fn end_burst(&mut self, reply_size: Option<usize>) {
         self.expects_writes = std::mem::take(&mut self.write_followed);
         if let Some(size) = reply_size {
@@ -61,12 +61,12 @@ impl LoggedReads {
         self.fallback = None;
     }
 
-    /// No command is waiting. The next one may be a lone read, which must not cost a disk write.
+    /// Stops logging reads, because no input is left. The next command may be a lone read, which must not cost a disk write.
     pub(crate) const fn end_pipeline(&mut self) {
         (self.write_followed, self.expects_writes) = (false, false);
     }
 
-    /// Notes a command's outcome. If the command is to be repeated, returns what it is told should that be impossible.
+    /// Notes a command's outcome. If the command is to be repeated, returns its error in case it cannot be.
     #[inline]
     pub(super) fn refusal_of(
         &mut self,
@@ -104,7 +104,7 @@ impl Fallback {
         Some(rejection)
     }
 
-    /// Whether a later command may have been executed that it has an order with.
+    /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.
     pub(crate) fn is_overtaken(&self, pending: &Pending, order: Order) -> bool {
         self.executed.iter().any(|&(slot, place)| {
             (order != Order::None || slot == pending.reach.slot) && place > pending.place

@@ -14,13 +14,13 @@ use crate::protocol::{Args, Budget, Charge, NO_ROOM, Shared, VALUE_TOO_LARGE};
 pub(crate) const COMMAND_TOO_LARGE: &str =
     "ERR command exceeds maximum allowed size (client-query-buffer-limit)";
 
-/// Up to so many bytes the buffer grows with what has arrived, whatever lengths were announced.
+/// Up to this size in bytes, the buffer grows only with what has arrived, whatever lengths were announced.
 const UNRESERVED_MAX: usize = 2 << 20;
 
-/// Up to so many bytes it may still have to move. Beyond them it gets room for the longest command.
+/// Up to this size in bytes, the buffer doubles and may move. Beyond it, it gets room for the longest command.
 const DOUBLED_MAX: usize = 8 << 20;
 
-/// What a long command may take.
+/// The limits on the size of a long command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds<'a> {
     pub(crate) argument_max: usize,
@@ -36,18 +36,18 @@ pub(crate) enum LongCommand {
     Whole(Vec<Range<usize>>, Shared),
 }
 
-/// The arguments so far.
+/// The arguments of a long command that have arrived so far.
 #[derive(Debug, Default)]
 pub(crate) struct Collected {
     buffer: Vec<u8>,
-    /// The last one may reach beyond what has arrived.
+    /// The range of each argument in `buffer`. The last one may reach beyond what has arrived.
     places: Vec<Range<usize>>,
-    /// For what has arrived: an announcement alone takes nothing from other clients.
+    /// The budget's charge for what has arrived. A length that is only announced takes nothing from other clients.
     charge: Charge,
 }
 
 impl LongCommand {
-    /// Goes on from the arguments that a parser has found. Returns why it is refused, if it is.
+    /// Begins a long command with the arguments that a parser has found. Also returns the error, if it is refused.
     pub(crate) fn begin(
         found: Args<'_>,
         passing: Passing,
@@ -62,7 +62,7 @@ impl LongCommand {
         }
     }
 
-    /// Takes what belongs to it from the front of `bytes`. Returns why it is refused, once.
+    /// Consumes the command's bytes from the front of `bytes`. Returns the error, once, if the command is refused.
     pub(crate) fn absorb(
         &mut self,
         bytes: &mut &[u8],
@@ -88,7 +88,7 @@ impl LongCommand {
         Ok(None)
     }
 
-    /// Bytes that it holds.
+    /// The bytes of memory that the command takes.
     pub(crate) fn held(&self) -> usize {
         match self {
             Self::Arriving(_, collected) => collected.buffer.len(),
@@ -99,7 +99,7 @@ impl LongCommand {
 }
 
 impl Collected {
-    /// `is_last`: no argument follows this part's.
+    /// Adds a length or some bytes of an argument. `is_last`: no argument follows this one.
     fn add(
         &mut self,
         part: Passed<'_>,
@@ -141,7 +141,7 @@ impl Collected {
         Ok(())
     }
 
-    /// The payload of `RESTORE` is longer than the value in it.
+    /// Whether the next argument is the payload of `RESTORE`, which may be longer than the longest value.
     fn awaits_payload(&self) -> bool {
         self.places.len() == 3
             && Id::RESTORE.command().is_named(&self.buffer[self.places[0].clone()])

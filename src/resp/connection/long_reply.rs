@@ -6,22 +6,22 @@ use sunstar_wire::resp::{Protocol, ReadError, Reader, Token, Writer};
 
 use crate::protocol::{Rope, Shared};
 
-/// Bytes of a reply that is converted at once, at most.
+/// The size in bytes of the longest reply that is converted all at once.
 pub(crate) const AT_ONCE_MAX: usize = 1 << 20;
 
 /// What is left to send of a long reply.
 #[derive(Debug, Default)]
 pub(crate) struct LongReply {
     protocol: Protocol,
-    /// Bytes that need no conversion. They come first.
+    /// The bytes that need no conversion. They are sent before `stored`.
     ready: VecDeque<Shared>,
-    /// The rest, in the stored form.
+    /// The rest of the reply, in the RESP3 form in which groups store it.
     stored: VecDeque<Shared>,
-    /// The aggregates that have begun, each with the number of its values that have not.
+    /// The aggregates that have begun, each with the number of its values that are still to come.
     open: Vec<(Children, usize)>,
     /// Bytes of `ready` and `stored`.
     left: usize,
-    /// Bytes at its beginning that were sent ahead.
+    /// How many bytes at the reply's beginning were sent already, to probe a half-closed client.
     pub(crate) sent_ahead: usize,
 }
 
@@ -29,37 +29,37 @@ pub(crate) struct LongReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Children {
     Same,
-    /// They are arrays of two, which lose their heads.
+    /// The values are arrays of two, which lose their heads.
     Flattened,
-    /// Each two of them get a head.
+    /// Each two values become an array.
     Paired,
 }
 
 impl LongReply {
-    /// A reply in the stored form.
+    /// A long reply that is given in the RESP3 form in which groups store it.
     pub(crate) fn stored(reply: Rope, protocol: Protocol) -> Self {
         let left = reply.len();
         Self { protocol, stored: reply.into_pieces().into(), left, ..Self::default() }
     }
 
-    /// A bulk string.
+    /// A long reply that is one bulk string.
     pub(crate) fn bulk(value: Shared) -> Self {
         let head = format!("${}\r\n", value.len()).into_bytes();
         Self::encoded([head.into(), value, b"\r\n".to_vec().into()])
     }
 
-    /// Bytes that are in the connection's protocol already.
+    /// A long reply whose bytes are in the connection's protocol already.
     pub(crate) fn encoded<const N: usize>(pieces: [Shared; N]) -> Self {
         let left = pieces.iter().map(|piece| piece.len()).sum();
         Self { ready: pieces.into(), left, ..Self::default() }
     }
 
-    /// Bytes that are left, about; zero exactly at its end.
+    /// Roughly how many bytes are left to send; zero exactly at the reply's end.
     pub(crate) const fn left(&self) -> usize {
         self.left
     }
 
-    /// The next part, of about `size` bytes.
+    /// Converts and takes out the reply's next part, of about `size` bytes.
     pub(crate) fn take(&mut self, size: usize) -> Result<Vec<u8>, ReadError> {
         let mut part = Vec::with_capacity(size.min(self.left) + 64);
         while part.len() < size {

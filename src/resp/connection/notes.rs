@@ -1,30 +1,29 @@
-//! What commands were, shortly told: for the slow log, and for those who watch.
+//! The shortened arguments of commands, for the slow log and the audit log.
 
 use sunstar_commands::Id;
 
 use crate::protocol::Args;
 
-/// Arguments of one command that are told, at most.
+/// The most arguments of one command that are logged.
 const ARGUMENTS_MAX: usize = 32;
 
-/// Bytes of one argument that are told, at most.
+/// The most bytes of one argument that are logged.
 const BYTES_MAX: usize = 128;
 
-/// Bytes of notes on a connection's commands in flight, at most, about: past it only names are noted.
+/// Roughly the most bytes of notes on a connection's commands in flight. Beyond that, only names are noted.
 const NOTES_MAX: usize = 64 << 10;
 
 /// Bytes of memory that a connection with nothing in flight may keep for its next notes.
 const KEPT_MAX: usize = 512;
 
-/// What a connection's commands in flight are: few of them turn out to be slow, and only then is this
-/// looked at.
+/// The arguments of a connection's commands in flight, kept in case a command turns out to be slow.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     /// The place of each command's reply, ascending, and where its note begins.
     starts: Vec<(u64, usize)>,
     /// The noted arguments: the length of each in four bytes, then at most its first [`BYTES_MAX`] bytes.
     bytes: Vec<u8>,
-    /// How many commands and bytes there were before: the next ones are likely to be as many.
+    /// The number of commands and of bytes in the last notes, for which the next ones reserve room.
     before: (usize, usize),
 }
 
@@ -46,8 +45,8 @@ impl Notes {
             self.bytes.reserve(self.before.1);
         }
         self.starts.push((place, self.bytes.len()));
-        let told = if self.bytes.len() < NOTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
-        choose(id, args, told, |argument| {
+        let shown = if self.bytes.len() < NOTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
+        choose(id, args, shown, |argument| {
             let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
             self.bytes.extend_from_slice(&length.to_le_bytes());
             self.bytes.extend_from_slice(head_of(argument));
@@ -69,14 +68,14 @@ impl Notes {
     }
 }
 
-/// The arguments of a command as the slow log tells them.
-pub(crate) fn told(id: Id, args: Args<'_>) -> Vec<Vec<u8>> {
-    let mut told = Vec::new();
-    choose(id, args, ARGUMENTS_MAX, |it| told.push(shortened(head_of(it), it.len())));
-    told
+/// The arguments of a command as the slow log shows them: shortened, and without passwords.
+pub(crate) fn abridged(id: Id, args: Args<'_>) -> Vec<Vec<u8>> {
+    let mut shown = Vec::new();
+    choose(id, args, ARGUMENTS_MAX, |it| shown.push(shortened(head_of(it), it.len())));
+    shown
 }
 
-/// Hands over at most `count` arguments, the last of them saying how many more there are.
+/// Passes at most `count` arguments to `take`. If there are more, the last one says how many.
 #[inline]
 fn choose(id: Id, args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
     let is_whole = args.len() <= count;
@@ -94,7 +93,7 @@ fn head_of(argument: &[u8]) -> &[u8] {
     &argument[..argument.len().min(BYTES_MAX)]
 }
 
-/// How an argument of this `length` is told, which begins with `head`.
+/// An argument of `length` bytes as it is logged: its `head`, and how many bytes are left out.
 fn shortened(head: &[u8], length: usize) -> Vec<u8> {
     match length - head.len() {
         0 => head.to_vec(),
@@ -102,7 +101,7 @@ fn shortened(head: &[u8], length: usize) -> Vec<u8> {
     }
 }
 
-/// Whether the argument at `at` belongs to a name and password.
+/// Whether the argument at `at` is part of credentials, which no log may show.
 pub(crate) fn is_secret(id: Id, args: Args<'_>, at: usize) -> bool {
     let follows = |distance| at > distance && args.is(at - distance, "auth");
     match id {
@@ -137,16 +136,16 @@ mod tests {
     #[test]
     fn long_commands_are_told_shortly() {
         let long = format!("SET k {}\n", "x".repeat(130));
-        let shown = with_args(&long, |id, args| texts(told(id, args)));
+        let shown = with_args(&long, |id, args| texts(abridged(id, args)));
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
         let mut notes = Notes::default();
         with_args(&long, |id, args| notes.add(7, id, args));
         assert_eq!(texts(notes.of(7).expect("it was noted")), shown);
         let many =
-            with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| texts(told(id, args)));
+            with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| texts(abridged(id, args)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
         assert_eq!(
-            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| told(id, args).len()),
+            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| abridged(id, args).len()),
             32
         );
     }
@@ -154,9 +153,9 @@ mod tests {
     #[test]
     fn passwords_are_not_told() {
         let shown =
-            with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| texts(told(id, args)));
+            with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| texts(abridged(id, args)));
         assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        let shown = with_args("AUTH secret\n", |id, args| texts(told(id, args)));
+        let shown = with_args("AUTH secret\n", |id, args| texts(abridged(id, args)));
         assert_eq!(shown, ["AUTH", "(redacted)"]);
     }
 

@@ -39,11 +39,11 @@ impl Connection {
         })
     }
 
-    /// Releases the replies. In doubt the client first drops all its copies.
+    /// Releases the replies behind the barrier. If invalidations may be missing, the client first drops its whole cache.
     pub(crate) fn leave_barrier(&mut self) {
         let Some(writes) = self.own_writes().map(std::mem::take) else { return };
         if writes.is_in_doubt {
-            self.tell_stale(None);
+            self.mark_stale(None);
         }
         if let Some(gap) = writes.gap {
             self.replies.fill(gap, true, |_| {});

@@ -14,16 +14,16 @@ use crate::protocol::{Failure, UNANSWERED, write_encoded, write_failure};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pending {
     pub(crate) connection: ConnectionId,
-    /// Its reply's, in the connection.
+    /// The place of the command's reply in its connection's order of replies.
     pub(crate) place: u64,
-    /// Its reply is not sent.
+    /// The reply is not sent, because of `CLIENT REPLY`.
     pub(crate) silent: bool,
     pub(crate) shape: Shape,
     pub(crate) command: &'static Command,
     pub(crate) reach: Reach,
-    /// The connection may have selected another since.
+    /// The command's database. The connection may have selected another since.
     pub(crate) database: u8,
-    /// Where it begins in the bytes of its burst.
+    /// The offset of the command in the bytes of its burst.
     pub(crate) offset: usize,
     pub(crate) began: Time,
 }
@@ -46,26 +46,26 @@ pub(crate) struct HeldMessage {
     pub(crate) batch: Batch,
 }
 
-/// What the answer becomes.
+/// How the outcome of a call becomes its command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// `+OK`.
+    /// The reply is `+OK`.
     Ok,
-    /// The number.
+    /// The reply is the outcome's number.
     Number,
-    /// The value, if the key is there.
+    /// The reply is the outcome's value, or null if the key is missing.
     Value,
-    /// The reply to a call, as it is.
+    /// The outcome holds the encoded reply, which is passed on.
     Reply,
-    /// The same of a transaction, whose null is an array's.
+    /// The outcome holds the reply to `EXEC`, whose null is a null array.
     Transaction,
-    /// The same where other commands of the transaction are no part of the call.
+    /// The outcome holds the replies to some of a transaction's commands. The gateway executes the others.
     Queued,
-    /// Part of the multi-step command of this number.
+    /// The outcome goes to the multi-step command with this number.
     Step { number: u64, step: Step },
-    /// Nothing: it is for a watcher of a blocked client.
+    /// The outcome goes to a watcher of a blocked client, and is no reply.
     Watcher,
-    /// The sequencer knows: it concerns one of its calls.
+    /// The outcome goes to the sequencer, which has sent the call.
     Sequenced(Sequenced),
 }
 
@@ -74,21 +74,21 @@ pub(crate) enum Shape {
 pub(crate) enum Sequenced {
     /// The command at this position in its connection's current round.
     Command(usize),
-    /// The read at this position in that round, whose reply tells the age of its keys.
+    /// The read at this position in its connection's current round, whose reply says when its keys last changed.
     Aged(usize),
     /// The lock with this nonce waits in a group's queue.
     Queue(u64),
-    /// It asks for one group's part.
+    /// The lock with this nonce asks one group for the part with this index.
     Lock(u64, u32),
 }
 
 impl Pending {
-    /// Whether it is a step of a blocking command. No other call keeps its connection to itself.
+    /// Whether the call is a step of a blocking command. No other call is in flight as `Way::Exclusive`.
     pub(crate) fn is_blocking(&self) -> bool {
         self.reach.way == Way::Exclusive
     }
 
-    /// Writes the reply.
+    /// Writes the command's reply, given its outcome.
     pub(crate) fn answer(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
         match outcome {
             Outcome::Applied(applied) => self.success(applied, writer),

@@ -13,36 +13,36 @@ use super::pending::Pending;
 use super::wait_across::WaitAcross;
 use crate::protocol::{Rope, Shared};
 
-/// Bytes of elements in one push, about.
+/// Roughly the most bytes of elements that one call pushes back.
 const PUSH_BYTES: usize = 512 << 10;
 
-/// What a connection has of blocking commands.
+/// A connection's state of blocking commands.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    /// Its command that may wait for an element.
+    /// The blocking command that waits in one group.
     pub(crate) blocked: Option<Box<Blocked>>,
-    /// The same if its keys are in several groups. Then `blocked` is only one of its tries.
+    /// The blocking command that waits at the gateway for keys of several groups. `blocked` is then one of its tries.
     pub(crate) across: Option<Box<WaitAcross>>,
-    /// Replies with popped elements that its socket has not taken, oldest first.
+    /// The replies with popped elements that the socket has not taken, oldest first.
     pub(crate) undelivered: VecDeque<(Popped, Pending)>,
-    /// Its input has ended, and it was tested for whether it still listens (`blocking/handover.rs`).
+    /// The client's input has ended, and it was probed for whether it still reads (`blocking/handover.rs`).
     pub(crate) is_probed: bool,
-    /// If its last pop across groups was a transaction: the slot that it took from. The next one takes this.
+    /// The slot that the client's last pop across groups took from, if that was a transaction. The next pop tries it first.
     pub(crate) last_source: Option<Slot>,
 }
 
-/// A reply of a wait, until it is written or its elements are back.
+/// The reply to a blocking command, until it is written to the client or its elements are pushed back.
 #[derive(Debug)]
 pub(crate) struct Popped {
     pub(crate) wait: Wait,
-    /// Empty if the gateway has not seen it.
+    /// The encoded reply; empty if the gateway has not seen it.
     pub(crate) reply: Shared,
     /// Whether the group has a record of the wait, which holds the reply if there is one.
     pub(crate) is_kept: bool,
 }
 
 impl Popped {
-    /// The slot of the key that it has taken from, if any.
+    /// The slot of the key that the command has popped from, if any.
     pub(crate) fn source(&self) -> Option<Slot> {
         texts_of(&self.reply).first().map(|key| Slot::of_key(key))
     }

@@ -3,7 +3,7 @@
 use super::popped::Popped;
 use crate::protocol::Failure;
 
-/// A command may begin steps and still return [`Verdict::Wait`]. It is then looked at again, and finds this.
+/// What a command's steps have fetched after it returned [`Verdict::Wait`]. The command finds this when it runs again.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetch {
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,

@@ -8,29 +8,29 @@ use super::state::Connection;
 use super::tracking::{Redirect, Stale, write_invalidation};
 
 impl Connection {
-    /// Whether it is told of keys whoever reads them.
-    pub(crate) fn is_listener(&self) -> bool {
+    /// Whether the client tracks keys with `BCAST`, and so gets invalidations of keys that it has not read.
+    pub(crate) fn is_broadcast(&self) -> bool {
         self.tracking.as_ref().is_some_and(|tracking| tracking.is_broadcast())
     }
 
-    /// Whether it is told what other clients do, which cannot be made to wait.
+    /// Whether the client gets output that other clients cause, which cannot be slowed down.
     pub(crate) fn hears_others(&self) -> bool {
-        self.modes.monitors || self.is_listener() || self.subscriber.is_some()
+        self.modes.monitors || self.is_broadcast() || self.subscriber.is_some()
     }
 
-    /// Tells the client to forget these keys, or all; again behind the replies to what it reads just now.
-    pub(crate) fn tell_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
+    /// Invalidates these keys for the client, or all if `None`. Keys that it is reading are invalidated behind the replies.
+    pub(crate) fn mark_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
             tracking.is_all_stale = !tracking.reads.is_empty();
-            tracking.script.iter_mut().for_each(|meanwhile| meanwhile.is_any = true);
+            tracking.script.iter_mut().for_each(|changed| changed.is_any = true);
             return self.invalidate(None);
         };
         tracking.stale.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));
         self.invalidate(Some(keys));
     }
 
-    /// All that was in flight is answered: tells the client what of it may have changed since.
+    /// Invalidates the keys that may have changed while they were read, now that all commands in flight are answered.
     pub(crate) fn end_reads(&mut self) {
         let Some(tracking) = &mut self.tracking else { return };
         tracking.reads.clear();
@@ -39,7 +39,7 @@ impl Connection {
         self.invalidate((!is_all).then_some(stale));
     }
 
-    /// Whatever replies are awaited, `out` ends where one does, unless `EXEC` is answered piece by piece.
+    /// Writes an invalidation. It may pass awaited replies, but not land inside an `EXEC` that is answered piece by piece.
     fn invalidate(&mut self, stale: Stale) {
         if stale.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
@@ -58,13 +58,13 @@ impl Connection {
         self.tracking.as_mut()?.redirection.as_mut()
     }
 
-    /// The client that is told in its place: 0 if it is told itself, -1 if nobody is.
+    /// The reply to `CLIENT GETREDIR`: the ID of the client that gets the invalidations, 0 for this one, -1 for none.
     pub(crate) fn redirection(&self) -> i64 {
         let Some(tracking) = &self.tracking else { return -1 };
         tracking.redirection.as_ref().map_or(0, |redirection| redirection.target.cast_signed())
     }
 
-    /// Sends a message that is no reply. It waits for commands in flight, whose replies may be part of that to `EXEC`.
+    /// Sends a message that is no reply. It waits for the commands in flight, whose replies may be part of an `EXEC`'s.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         let out = if self.maybe_release_pushes() {
             &mut self.replies.out
@@ -74,7 +74,7 @@ impl Connection {
         write(&mut Writer::new(out, self.replies.protocol));
     }
 
-    /// Sends the messages that have waited, if they need wait no longer.
+    /// Sends the messages that have waited, if messages may be sent now. Returns whether they may.
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {
         let may = self.multi.exec.is_none()
@@ -89,12 +89,12 @@ impl Connection {
         (self.replies.pushes.len() + self.replies.untaken()) as u64
     }
 
-    /// The number of its subscriptions, by `Kind`.
+    /// The number of the client's subscriptions, by `Kind`.
     pub(crate) fn subscriptions(&self) -> [usize; 3] {
         self.subscriber.as_ref().map_or([0; 3], |own| own.names.each_ref().map(BTreeSet::len))
     }
 
-    /// Whether it has subscribed in RESP2, where replies could not be told from messages.
+    /// Whether the client has subscribed in RESP2, where replies could not be told apart from messages.
     #[inline]
     pub(crate) fn only_listens(&self) -> bool {
         self.subscriber.is_some() && self.replies.protocol == Protocol::Resp2

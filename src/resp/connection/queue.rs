@@ -4,13 +4,13 @@
 //! |---|---|
 //! | it is part of a locked batch | the sequencer (`routing/locked`) |
 //! | its group has stopped its chain at an earlier command: a slot was locked or had left, or a script needed another group | `context/resending.rs`, once that command has its reply |
-//! | the log has refused it together with a logged read | the same, outside the log (`logged_reads`) |
+//! | the log has refused it together with a logged read | `context/resending.rs`, outside the log (`logged_reads`) |
 //!
 //! **Window.** Commands leave in rounds. A round has at most twice as many as got through in the last one, so a burst that is
 //! stopped at every command still costs linear time.
 //!
-//! **Outages.** Once a command has waited for its group or its slot in vain, the queued commands that need the same get its
-//! error. Otherwise each of them would wait as long again.
+//! **Outages.** Once a command has waited for its group or its slot in vain, the queued commands for that group or slot
+//! get its error. Otherwise each of them would wait as long again.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -27,25 +27,25 @@ use crate::plan::Way;
 /// The most commands that are in flight at once, and so the largest window.
 pub(crate) const BURST_MAX: usize = 1_024;
 
-/// The smallest window.
+/// The smallest window: the number of commands that may always go in one round.
 pub(crate) const WINDOW_MIN: usize = 8;
 
-/// Bytes of the calls of one round, about.
+/// Roughly the most bytes of calls in one round.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// A command that fails after this time has waited for its group. Commands that fail at once hold nobody up.
+/// A command that fails after at least this time has waited for its group. One that fails sooner holds nobody up.
 const OUTAGE_MIN: Micros = Micros::from_secs(1);
 
-/// A command with more keys locks its whole slot.
+/// The most keys that a command locks one by one. A command with more locks its whole slot.
 const KEYS_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// By the places of their replies.
+    /// The queued commands, in the order in which the client sent them.
     commands: VecDeque<Queued>,
     /// The calls of a locked batch, one behind the other.
     calls: Vec<u8>,
-    /// What those calls lock. Reads lock like writes, because a key may have expired by the time that it is read.
+    /// The locks that the calls need. Reads lock like writes, because a key may have expired by the time that it is read.
     keys: Vec<KeyLock>,
     /// The most commands of the next round.
     window: usize,
@@ -54,7 +54,7 @@ pub(crate) struct Queue {
     /// How many commands the last round has tried, and how many of them have not got through.
     tried: usize,
     stopped: usize,
-    /// A command on this slot has waited in vain since the last round began.
+    /// The slot and the error of a command that has waited for its group in vain since the last round began.
     outage: Option<(Slot, Rejection)>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Queued {
     pub(crate) pending: Pending,
     pub(crate) slot: Slot,
     pub(crate) reason: Reason,
-    /// Its share of the queue's `calls` and `keys`. Both are empty unless it is part of a locked batch.
+    /// The command's ranges in the queue's `calls` and `keys`. Both are empty unless it is part of a locked batch.
     call: Range<usize>,
     keys: Range<usize>,
 }
@@ -71,11 +71,11 @@ pub(crate) struct Queued {
 /// Why a command is in the queue.
 #[derive(Debug)]
 pub(crate) enum Reason {
-    /// It is part of a locked batch. A read that `may_log` can travel with the batch's writes.
+    /// The command is part of a locked batch. A read that `may_log` can travel with the batch's writes.
     Locked { may_log: bool },
-    /// It has not run, because an earlier command of its chain could not.
+    /// The command has not run, because an earlier command of its chain could not.
     Parked(Parked),
-    /// The log has refused its frame like this, which is its outcome unless it can be repeated.
+    /// The log has refused the command's frame with this error, which the client gets unless the command can be repeated.
     Refused(Rejection),
 }
 
@@ -115,7 +115,7 @@ impl Queue {
         });
     }
 
-    /// Takes back a command that was sent, in its place.
+    /// Takes back a command that was sent and has not run, at its place in the client's order.
     pub(crate) fn put_back(&mut self, pending: Pending, slot: Slot, reason: Reason) {
         let at = self.commands.partition_point(|it| it.pending.place < pending.place);
         self.commands.insert(at, Queued { pending, slot, reason, call: 0..0, keys: 0..0 });
@@ -157,17 +157,17 @@ impl Queue {
         &commands[..commands.partition_point(|it| it.call.start < end).min(self.window)]
     }
 
-    /// Commands are being sent.
+    /// Notes that the commands of a round are being sent.
     pub(crate) const fn begin_round(&mut self, now: Time) {
         self.sent_at = now;
     }
 
-    /// The current round tries this number of commands, of which `stopped` are already known not to get through.
+    /// Notes that the current round tries `tried` commands, of which `stopped` are already known not to get through.
     pub(crate) const fn note_tried(&mut self, tried: usize, stopped: usize) {
         (self.tried, self.stopped) = (tried, stopped);
     }
 
-    /// A call of one of the connection's commands has failed.
+    /// Notes an outage if a call of one of the connection's commands has failed after a long wait.
     pub(super) fn note_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
         let rejection = match *outcome {
             Outcome::Rejected(rejection) if is_outage(rejection) => rejection,
@@ -179,7 +179,7 @@ impl Queue {
         }
     }
 
-    /// No call is on its way. Adapts the window, and takes out the commands that an outage would stop, with their rejections.
+    /// Ends a round: adapts the window, and takes out the commands that an outage would stop, with their errors.
     pub(crate) fn end_round(&mut self, view: &View) -> Vec<(Queued, Rejection)> {
         let (tried, stopped) = (std::mem::take(&mut self.tried), std::mem::take(&mut self.stopped));
         if tried > 0 {
@@ -188,7 +188,7 @@ impl Queue {
         }
         let Some((slot, rejection)) = self.outage.take() else { return Vec::new() };
         let is_hit = |it: &Queued| match (&it.reason, rejection) {
-            // Its next try takes another way than the one that has failed.
+            // A refused command is repeated on another path than the one that has failed.
             (Reason::Refused(_), _) => false,
             (_, Rejection::SlotMoving) => it.slot == slot,
             _ => view.group_of(it.slot) == view.group_of(slot),
@@ -198,8 +198,7 @@ impl Queue {
         hit.into_iter().map(|it| (it, rejection)).collect()
     }
 
-    /// # Panics
-    /// If the commands are out of order, or if those of a locked batch are mixed with others.
+    /// Panics if the queued commands are out of order, or if those of a locked batch are mixed with others.
     pub(super) fn check_invariants(&self, is_locked: bool) {
         assert!((WINDOW_MIN..=BURST_MAX).contains(&self.window), "a window of {}", self.window);
         let places: Vec<_> = self.iter().map(|it| it.pending.place).collect();

@@ -10,16 +10,16 @@ use super::pending::Pending;
 use super::queue::Queue;
 use super::state::Connection;
 
-/// Each command looks its connection up several times, hence a hash map. Listing them is rare.
+/// A core's connections. Each command looks its connection up several times, hence a hash map. Listing them is rare.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    /// `None` while the connection is taken out.
+    /// The connections by ID; `None` while one is taken out.
     by_id: Map<ConnectionId, Option<Box<Connection>>>,
     /// The keys of `by_id`, for a deterministic order.
     ids: BTreeSet<ConnectionId>,
-    /// Clients so far.
+    /// How many connections the core has accepted so far.
     pub(crate) accepted: u64,
-    /// Clients that have left while commands of theirs were in flight.
+    /// How many connections have lost their client, and are kept until their commands in flight end.
     pub(crate) gone: usize,
 }
 
@@ -34,12 +34,12 @@ impl Connections {
         self.by_id.remove(&id)?
     }
 
-    /// How many there are, including any that is taken out.
+    /// The number of connections, including any that is taken out.
     pub(crate) fn len(&self) -> usize {
         self.ids.len()
     }
 
-    /// How many of them still have a client.
+    /// How many connections still have a client.
     pub(crate) fn clients(&self) -> usize {
         self.len() - self.gone
     }
@@ -58,7 +58,7 @@ impl Connections {
         state.burst.queue.as_mut().expect("a queue stays until its burst ends")
     }
 
-    /// A call has failed, which may concern the commands that its connection has queued.
+    /// Reports a failed call to its connection's queue, whose commands may need the same group.
     #[cold]
     pub(crate) fn note_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
         if let Some(queue) = self.get_mut(pending.connection).and_then(|it| it.burst.queue.as_mut())
@@ -67,7 +67,7 @@ impl Connections {
         }
     }
 
-    /// Those that are not taken out, by ascending ID.
+    /// The connections that are not taken out, by ascending ID.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Connection> {
         self.ids.iter().filter_map(|&id| self.get(id))
     }
@@ -77,7 +77,7 @@ impl Connections {
         self.by_id.get_mut(&id)?.take()
     }
 
-    /// Undoes `take_out`.
+    /// Puts back a connection after `take_out`.
     #[inline]
     pub(crate) fn put_back(&mut self, state: Box<Connection>) {
         let place = self.by_id.get_mut(&state.id).expect("a place is kept for it");

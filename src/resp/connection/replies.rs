@@ -8,18 +8,17 @@ use sunstar_wire::resp::{Protocol, Writer};
 use super::long_reply::LongReply;
 use super::withheld::Withheld;
 
-/// Bytes of replies that a client has not taken: past it its next commands wait, unless a limit that closes its
-/// connection is higher.
+/// The most bytes of replies that a client may leave unread before its commands wait, unless a higher limit is set.
 pub const REPLIES_MAX: usize = 1 << 20;
 
-/// What the replies to the next commands become.
+/// The mode of `CLIENT REPLY`: whether replies are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ReplyMode {
     #[default]
     On,
-    /// `CLIENT REPLY OFF`.
+    /// No replies are sent, after `CLIENT REPLY OFF`.
     Off,
-    /// After `CLIENT REPLY SKIP`: this command's is not sent.
+    /// The current command's reply is not sent, because it follows `CLIENT REPLY SKIP`.
     Skip,
 }
 
@@ -28,29 +27,29 @@ pub(crate) enum ReplyMode {
 pub(crate) struct Replies {
     pub(crate) protocol: Protocol,
     pub(crate) mode: ReplyMode,
-    /// The next command's reply is not sent, whatever this one's is.
+    /// The client has just sent `CLIENT REPLY SKIP`, so the next command's reply is not sent.
     pub(crate) skips_next: bool,
-    /// From the first awaited reply on, with `None` for each that is awaited. Empty if all is answered.
+    /// The replies from the first awaited one on, with `None` for each that is awaited. Empty if all are answered.
     queue: VecDeque<Option<Vec<u8>>>,
     /// The place of the queue's first reply; places are numbered from 0.
     first: u64,
-    /// Bytes in the queue.
+    /// The size in bytes of the replies in `queue`.
     pub(super) queued_bytes: usize,
     /// Long replies by their places, for which the queue holds no bytes.
     long: BTreeMap<u64, LongReply>,
-    /// What is to be sent first.
+    /// The output that is sent first, in parts.
     pub(crate) withheld: Withheld,
-    /// What is to be sent behind that.
+    /// The output that is ready for the socket, and is sent after `withheld`.
     pub(crate) out: Vec<u8>,
     /// Messages that wait for the commands in flight.
     pub(super) pushes: Vec<u8>,
-    /// Bytes that were sent and that the client has not taken.
+    /// How many bytes were given to the socket and are not taken by the client.
     pub(crate) unsent: usize,
-    /// When the client last took any, or had none left to take.
+    /// When the client last took any output, or had none left to take.
     pub(crate) taken_at: Time,
-    /// Since when these are more than the soft limit.
+    /// Since when the untaken output exceeds the soft `client-output-buffer-limit`.
     pub(crate) slow_since: Option<Time>,
-    /// The next command waits until replies were sent.
+    /// The next command waits until the client has taken some replies.
     pub(crate) is_full: bool,
     /// The code of the error that was just answered.
     pub(crate) failure: Option<String>,
@@ -62,7 +61,7 @@ impl Replies {
         self.queue.is_empty()
     }
 
-    /// Bytes of replies and messages that wait for their turn.
+    /// The bytes of replies and messages that wait behind an awaited reply.
     pub(super) const fn held(&self) -> usize {
         self.queued_bytes + self.pushes.len()
     }
@@ -145,13 +144,13 @@ impl Replies {
         self.untaken() - untaken
     }
 
-    /// The same with a long reply.
+    /// Fills a place that was kept with a long reply. Returns how many bytes became ready to be sent.
     pub(super) fn fill_long(&mut self, place: u64, reply: LongReply) -> usize {
         self.long.insert(place, reply);
         self.fill(place, true, |_| {})
     }
 
-    /// The first place has left the queue. If its reply is long, all that is written from now on goes behind it.
+    /// Moves past the first place, which has left the queue. If its reply is long, all later output goes behind it.
     #[inline]
     fn pass_first(&mut self) {
         if !self.long.is_empty()
@@ -163,7 +162,7 @@ impl Replies {
         self.first += 1;
     }
 
-    /// The client is gone.
+    /// Drops all output, because the client is gone.
     pub(super) fn discard(&mut self) {
         (self.out, self.withheld, self.long, self.unsent) = Default::default();
     }

@@ -19,13 +19,13 @@ use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::node::Mode;
-use crate::plan::{ABORTED, Calls, Company, ExecReply, Multi, Plan, Reach, Traits, Way};
+use crate::plan::{ABORTED, Company, ExecCall, ExecReply, Multi, Plan, Reach, Traits, Way};
 use crate::protocol::{
     Answered, Args, Failure, Rope, Unresolved, Verdict, elements_in, write_encoded, write_failure,
 };
 use crate::scripts::KnownLibraries;
 
-/// Bytes held for a connection that are worth mentioning.
+/// The smallest change, in bytes, of a connection's memory that is reported to the driver.
 const HELD_STEP: usize = 16 << 10;
 
 /// One client's connection.
@@ -40,25 +40,25 @@ pub(crate) struct Connection {
     pub(crate) replies: Replies,
     pub(crate) multi: Multi,
     pub(crate) waiting: Waiting,
-    /// It caches values, and is told of changes.
+    /// Present while the client has `CLIENT TRACKING` on.
     pub(crate) tracking: Option<Box<Tracking>>,
     pub(crate) subscriber: Option<Box<Subscriber>>,
-    /// Once it has used functions.
+    /// The function libraries as the connection knows them, once it has used functions.
     pub(crate) libraries: Option<KnownLibraries>,
-    /// What was done for the current command so far, if it is looked at more than once.
+    /// What was fetched for the current command so far, if it is executed more than once.
     pub(crate) prefetch: Option<Box<Prefetch>>,
-    /// The command that it executes, or executed last.
+    /// The command that the connection is executing, or has executed last.
     pub(crate) last: Option<&'static Command>,
-    /// Its next command is held back.
+    /// The connection's next command is postponed, by `CLIENT PAUSE` or until something that it needs has come.
     pub(crate) is_postponed: bool,
     /// Nothing is executed any more, and the connection is closed once all is answered.
     pub(crate) is_closing: bool,
     /// The client has left while commands were in flight.
     pub(crate) is_gone: bool,
-    /// Bytes of its backlog and its withheld output that were moved in this turn.
+    /// How many bytes of the connection's backlog and withheld output were copied in this turn.
     pub(crate) moved_bytes: usize,
-    /// What the driver was last told of the bytes held here.
-    told_held: usize,
+    /// The connection's memory in bytes, as it was last reported to the driver.
+    reported_held: usize,
 }
 
 impl Connection {
@@ -82,7 +82,7 @@ impl Connection {
             is_closing: false,
             is_gone: false,
             moved_bytes: 0,
-            told_held: 0,
+            reported_held: 0,
         }
     }
 
@@ -91,7 +91,7 @@ impl Connection {
         self.last.expect("a command is being executed")
     }
 
-    /// That of the listener that accepted it.
+    /// The mode of the listener that accepted the connection.
     #[inline]
     pub(crate) const fn mode(&self) -> Mode {
         self.client.listener.mode
@@ -101,12 +101,12 @@ impl Connection {
         self.auth.login.as_ref().map_or(DEFAULT_USER, |login| login.user().name())
     }
 
-    /// Who it is, for the audit log.
+    /// The connection's user and address, for the audit log.
     pub(crate) fn author(&self) -> String {
         self.auth.login.as_ref().expect("administration needs a login").author(self.client.address)
     }
 
-    /// Back to what every connection begins with (`RESET`).
+    /// Restores what every connection begins with, for `RESET`.
     pub(crate) fn reset(&mut self) {
         (self.replies.protocol, self.replies.mode) = (Protocol::Resp2, ReplyMode::On);
         self.client.name.clear();
@@ -115,7 +115,7 @@ impl Connection {
         self.multi.queued = None;
     }
 
-    /// Bytes that it holds, about.
+    /// Roughly how many bytes of memory the connection takes.
     pub(crate) fn held(&self) -> usize {
         let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.held());
         let long = self.input.long.as_ref().map_or(0, |long| long.held());
@@ -132,17 +132,17 @@ impl Connection {
         commands + self.replies.held() + subscriptions
     }
 
-    /// Bytes held here beside those that were sent, if they have become more or less by a good deal.
+    /// The connection's memory in bytes beside the socket's, if it has changed by [`HELD_STEP`] since the last report.
     pub(crate) fn take_held(&mut self) -> Option<usize> {
         let held = self.held_beside();
-        if held.abs_diff(self.told_held) < HELD_STEP {
+        if held.abs_diff(self.reported_held) < HELD_STEP {
             return None;
         }
-        self.told_held = held;
+        self.reported_held = held;
         Some(held)
     }
 
-    /// The client is gone, and what is in flight is answered to nobody.
+    /// Notes that the client is gone. Its commands in flight go on, and their replies are dropped.
     pub(crate) fn leave(&mut self) {
         (self.is_gone, self.is_closing, self.tracking) = (true, true, None);
         self.multi.exec = None;
@@ -156,13 +156,13 @@ impl Connection {
         self.is_closing = true;
     }
 
-    /// No whole command is left. If none can come either, the connection is done.
+    /// Notes that no whole command is left. If none can come either, the connection is to be closed.
     pub(crate) const fn run_dry(&mut self) {
         self.is_closing |=
             self.input.has_ended && self.input.backlog.is_empty() && self.burst.in_flight == 0;
     }
 
-    /// Whether its commands wait for anything.
+    /// Whether the connection's next commands have to wait for anything.
     pub(crate) const fn is_waiting(&self) -> bool {
         self.burst.in_flight > 0
             || self.waiting.across.is_some()
@@ -171,14 +171,14 @@ impl Connection {
             || self.is_at_barrier()
     }
 
-    /// Whether it waits for an element or for the end of a pause.
+    /// Whether the client waits for an element, or its next command is postponed.
     pub(crate) const fn is_blocked(&self) -> bool {
         self.is_postponed
             || self.waiting.blocked.is_some()
             || matches!(&self.waiting.across, Some(it) if it.has_waited)
     }
 
-    /// Whether a command is in flight that is to be alone.
+    /// Whether an exclusive command is in flight.
     pub(crate) const fn is_exclusive(&self) -> bool {
         self.burst.in_flight > 0 && self.burst.reached.is_exclusive()
     }
@@ -193,7 +193,7 @@ impl Connection {
         self.replies.is_settled()
     }
 
-    /// Whether another command may join those in flight.
+    /// Whether a command with this reach may join those in flight.
     pub(crate) fn takes(&self, reach: impl Into<Reach>) -> bool {
         self.burst.takes(reach.into())
     }
@@ -204,7 +204,7 @@ impl Connection {
         self.burst.admit(plan, traits, self.modes.read_only)
     }
 
-    /// A command was rejected: if it was to be part of a transaction, nothing of that will be executed.
+    /// Aborts the open transaction, if there is one, because one of its commands was rejected.
     pub(crate) fn spoil(&mut self) {
         if let Some(transaction) = &mut self.multi.queued {
             transaction.spoil();
@@ -217,7 +217,7 @@ impl Connection {
         Verdict::Done
     }
 
-    /// The same with a reply in the stored form, of any length.
+    /// Answers the current command with a reply of any length, in the RESP3 form in which groups store it.
     pub(crate) fn reply_stored(&mut self, reply: Rope) -> Verdict {
         if reply.len() <= AT_ONCE_MAX {
             return self.reply(|writer| reply.with_flat(|reply| write_encoded(reply, writer)));
@@ -226,18 +226,18 @@ impl Connection {
         Verdict::Done
     }
 
-    /// Answers it with `+OK`.
+    /// Answers the current command with `+OK`.
     pub(crate) fn ok(&mut self) -> Verdict {
         self.reply(|writer| writer.simple("OK"))
     }
 
-    /// Answers it with an error. Unlike a rejected command it counts as executed, and spoils no transaction.
+    /// Answers the current command with an error. Unlike a rejection, this counts as executed, and aborts no transaction.
     pub(crate) fn fail(&mut self, error: &str) -> Verdict {
         self.replies.error(error);
         Verdict::Done
     }
 
-    /// Lets it wait, or fail.
+    /// Lets the current command wait, or answers it with its failure.
     pub(crate) fn give_up(&mut self, unresolved: Unresolved) -> Verdict {
         match unresolved {
             Unresolved::Wait => Verdict::Wait,
@@ -245,13 +245,13 @@ impl Connection {
         }
     }
 
-    /// Puts it in flight, and returns the place of its reply.
+    /// Adds the current command to the burst, and returns the place of its reply.
     fn begin(&mut self, reach: impl Into<Reach>) -> u64 {
         self.burst.add(reach.into());
         self.replies.reserve()
     }
 
-    /// The same for a command that a group executes.
+    /// Adds the current command to the burst, as one that a group executes.
     pub(crate) fn begin_call(
         &mut self,
         command: &'static Command,
@@ -276,13 +276,13 @@ impl Connection {
         Verdict::Begun
     }
 
-    /// The same for one that concerns the whole node.
+    /// Adds the current command to the burst as an exclusive one, which waits for other cores or the broker.
     pub(crate) fn begin_alone(&mut self, began: Time) -> Awaited {
         self.burst.add(Way::Exclusive.into());
         self.await_reply(began)
     }
 
-    /// The same for a message that is published when the rest of the burst has its replies.
+    /// Adds the current command to the burst, as a message that is published when the rest of the burst has its replies.
     pub(crate) fn hold_message(
         &mut self,
         audience: Audience,
@@ -300,17 +300,17 @@ impl Connection {
         Awaited { connection: self.id, place, silent, called: self.called(), began }
     }
 
-    /// Notes what the command is that was just begun.
+    /// Keeps the arguments of the command that was just begun, for the slow log.
     pub(crate) fn note(&mut self, called: &'static Command, args: Args<'_>) {
         self.burst.notes.add(self.replies.last_place(), called.id, args);
     }
 
-    /// A command in flight has its outcome. `silent`: the client is not told.
+    /// Answers a command in flight with what `write` writes. `silent`: the reply is not sent.
     pub(crate) fn settle(&mut self, place: u64, silent: bool, write: impl FnOnce(&mut Writer<'_>)) {
         self.burst.settle(&mut self.replies, |replies| replies.fill(place, silent, write));
     }
 
-    /// The same with a long reply.
+    /// Answers a command in flight with a long reply.
     pub(crate) fn settle_long(&mut self, place: u64, silent: bool, reply: LongReply) {
         if silent || self.is_gone {
             return self.settle(place, true, |_| {});
@@ -318,8 +318,8 @@ impl Connection {
         self.burst.settle(&mut self.replies, |replies| replies.fill_long(place, reply));
     }
 
-    /// The same with a reply of any length.
-    pub(crate) fn tell(&mut self, place: u64, silent: bool, reply: ExecReply) {
+    /// Answers a command in flight with a reply of any length.
+    pub(crate) fn settle_with(&mut self, place: u64, silent: bool, reply: ExecReply) {
         match reply {
             ExecReply::Reply(reply) if reply.len() > AT_ONCE_MAX => {
                 self.settle_long(place, silent, LongReply::stored(reply, self.replies.protocol));
@@ -342,7 +342,7 @@ impl Connection {
         }
     }
 
-    /// Whether its command has found no element, and waits for one.
+    /// Whether the connection's blocking command has found no element, and waits for one.
     pub(crate) fn awaits_element(&self) -> bool {
         self.waiting.blocked.as_ref().is_some_and(|it| it.has_waited)
             || self.waiting.across.as_ref().is_some_and(|it| it.has_waited)
@@ -358,13 +358,13 @@ impl Connection {
         }
     }
 
-    /// The call of a transaction has its outcome.
+    /// Takes the outcome of the call of an `EXEC` that is answered piece by piece, and returns the next piece.
     pub(crate) fn learn_replies(
         &mut self,
         outcome: Result<Option<Vec<Rope>>, Failure>,
     ) -> ExecReply {
         // Nothing is left of the transaction if its client has gone, or if its call has failed before it was sent.
-        let Some(script) = &mut self.multi.exec else {
+        let Some(exec) = &mut self.multi.exec else {
             return outcome.map_or_else(ExecReply::Error, |_| ExecReply::Nothing);
         };
         let mut replies = match outcome {
@@ -373,23 +373,23 @@ impl Connection {
                 self.multi.exec = None;
                 return ExecReply::Nothing;
             }
-            Err(error) if script.is_in_doubt => {
+            Err(error) if exec.is_in_doubt => {
                 self.multi.exec = None;
                 return ExecReply::Error(error);
             }
             Err(error) => {
-                script.place += 1;
-                script.calls = Calls::Failed(error.clone());
+                exec.place += 1;
+                exec.calls = ExecCall::Failed(error.clone());
                 return ExecReply::Error(error);
             }
         };
-        if std::mem::take(&mut script.is_in_doubt) {
-            script.calls = Calls::Answered(replies);
-            return ExecReply::Count(script.count);
+        if std::mem::take(&mut exec.is_in_doubt) {
+            exec.calls = ExecCall::Answered(replies);
+            return ExecReply::Count(exec.count);
         }
-        script.place += 1;
+        exec.place += 1;
         let first = replies.next().unwrap_or_default();
-        script.calls = Calls::Answered(replies);
+        exec.calls = ExecCall::Answered(replies);
         ExecReply::Reply(first)
     }
 }

@@ -10,11 +10,11 @@ use sunstar_wire::pubsub::Kind;
 /// A connection's subscriptions; there is at least one.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriber {
-    /// By `Kind`.
+    /// The channels and patterns that the client has subscribed to, by `Kind`.
     pub(crate) names: [BTreeSet<Vec<u8>>; 3],
-    /// When the first was made.
+    /// When the client made the first of these subscriptions.
     pub(crate) since: Time,
-    /// Their memory, which counts as the connection's.
+    /// The bytes of memory that the subscriptions take, which count as the connection's.
     pub(crate) bytes: usize,
 }
 

@@ -7,22 +7,22 @@ use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Index};
 use sunstar_wire::resp::{Protocol, Writer};
 
-/// Places of a client's own writes that are remembered, at most.
+/// The most log positions of a client's own writes that are remembered for `NOLOOP`.
 const OWN_MAX: usize = 4_096;
 
-/// So many keys that change while a script runs are told apart.
+/// The most keys that are remembered as changed while a script runs. Beyond that, every key counts as changed.
 const CHANGED_MAX: usize = 16_384;
 
-/// Of which keys a client is told.
+/// Which keys a tracking client gets invalidations for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Those that it reads.
+    /// The keys that the client reads.
     Reads,
-    /// Those that it reads right after `CLIENT CACHING YES`.
+    /// The keys that the client reads right after `CLIENT CACHING YES`.
     OptIn,
-    /// Those that it reads, but not right after `CLIENT CACHING NO`.
+    /// The keys that the client reads, but not right after `CLIENT CACHING NO`.
     OptOut,
-    /// All that begin with one of these, whoever reads them. None of them begins with another, but for the empty one.
+    /// All keys with one of these prefixes, whoever reads them. No prefix begins with another, except with the empty one.
     Broadcast(BTreeSet<Vec<u8>>),
 }
 
@@ -31,46 +31,45 @@ pub(crate) enum Mode {
 pub(crate) struct TrackingOptions {
     pub(crate) mode: Mode,
     pub(crate) no_loop: bool,
-    /// The ID of the client that is told instead.
+    /// The ID of the client that gets the invalidations instead (`REDIRECT`).
     pub(crate) target: Option<u64>,
 }
 
-/// What a client wishes to be told, and what it reads just now.
+/// A connection's options of `CLIENT TRACKING`, and the keys that its commands in flight read.
 #[derive(Debug)]
 pub(crate) struct Tracking {
     pub(crate) mode: Mode,
     pub(super) redirection: Option<Redirect>,
-    /// Not of what it changed itself.
+    /// The client gets no invalidations for its own writes (`NOLOOP`).
     pub(crate) no_loop: bool,
-    /// `CLIENT CACHING` was said: it concerns the next command, or the next transaction.
-    pub(crate) is_said: bool,
-    /// What the current command reads, or those since `MULTI`.
+    /// The client has sent `CLIENT CACHING`, which concerns the next command, or the next transaction.
+    pub(crate) has_caching: bool,
+    /// The keys that the current command reads, or the commands since `MULTI`.
     named: Vec<Vec<u8>>,
-    /// What the commands in flight read. The client is told of changes behind the replies: nobody knows which
-    /// came first.
+    /// The keys that the commands in flight read. Their invalidations follow the replies, since either may have come first.
     pub(crate) reads: BTreeSet<Vec<u8>>,
-    /// While a script is in flight, whose keys only its reply tells.
-    pub(crate) script: Option<Meanwhile>,
-    /// What its last script has read, until the tracker knows.
+    /// The keys that change while a script is in flight. Only the script's reply says which keys it has read.
+    pub(crate) script: Option<ChangedKeys>,
+    /// The keys that the client's last script has read, until the tracker takes them.
     pub(crate) untracked: Vec<Vec<u8>>,
-    /// Of what they read, what may have changed.
+    /// The keys of `reads` that may have changed.
     pub(super) stale: BTreeSet<Vec<u8>>,
-    /// Anything may have.
+    /// Any key of `reads` may have changed.
     pub(super) is_all_stale: bool,
-    /// Where it wrote lately, if it is not to be told of that.
+    /// The log positions of the client's recent writes, if it has asked for `NOLOOP`.
     own: BTreeSet<(GroupId, Index, u32)>,
     pub(crate) writes: OwnWrites,
 }
 
-/// What has changed since a script was sent.
+/// The keys that have changed since a script was sent.
 #[derive(Debug, Default)]
-pub(crate) struct Meanwhile {
+pub(crate) struct ChangedKeys {
     keys: BTreeSet<Vec<u8>>,
-    /// Any key may have.
+    /// Any key may have changed.
     pub(super) is_any: bool,
 }
 
-impl Meanwhile {
+impl ChangedKeys {
     pub(crate) fn add(&mut self, key: &[u8]) {
         self.is_any |= self.keys.len() >= CHANGED_MAX;
         self.keys.extend((!self.is_any).then(|| key.to_vec()));
@@ -87,7 +86,7 @@ impl Tracking {
                 owed: Vec::new(),
             }),
             no_loop,
-            is_said: false,
+            has_caching: false,
             named: Vec::new(),
             reads: BTreeSet::new(),
             script: None,
@@ -99,42 +98,42 @@ impl Tracking {
         }
     }
 
-    /// Whether it is told of keys whoever reads them.
+    /// Whether the client tracks keys by prefix (`BCAST`), whoever reads them.
     pub(crate) const fn is_broadcast(&self) -> bool {
         matches!(self.mode, Mode::Broadcast(_))
     }
 
-    /// Whether the client that is told instead was found to be gone.
+    /// Whether the target of `REDIRECT` was found to be gone.
     pub(super) fn is_broken(&self) -> bool {
         self.redirection.as_ref().is_some_and(|redirection| redirection.is_broken)
     }
 
-    /// How many prefixes it named; one that is empty stands for none.
+    /// The number of the client's `BCAST` prefixes. A client that has named none has the empty one.
     pub(crate) fn prefixes(&self) -> usize {
         if let Mode::Broadcast(prefixes) = &self.mode { prefixes.len() } else { 0 }
     }
 
-    /// Whether it is told of this key if it reads it now.
+    /// Whether this key is tracked if the client reads it now.
     pub(crate) fn wants(&self, key: &[u8]) -> bool {
         match &self.mode {
             Mode::Reads => true,
-            Mode::OptIn => self.is_said,
-            Mode::OptOut => !self.is_said,
+            Mode::OptIn => self.has_caching,
+            Mode::OptOut => !self.has_caching,
             Mode::Broadcast(prefixes) => prefix_of(prefixes, key).is_some(),
         }
     }
 
-    /// Whether it is told of what the command being executed reads, whichever keys those are.
+    /// Whether all keys that the current command reads are tracked, whichever they are.
     pub(crate) fn wants_reads(&self) -> bool {
         !self.is_broadcast() && self.wants(&[])
     }
 
-    /// Its script has ended, and has read these keys. `None`: too many to be named.
+    /// Notes the keys that the client's script has read, now that it has ended. `None`: too many to be named.
     pub(crate) fn end_script(&mut self, keys: Option<Vec<&[u8]>>) {
-        let meanwhile = self.script.take().unwrap_or_default();
+        let changed = self.script.take().unwrap_or_default();
         self.is_all_stale |= keys.is_none();
         for key in keys.into_iter().flatten() {
-            if meanwhile.is_any || meanwhile.keys.contains(key) {
+            if changed.is_any || changed.keys.contains(key) {
                 self.stale.insert(key.to_vec());
             } else if self.reads.insert(key.to_vec()) {
                 self.untracked.push(key.to_vec());
@@ -142,28 +141,27 @@ impl Tracking {
         }
     }
 
-    /// The command being executed reads a key.
+    /// Notes that the current command reads `key`.
     pub(crate) fn name(&mut self, key: &[u8]) {
         if self.wants(key) {
             self.named.push(key.to_vec());
         }
     }
 
-    /// The keys that it reads, or that a transaction did. `keeps_word`: what was said by `CLIENT CACHING`
-    /// concerns the next one too.
-    pub(crate) fn take_named(&mut self, keeps_word: bool) -> Vec<Vec<u8>> {
-        self.is_said &= keeps_word;
+    /// Takes the keys that the current command or transaction reads. `keeps_caching`: `CLIENT CACHING` stays in force.
+    pub(crate) fn take_named(&mut self, keeps_caching: bool) -> Vec<Vec<u8>> {
+        self.has_caching &= keeps_caching;
         std::mem::take(&mut self.named)
     }
 
-    /// One of its commands was executed.
-    pub(crate) fn note(&mut self, CarriedOut { by, is_named }: CarriedOut) {
+    /// Notes that a group has executed one of the client's commands.
+    pub(crate) fn note(&mut self, Executed { by, is_named }: Executed) {
         if !is_named {
             self.stale.extend(self.reads.iter().cloned());
-            self.script.iter_mut().for_each(|meanwhile| meanwhile.is_any = true);
+            self.script.iter_mut().for_each(|changed| changed.is_any = true);
         }
         if let Some(place) = by.filter(|_| self.no_loop) {
-            // Of what is forgotten here, it is told.
+            // The client then gets invalidations for the writes that are forgotten here, which is safe.
             if self.own.len() >= OWN_MAX {
                 self.own.clear();
             }
@@ -171,12 +169,12 @@ impl Tracking {
         }
     }
 
-    /// Whether it is not to be told of what the command of this place did.
+    /// Whether the write at this log position is the client's own, and `NOLOOP` spares it the invalidation.
     pub(crate) fn did(&self, by: Option<(GroupId, Index, u32)>) -> bool {
         by.is_some_and(|place| self.own.contains(&place))
     }
 
-    /// As `CLIENT TRACKINGINFO` says it.
+    /// The flags that `CLIENT TRACKINGINFO` lists.
     pub(crate) fn flags(&self) -> Vec<&'static str> {
         let (mode, said) = match self.mode {
             Mode::Reads => (None, ""),
@@ -184,7 +182,7 @@ impl Tracking {
             Mode::OptOut => (Some("optout"), "caching-no"),
             Mode::Broadcast(_) => (Some("bcast"), ""),
         };
-        let said = (self.is_said && mode.is_some()).then_some(said);
+        let said = (self.has_caching && mode.is_some()).then_some(said);
         let no_loop = self.no_loop.then_some("noloop");
         let broken = self.is_broken().then_some("broken_redirect");
         ["on"].into_iter().chain(mode).chain(said).chain(no_loop).chain(broken).collect()
@@ -200,13 +198,13 @@ pub(crate) fn prefix_of<'a>(prefixes: &'a BTreeSet<Vec<u8>>, key: &[u8]) -> Opti
 /// The writes of a burst whose invalidations may still be on their way.
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
-    /// Where they were executed.
+    /// The groups that have executed the writes.
     pub(crate) groups: VecSet<GroupId>,
     /// Multi-step commands that have their reply and still change other groups, by number.
     pub(crate) unfinished: BTreeSet<u64>,
-    /// Nobody can tell when the invalidations will come.
+    /// It is unknown when the invalidations will come, so the client has to drop its whole cache.
     pub(crate) is_in_doubt: bool,
-    /// The number of their barrier, once it has one.
+    /// The number of the barrier that waits for these writes, once there is one.
     pub(crate) barrier: Option<u64>,
     /// An empty place behind the first write's reply. Later replies queue behind it, and invalidations pass them.
     pub(super) gap: Option<u64>,
@@ -214,30 +212,30 @@ pub(crate) struct OwnWrites {
     pub(super) is_waiting: bool,
 }
 
-/// What a command in flight that was executed means for copies.
+/// What client tracking needs to know of a command that a group has executed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CarriedOut {
-    /// Its place, if it may have changed something.
+pub(crate) struct Executed {
+    /// The command's log position, if it may have changed something.
     pub(crate) by: Option<(GroupId, Index, u32)>,
-    /// Whether changes of its group are named.
+    /// Whether this node learns which keys change in the command's group.
     pub(crate) is_named: bool,
 }
 
-/// Keys to forget; `None` for all.
+/// The keys that a client is to drop from its cache; `None` for all.
 pub(crate) type Stale = Option<BTreeSet<Vec<u8>>>;
 
 /// Where a client's invalidations go.
 #[derive(Debug)]
 pub(crate) struct Redirect {
-    /// A client ID.
+    /// The ID of the client that gets the invalidations.
     pub(crate) target: u64,
     /// The target was found to be gone.
     pub(crate) is_broken: bool,
-    /// Not passed on yet.
+    /// The invalidations that are not passed on to the target yet.
     pub(crate) owed: Vec<Stale>,
 }
 
-/// In RESP2, an invalidation is a Pub/Sub message.
+/// Writes an invalidation: a push in RESP3, and a Pub/Sub message in RESP2.
 pub(crate) fn write_invalidation(stale: &Stale, writer: &mut Writer<'_>) {
     if writer.protocol() == Protocol::Resp2 {
         writer.array(3);

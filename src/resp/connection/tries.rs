@@ -11,7 +11,7 @@ use crate::protocol::{Answered, UNANSWERED};
 pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
 
 impl Connection {
-    /// Notes the outcome of work that `is_try`. Returns whether that is the command's reply.
+    /// Notes the outcome of a blocking command's try. Returns whether that outcome is the command's reply.
     pub(crate) fn ends_wait(&mut self, outcome: Option<&Answered>) -> bool {
         let (called, phase) = (self.called(), self.waiting.across.as_ref().map(|it| it.phase));
         let prefetch = self.prefetch.get_or_insert_default();
@@ -35,7 +35,7 @@ impl Connection {
             {
                 Some(Ok(reply.to_vec()))
             }
-            // What may have been executed is for the client to repeat.
+            // The wait goes on only if the try changed nothing. A write that may have run is for the client to repeat.
             Some(Err(error))
                 if error.is_outage() || *error == UNANSWERED && (is_read || called.reads()) =>
             {

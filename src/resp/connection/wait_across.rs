@@ -7,59 +7,59 @@ use crate::protocol::Failure;
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitAcross {
-    /// Its timeout counts from here.
+    /// When the command began. Its timeout counts from here.
     pub(crate) began: Time,
-    /// When that ends, once it has watchers.
+    /// When the command's timeout ends; set once it has watchers.
     pub(crate) deadline: Time,
     pub(crate) phase: WaitPhase,
-    /// It has found all its keys empty.
+    /// The command has found all its keys empty.
     pub(crate) has_waited: bool,
     pub(crate) ending: Option<Ending>,
-    /// What each `$` means, once that is known.
+    /// The stream ID that each `$` stands for, once that is known.
     pub(crate) last_ids: Option<Vec<Vec<u8>>>,
-    /// From its first watchers on: what their IDs begin with, and its age among those who wait.
+    /// The prefix of the watchers' IDs, and the time that ranks the client among those who wait; set with the first watcher.
     pub(crate) name: Option<(String, WallTime)>,
     pub(crate) watchers: Vec<Watcher>,
-    /// How many watchers it has had, which numbers their IDs.
+    /// How many watchers the wait has had, which numbers their IDs.
     pub(crate) serial: u32,
-    /// So many of its last keys have no watcher, because a group seems to be down.
+    /// How many of the command's last keys have no watcher, because a group seems to be down.
     pub(crate) unwatched: usize,
 }
 
-/// What is in flight, or has just ended.
+/// What a wait at the gateway has in flight, or has just got the outcome of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WaitPhase {
     #[default]
     New,
-    /// The streams' last entries are read.
+    /// The streams' last entries are read, to resolve each `$`.
     Resolving,
-    /// Reads show whether a key is there.
+    /// Reads show whether any key has an element.
     Looking,
     /// The command runs without waiting, on some or on all of its keys.
     Trying {
         is_whole: bool,
     },
-    /// At its timeout, one read of all its lists shows whether any is there.
+    /// At the timeout, one read of all the command's lists shows whether any exists.
     Confirming,
     /// The command runs once more at its timeout.
     Concluding,
     Watching,
-    /// A group is down, or knows no watchers.
+    /// The command is tried again in a moment, because a group is down or too old for watchers.
     Resting,
 }
 
-/// What stands for the client in one group.
+/// A blocked client's place in the waiting lines of one group.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     pub(crate) slot: Slot,
     pub(crate) id: String,
-    /// Of its keys among the command's. None for the one that watches the record of `ONCE`.
+    /// The positions of the watched keys among the command's. Empty for the watcher of the record of `ONCE`.
     pub(crate) positions: Vec<usize>,
-    /// What it waits for.
+    /// The blocking call whose keys are watched.
     pub(crate) command: Vec<u8>,
-    /// That of its call, until the group has something to tell or it is to be renewed.
+    /// The ticket of the watcher's call, until the group has something to report or the call is to be renewed.
     pub(crate) ticket: Option<usize>,
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
-    /// That call was sent after the timeout, so it sees every write that came before.
+    /// The watcher's call was sent after the timeout, so it sees every write that came before.
     pub(crate) is_last: bool,
 }

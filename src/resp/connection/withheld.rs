@@ -7,13 +7,13 @@ use sunstar_wire::resp::ReadError;
 use super::long_reply::LongReply;
 use crate::protocol::Shared;
 
-/// Bytes that a socket is given at a time, about.
+/// Roughly how many bytes a socket is given at a time.
 pub(crate) const PART_BYTES: usize = 512 << 10;
 
-/// What comes before a connection's other output, in order.
+/// The output that precedes a connection's other output, and is sent in parts.
 #[derive(Debug, Default)]
 pub(crate) struct Withheld {
-    /// Each with whether the gateway is to hear when the socket has taken its last byte.
+    /// The replies, each with whether the driver is to report when the socket has taken its last byte.
     replies: VecDeque<(LongReply, bool)>,
     bytes: usize,
 }
@@ -43,7 +43,7 @@ impl Withheld {
         self.replies.back_mut().expect("something is withheld").1 = true;
     }
 
-    /// The next part, and whether a receipt is wanted for it.
+    /// Takes out the next part, and says whether a receipt is wanted for it.
     pub(crate) fn take(&mut self) -> Result<(Vec<u8>, bool), ReadError> {
         let (reply, _) = self.replies.front_mut().expect("something is withheld");
         let before = reply.left();

@@ -9,17 +9,17 @@ use crate::connection::Pending;
 use crate::node::Settings;
 use crate::protocol::{Budget, Charge};
 
-/// The client core, and whose outcome comes with each of its tickets.
+/// The client core, and the command that waits for each of its tickets.
 #[derive(Debug)]
 pub(crate) struct Submitter {
     pub(crate) core: Core,
-    /// By ticket; `None` if the ticket is free.
+    /// The command that waits for each ticket; `None` if the ticket is free.
     pub(crate) pending: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
     pub(crate) long: LongCalls,
-    /// For the long replies that the core was fetching when it was last looked at.
+    /// The budget's charge for the long replies that the client core was last seen fetching.
     pub(crate) fetched: Charge,
-    /// Room for the head of a call, which its command's arguments follow: as much as the longest so far took.
+    /// A reused buffer for the head of a call, which the command's arguments follow.
     pub(crate) buffer: Vec<u8>,
 }
 

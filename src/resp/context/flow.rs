@@ -5,7 +5,7 @@
 //! is *stuck*, which has taken nothing for a moment, is read ahead. Its commands are kept, or executed if their replies
 //! are the shorter thing to keep. At the limit it is no longer read, and it is closed if it stays stuck.
 //!
-//! Whoever holds some of the budget and has done nothing for as long is closed when others lack room.
+//! A client that holds some of the memory budget and has done nothing for ten seconds is closed when others lack room.
 
 use sunstar_base::Micros;
 
@@ -16,16 +16,16 @@ use crate::node::Parameter;
 use crate::plan::Transaction;
 use crate::protocol::Charge;
 
-/// A client that has taken nothing for so long is stuck.
+/// A client that has taken no output for this time is stuck.
 const STUCK_AFTER: Micros = Micros::from_millis(100);
 
 /// How long a client may stay stuck when no more of its pipeline can be kept.
 const STUCK_MAX: Micros = Micros::from_secs(10);
 
-/// How long a want of room counts: every core looks at its clients in that time.
+/// How long a lack of room in the budget is remembered. Every core checks its clients within that time.
 const WANT_LASTS: Micros = Micros::from_secs(2);
 
-/// Bytes behind a command that waits for an element which are read, more or less.
+/// Roughly the most bytes that are read behind a blocked command, in order to notice that its client has left.
 const BEHIND_WAIT_MAX: usize = 4 << 20;
 
 pub(super) const PIPELINE_TOO_LONG: &str = "it takes no replies, and its pipeline exceeds client-query-buffer-limit: \
@@ -54,7 +54,7 @@ impl Context {
         self.now < self.flow.lacks_room_until
     }
 
-    /// Whether a client keeps room from others, and does nothing to give it back.
+    /// Whether a client holds memory that others lack, and has done nothing for [`STUCK_MAX`] to give it back.
     pub(super) fn hoards(&self, state: &Connection) -> bool {
         let Connection { input, replies, multi, .. } = state;
         let is_unread =
@@ -84,13 +84,13 @@ impl Context {
         if !state.replies.withheld.is_empty() && self.budget.room() == 0 {
             return true;
         }
-        // Replies may take the room that their commands have freed, and a little more, which finds out whether they do.
+        // A stuck client's replies may take the memory that their commands have freed, and an eighth of its waiting input.
         let is_ahead = self.is_stuck(state) && state.auth.login.is_some();
         let earned = if is_ahead { state.input.executed + state.input.ahead() / 8 } else { 0 };
         state.replies.untaken() >= replies_max.saturating_add(earned)
     }
 
-    /// Has the client's socket read, or no longer.
+    /// Pauses or resumes the reading of a client's socket.
     #[inline]
     pub(crate) fn regulate_input(&mut self, state: &mut Connection) {
         let pauses = state.input.ahead() >= AHEAD_MAX && self.is_too_far_ahead(state);
@@ -106,7 +106,7 @@ impl Context {
 
     fn is_too_far_ahead(&mut self, state: &Connection) -> bool {
         let ahead = state.input.ahead();
-        // The end of a waiting client's input lies behind whatever else it has sent.
+        // To notice that a blocked client has left, the gateway must read all that it has sent.
         if state.awaits_element() {
             return ahead >= BEHIND_WAIT_MAX;
         }
@@ -129,19 +129,19 @@ impl Context {
         true
     }
 
-    /// Has the clients that are not read looked at again, if it is time.
+    /// Looks again at the clients whose sockets are not read, if it is time.
     pub(crate) fn check_full_clients(&mut self) {
         if self.flow.check_at.take_if(|at| *at <= self.now).is_some() {
             self.outbox.ready.extend(std::mem::take(&mut self.flow.full));
         }
     }
 
-    /// Whether something goes on in the next turn.
+    /// Whether the copying of a long command, call or reply goes on in the next turn.
     pub(crate) fn has_next_turn(&self) -> bool {
         !self.flow.moving.is_empty() || self.calls.long.is_gathering()
     }
 
-    /// Goes on with what is spread over many turns.
+    /// Goes on copying the long commands, calls and replies that take several turns.
     pub(crate) fn begin_turn(&mut self) {
         for connection in self.flow.moving.drain(..) {
             if let Some(state) = self.connections.get_mut(connection) {

@@ -12,27 +12,27 @@ use super::state::Context;
 use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
 use crate::node::{Class, Parameter, WITHOUT_PASSWORD};
 
-/// How often clients are looked at.
+/// How often clients are checked against their timeouts and limits.
 const CHECK_INTERVAL: Micros = Micros::from_secs(1);
 
 /// How long a client may take to log in. A person may be typing.
 const LOGIN_TIME: Micros = Micros::from_secs(30);
 
-/// Bytes of replies that are held for a client that has not logged in.
-const STRANGERS_REPLIES_MAX: usize = 16 << 10;
+/// The most bytes of untaken replies for a client that has not logged in.
+const NO_LOGIN_REPLIES_MAX: usize = 16 << 10;
 
 pub(crate) const UNTAKEN: &str = "it did not take what it was sent (client-output-buffer-limit)";
 const NO_LOGIN: &str = "it did not authenticate in time";
 const SILENT: &str = "it said nothing for too long (timeout)";
 
 impl Context {
-    /// Whether there may be another client, if the other cores have so many.
+    /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
     pub(crate) fn has_room(&self, elsewhere: usize) -> bool {
         let clients = (self.connections.clients() + elsewhere) as u64;
         clients < self.stats.parameters.amount(Parameter::ClientsMax)
     }
 
-    /// Tells a new client why it cannot stay.
+    /// Sends a new client an error, and closes its connection.
     pub(crate) fn turn_away(&mut self, connection: ConnectionId, error: &str) {
         self.stats.statistics.refused += 1;
         self.outbox.emit(Output::Send { connection, bytes: format!("-{error}\r\n").into_bytes() });
@@ -42,14 +42,14 @@ impl Context {
     /// Bytes that a client may leave untaken before its next commands wait.
     pub(crate) fn replies_max(&self, state: &Connection) -> usize {
         if state.auth.login.is_none() {
-            return STRANGERS_REPLIES_MAX;
+            return NO_LOGIN_REPLIES_MAX;
         }
         let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.amount(limit));
         let limit = usize::try_from(hard.max(soft)).unwrap_or(usize::MAX);
         if limit == 0 { REPLIES_MAX } else { REPLIES_MAX.max(limit.saturating_add(1)) }
     }
 
-    /// Of what was sent to a client, so many bytes are not taken.
+    /// Notes how many of the bytes that were given to a client's socket are not taken yet.
     pub(crate) fn note_unsent(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(state) = self.connections.get(connection) else { return };
         let withheld = state.replies.withheld.len();
@@ -137,5 +137,5 @@ pub fn is_cut_for_buffers(reason: &str) -> bool {
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {
-    if state.hears_others() { Class::Listener.limits() } else { Class::Normal.limits() }
+    if state.hears_others() { Class::PubSub.limits() } else { Class::Normal.limits() }
 }

@@ -6,14 +6,14 @@ use sunstar_base::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Loading {
-    /// How much is done.
+    /// The share of the log that is applied, in percent.
     pub percent: u8,
-    /// Commands would wait for it. Otherwise other nodes lead the groups concerned, and serve them.
+    /// Commands would have to wait for the loading. If false, other nodes lead the groups concerned, and serve them.
     pub holds_commands: bool,
 }
 
 impl Loading {
-    /// See the fields.
+    /// A state of loading with these fields.
     pub const fn new(percent: u8, holds_commands: bool) -> Self {
         Self { percent, holds_commands }
     }
@@ -24,16 +24,16 @@ impl Loading {
     }
 }
 
-/// Why the node is of no use, if so.
+/// Whether the node can serve clients, and since when it cannot.
 #[derive(Debug, Default)]
 pub(crate) struct Service {
-    /// As the driver said last.
+    /// The progress of loading that the driver has reported last.
     pub(crate) loading: Option<Loading>,
     /// Since when the node loads or is cut off without a break.
     pub(super) out_since: Option<Time>,
-    /// The same for plain clients, who need every slot.
+    /// Since when the node cannot serve plain clients, who need every slot.
     pub(super) plain_out_since: Option<Time>,
-    /// Since when loading holds commands.
+    /// Since when commands have to wait for the loading.
     pub(super) held_since: Option<Time>,
     /// Since when other nodes may serve plain clients better, because this one is cut off from their keys.
     pub(super) cut_off_since: Option<Time>,

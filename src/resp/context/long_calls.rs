@@ -10,23 +10,23 @@ use sunstar_client::core::{Core, LongCall};
 
 use crate::protocol::{Budget, Charge, ENVELOPE_MAX, Rope, Shared};
 
-/// Bytes that are gathered in one turn, at most.
+/// The most bytes that are copied into one buffer in a turn.
 const GATHERED_MAX: usize = 4 << 20;
 
 /// The long calls of a core.
 #[derive(Debug, Default)]
 pub(crate) struct LongCalls {
-    /// Submitted since the last poll.
-    new: Vec<Waiting>,
-    /// The first of these is being gathered into `buffer`.
-    scattered: VecDeque<Waiting>,
+    /// The long calls that were submitted since the last poll.
+    new: Vec<Unsubmitted>,
+    /// The calls whose pieces have to be copied together. The first is being copied into `buffer`.
+    scattered: VecDeque<Unsubmitted>,
     buffer: Vec<u8>,
-    /// For the buffers that the client core holds or is to hold, by ticket.
+    /// The budget's charges for the buffers that the client core holds or is to hold, by ticket.
     charges: BTreeMap<usize, Charge>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Unsubmitted {
     ticket: usize,
     slot: Slot,
     reads: bool,
@@ -37,7 +37,7 @@ struct Waiting {
 impl LongCalls {
     pub(super) fn push(&mut self, ticket: usize, slot: Slot, call: Rope, reads: bool) {
         let (length, pieces) = (call.len(), call.into_pieces().into());
-        self.new.push(Waiting { ticket, slot, reads, length, pieces });
+        self.new.push(Unsubmitted { ticket, slot, reads, length, pieces });
     }
 
     #[inline]
@@ -49,7 +49,7 @@ impl LongCalls {
         !self.scattered.is_empty()
     }
 
-    /// The call of this ticket has its outcome.
+    /// Frees the charge for the call of this ticket, which has its outcome.
     #[inline]
     pub(crate) fn end(&mut self, ticket: usize) {
         if !self.charges.is_empty() {
@@ -104,7 +104,7 @@ impl LongCalls {
     }
 }
 
-impl Waiting {
+impl Unsubmitted {
     fn submit(self, core: &mut Core, now: Time, bytes: LongCall) {
         let call = LongCall { slot: self.slot, reads: self.reads, ..bytes };
         core.submit_long(now, self.ticket as u64, call).expect("its length was checked");

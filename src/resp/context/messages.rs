@@ -8,11 +8,11 @@ use crate::connection::{Ending, Filter, Stale, TrackingOptions};
 use crate::node::Assignment;
 use crate::stats::{Latencies, Report, SlowCommand};
 
-/// Until when commands are held back.
+/// A `CLIENT PAUSE`: until when commands are held back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pause {
     pub(crate) until: Time,
-    /// Those only that may change something.
+    /// Only commands that may write are held back.
     pub(crate) writes_only: bool,
 }
 
@@ -22,7 +22,7 @@ impl Pause {
         now < self.until && (!self.writes_only || writes)
     }
 
-    /// Both at once: the later end, and the stricter way.
+    /// Combines two pauses into one, with the later end and the stricter mode.
     pub(super) fn and(self, other: Self) -> Self {
         Self {
             until: self.until.max(other.until),
@@ -31,97 +31,97 @@ impl Pause {
     }
 }
 
-/// From one core's gateway to another's.
+/// A message from one core's gateway to another's.
 #[derive(Debug)]
 pub struct Message(pub(crate) Content);
 
 #[derive(Debug)]
 pub(crate) enum Content {
-    /// To be answered with a part under the same ticket.
+    /// A question, which is answered with a `Part` under the same ticket.
     Question { ticket: u64, question: Question },
-    /// The answer.
+    /// The sender's answer to the question of this ticket.
     Part { ticket: u64, part: Part },
-    /// The core has listeners from now on, or none any more (`MONITOR`).
+    /// Whether the sending core has `MONITOR` clients from now on.
     Listens(bool),
-    /// Lines for them.
+    /// Lines for the receiving core's `MONITOR` clients.
     Heard(Vec<u8>),
-    /// The core has clients that keep copies, or none any more.
+    /// Whether the sending core has tracking clients from now on.
     Tracks(bool),
-    /// What changed, for them.
+    /// Changed keys, for the receiving core's tracking clients.
     Changed(Vec<Change>),
-    /// To be echoed behind all changes that were sent so far.
+    /// A barrier's number, to be echoed behind all changes that the receiving core has sent so far.
     Barrier(u64),
-    /// The echo.
+    /// The echo of a `Barrier`.
     BarrierPassed(u64),
     /// Invalidations of the sender's connection `source`, for the client `target`.
     Redirected { source: ConnectionId, target: u64, owed: Vec<Stale> },
-    /// That client no longer exists.
+    /// The client `target`, to which the connection `source` redirects its invalidations, no longer exists.
     TargetGone { source: ConnectionId, target: u64 },
 }
 
-/// What every core is asked.
+/// A question or an order for every core of the node.
 #[derive(Clone, Debug)]
 pub(crate) enum Question {
-    /// Which clients there are.
+    /// List the clients that pass this filter.
     Clients(Filter),
-    /// To close these clients.
+    /// Close the clients that pass this filter.
     Kill(Filter),
-    /// To end the wait of the client with this ID.
+    /// End the wait of the client with this ID.
     Unblock(u64, Ending),
-    /// To hold commands back, or no longer.
+    /// Begin a `CLIENT PAUSE`, or end it with `None`.
     Pause(Option<Pause>),
-    /// To take new settings.
+    /// Take these values of `CONFIG SET`.
     Change(Vec<Assignment>),
-    /// What it has done and holds.
+    /// Report the core's figures for `INFO`.
     Report,
-    /// To count from zero.
+    /// Reset the statistics.
     ForgetStatistics,
-    /// Which commands were slow.
+    /// List the slow log.
     SlowCommands,
-    /// To forget them.
+    /// Empty the slow log.
     ForgetSlowCommands,
-    /// When which latencies were seen.
+    /// List the samples of the latency monitor.
     Latencies,
-    /// To forget those of these events, or all.
+    /// Forget the latency samples of these events, or of all if none is named.
     ForgetLatencies(Vec<String>),
-    /// To tell this core what changes, and to look for the target of a client that redirects.
+    /// Send changes to the core with this number from now on, and look for the target of any `REDIRECT`.
     Track(u16, Option<TrackingOptions>),
-    /// What it has refused.
+    /// List the entries of `ACL LOG`.
     Refusals,
-    /// To forget that.
+    /// Empty `ACL LOG`.
     ForgetRefusals,
-    /// To empty its cache of scripts.
+    /// Empty the cache of scripts.
     ForgetScripts,
-    /// Asked of the node's editor of users instead of the cores, by this author.
+    /// Apply this author's edit. It goes to the node's editor of users instead of the cores.
     EditUsers(Box<(String, Edit)>),
-    /// To give free memory back to the system.
+    /// Give free memory back to the system.
     Purge,
-    /// Asked of the driver instead of the cores: to send this client an RDB file.
+    /// Send this client an RDB file. The order goes to the driver instead of the cores.
     Export(ConnectionId),
 }
 
 /// One core's answer.
 #[derive(Clone, Debug)]
 pub(crate) enum Part {
-    /// It is done.
+    /// The core has carried the order out.
     Done,
-    /// To so many.
+    /// The number of clients that the core has found, closed or unblocked.
     Count(usize),
-    /// A line for each client, with its number.
+    /// The ID and the `CLIENT LIST` line of each client.
     Clients(Vec<(u64, String)>),
     Report(Box<Report>),
     SlowCommands(Vec<SlowCommand>),
     Latencies(Latencies),
     Refusals(Vec<LogEntry>),
-    /// No core's: the answer of the whole cluster, behind the other parts.
-    Surveyed(Answer),
-    /// The only part of its inquiry.
+    /// The merged answer of all gateways of the cluster. It follows the parts of the cores.
+    Cluster(Answer),
+    /// The answer to `Question::EditUsers`, and the only part of that inquiry.
     Edited(EditAnswer),
-    /// Likewise. With an error, nothing of the file was sent.
+    /// The answer to `Question::Export`, and its only part. With an error, nothing of the file was sent.
     Exported(Result<(), String>),
 }
 
-/// What all cores have done and hold.
+/// Adds up the reports of all cores.
 pub(crate) fn sum_of(parts: Vec<Part>) -> Report {
     let reports = parts.into_iter().filter_map(|part| match part {
         Part::Report(report) => Some(*report),

@@ -22,7 +22,7 @@ pub(crate) struct Outbox {
     pub(crate) answered: Vec<ConnectionId>,
     /// Caching connections whose barriers may be able to begin.
     pub(crate) at_barrier: Vec<ConnectionId>,
-    /// Messages whose bursts have run, for the broker.
+    /// The messages whose bursts have run, and which now go to the broker.
     pub(crate) messages: VecDeque<HeldMessage>,
     /// Empty buffers for replies, from `recycle`.
     pub(crate) spare_buffers: Vec<Vec<u8>>,
@@ -34,88 +34,88 @@ impl Outbox {
     }
 }
 
-/// What is to be done.
+/// An action that the gateway asks of its driver.
 #[derive(Debug)]
 pub enum Output {
-    /// As the client core has it: `core_unsent` has the bytes to send.
+    /// An action of the client core. `core_unsent` has the bytes to send.
     Core(Action),
-    /// Bytes for a client.
+    /// Send bytes to a client.
     Send {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
         /// Replies, or a part of a long one.
         bytes: Vec<u8>,
     },
-    /// The same, and `written` is to follow when the socket has taken the last byte. If `closed` comes first, what the
-    /// last reply has popped goes back.
+    /// Send bytes to a client, and call `written` when the socket has taken the last one. If `closed` comes first, the
+    /// elements that the last reply has popped go back.
     Deliver {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
-        /// Replies.
+        /// Replies, of which the last holds popped elements.
         bytes: Vec<u8>,
     },
-    /// A client's socket is not to be read until `Resume`.
+    /// Stop reading a client's socket until `Resume`.
     Pause {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
     },
-    /// It is to be read again, to its end.
+    /// Read a client's socket again, to its end.
     Resume {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
     },
-    /// A client's connection is to be closed when all was sent; `closed` is to follow.
+    /// Close a client's connection when all output was sent, then call `closed`.
     Close {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
     },
-    /// The same, at once.
+    /// Close a client's connection at once, then call `closed`.
     Cut {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
-        /// Why.
+        /// Why the connection is closed, for the log.
         reason: &'static str,
     },
-    /// So many bytes are held here for a client, beside those that were sent.
+    /// Reports how much memory the gateway holds for a client, beside the bytes that its socket was given.
     Hold {
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
-        /// More or less.
+        /// The approximate number of bytes.
         bytes: usize,
     },
-    /// For the gateway of another core of this node, which is to be told by `heard`.
+    /// Pass a message to the gateway of another core of this node, by its `heard`.
     Tell {
-        /// Which.
+        /// The receiving core.
         core: u16,
-        /// What.
+        /// The message to pass on.
         message: Message,
     },
-    /// The users are to be edited; `users_edited` has the answer.
+    /// Edit the cluster's users, and answer by `users_edited`.
     EditUsers {
-        /// To be given back.
+        /// The ticket to pass to `users_edited`.
         ticket: u64,
-        /// Who asks, and for what.
+        /// The author of the edit, and the edit.
         request: Box<(String, Edit)>,
     },
-    /// One moment of the cluster is to be sent to a client, as `SYNC` does; `exported` is to follow.
+    /// Send a snapshot of the cluster to a client, for `SYNC`, then call `exported`.
     Export {
-        /// To be given back.
+        /// The ticket to pass to `exported`.
         ticket: u64,
-        /// Which.
+        /// The client's connection.
         connection: ConnectionId,
     },
-    /// This core is to give its free memory back to the system.
+    /// Give this core's free memory back to the system.
     Purge,
-    /// For this core's reactor (`Input::PubSub`), which answers by `brokered`.
+    /// Pass a request to this core's reactor (`Input::PubSub`), which answers by `brokered`.
     PubSub(ToBroker),
     /// Clients are paused, so this core's reactor is to remove no keys by itself (`Input::KeepData`).
     KeepData {
-        /// When the pause ends. It replaces the end that was told before.
+        /// When the pause ends. This replaces any end that was reported before.
         until: Time,
     },
-    /// This core's reactor is to tell what changes, or no longer (`Input::TellChanges`); `changed` has it.
+    /// Have this core's reactor start or stop reporting changed keys (`Input::TellChanges`), which go to `changed`.
     TellChanges {
-        /// Whether it is.
+        /// Whether changes are to be reported.
         wanted: bool,
     },
 }

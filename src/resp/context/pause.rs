@@ -12,7 +12,7 @@ use crate::protocol::Verdict;
 const RETRY_AFTER: Micros = Micros::from_millis(50);
 
 impl Context {
-    /// Begins a pause, on top of one that there is, or ends it.
+    /// Begins a `CLIENT PAUSE`, combined with any that is in force, or ends it with `None`.
     pub(crate) fn set_pause(&mut self, pause: Option<Pause>) {
         let now = self.now;
         let present = self.postponed.pause.filter(|pause| now < pause.until);
@@ -41,7 +41,7 @@ impl Context {
         }
     }
 
-    /// The command is looked at again after `release_postponed`.
+    /// Holds the current command back until `release_postponed`.
     pub(crate) fn postpone(&mut self, state: &mut Connection) -> Verdict {
         if !state.is_postponed {
             state.is_postponed = true;
@@ -50,7 +50,7 @@ impl Context {
         Verdict::Wait
     }
 
-    /// Has the command looked at again in a moment.
+    /// Holds the current command back for at most [`RETRY_AFTER`].
     pub(crate) fn try_later(&mut self, state: &mut Connection) -> Verdict {
         self.postponed.retry_at.get_or_insert(self.now + RETRY_AFTER);
         self.postpone(state)

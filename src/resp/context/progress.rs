@@ -9,7 +9,7 @@ use super::state::Context;
 use crate::connection::{Awaited, Reason, Stall};
 
 impl Context {
-    /// Answers a command that has waited alone.
+    /// Answers a command that has waited for other cores or the broker.
     pub(crate) fn conclude(
         &mut self,
         awaited: &Awaited,
@@ -23,14 +23,14 @@ impl Context {
         self.proceed(awaited.connection);
     }
 
-    /// Nothing comes of a connection any more.
+    /// Removes a connection that has neither a client nor commands in flight, and unwatches its keys.
     pub(crate) fn forget(&mut self, connection: ConnectionId) {
         if let Some(state) = self.connections.remove(connection) {
             self.unwatch(&state.multi.watched);
         }
     }
 
-    /// The client core has given back a command that must wait for the earlier ones of its chain.
+    /// Queues a command that the client core has given back, because it must wait for the earlier ones of its chain.
     pub(crate) fn park(&mut self, command: Parked) {
         let pending = *self.calls.pending_of(&command);
         let Some(state) = self.connections.get_mut(pending.connection) else {
@@ -43,7 +43,7 @@ impl Context {
         }
     }
 
-    /// Commands of this connection have their outcomes.
+    /// Lets a connection go on after outcomes: sends its queued commands and its replies, and begins its next burst.
     pub(crate) fn proceed(&mut self, connection: ConnectionId) {
         let Some(state) = self.connections.get_mut(connection) else { return };
         if let Some(stall) = state.burst.stall() {

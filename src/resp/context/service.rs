@@ -13,7 +13,7 @@ use crate::connection::Connection;
 use crate::node::Mode;
 use crate::protocol::{NO_MAJORITY, Verdict};
 
-/// An outage that is shorter fails no health check: elections and quick restarts pass unnoticed.
+/// A shorter outage than this fails no health check, so that elections and quick restarts pass unnoticed.
 const GRACE: Micros = Micros::from_secs(1);
 
 /// How long a node is cut off before it closes its plain connections. Subscribers lose messages by that, so a network's
@@ -68,7 +68,7 @@ impl Context {
         plain
     }
 
-    /// Whether such a client's commands on data go to `send_away`, as of the last review.
+    /// Whether commands on data go to `send_away` on a listener in this `mode`, as of the last `review_service`.
     pub(crate) const fn sends_away(&self, mode: Mode) -> bool {
         self.service.refuses_data && mode.forwards()
     }
@@ -93,7 +93,7 @@ impl Context {
         Err(self.reject_or_abort(state, called, error))
     }
 
-    /// Whether the node knows how the cluster is, as of the last review.
+    /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `review_service`.
     pub(crate) fn has_majority(&self) -> bool {
         let is_cut_off = self.service.out_since.is_some() && self.service.loading.is_none();
         !is_cut_off && self.service.cut_off_since.is_none() && !self.view.is_in_minority()
@@ -129,9 +129,9 @@ impl Context {
         let is_held = would_wait && self.has_lasted(self.service.held_since);
         match self.outage(state.mode()) {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, called, &error)),
-            // Whoever waits for the first `PONG` must not get it too early.
+            // A start script that waits for the first `PONG` must not get it while the node loads.
             None if is_check && self.service.loading.is_some() => Err(self.try_later(state)),
-            // Sent to its group now, it could outlast its deadline there.
+            // If the command were sent to its loading group now, it could time out there.
             _ if would_wait => Err(self.try_later(state)),
             _ => Ok(()),
         }

@@ -27,13 +27,13 @@ pub(crate) struct Context {
     pub(crate) listeners: Listeners,
     pub(crate) view: View,
     pub(crate) outages: Outages,
-    /// Its map gives all slots to one group.
+    /// The map in `view` gives all slots to one group.
     pub(crate) has_one_owner: bool,
-    /// The newest that the node knows to be in force, or expects in a moment.
+    /// The newest cluster version that the node knows to be in force, or expects in a moment.
     pub(crate) version: ClusterVersion,
     /// What the cluster has stored of `CONFIG SET`, without the values that cannot be used.
     pub(crate) stored: ClusterSettings,
-    /// What scripts that ran here have done, and is not counted yet.
+    /// What the scripts that were rehearsed here have done, until the statistics and `MONITOR` take it.
     pub(crate) script_notes: Vec<u8>,
     pub(crate) now: Time,
     pub(crate) random: fastrand::Rng,
@@ -47,7 +47,7 @@ pub(crate) struct Context {
     pub(crate) service: Service,
     /// When clients were last checked for being silent or slow.
     pub(super) checked_at: Time,
-    /// The node stops: no client may wait for an element.
+    /// The node is shutting down, so no client may wait for an element.
     pub(crate) is_stopping: bool,
 }
 
@@ -56,21 +56,21 @@ pub(crate) struct Context {
 pub(crate) struct Postponed {
     pub(crate) connections: Vec<ConnectionId>,
     pub(crate) pause: Option<Pause>,
-    /// Set while commands wait for the users, the throttle or a polled key.
+    /// When the postponed commands are tried again; set while any waits for the users, the login throttle or a group.
     pub(crate) retry_at: Option<Time>,
 }
 
 /// Connections that are to be looked at again without an event of their own.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
-    /// In the next turn, because they have moved bytes in this one.
+    /// The connections that have copied bytes in this turn, and go on in the next.
     pub(super) moving: Vec<ConnectionId>,
-    /// At `check_at`, because they are not read until they take replies or are stuck.
+    /// The connections whose sockets are not read until they take replies or are stuck. They are checked at `check_at`.
     pub(super) full: BTreeSet<ConnectionId>,
     pub(crate) check_at: Option<Time>,
-    /// Until then this core says that it lacks room in the budget.
+    /// Until this time, the core reports that it lacks room in the memory budget.
     pub(crate) lacks_room_until: Time,
-    /// Another core says so.
+    /// Another core reports that it lacks room in the memory budget.
     pub(crate) is_wanted_elsewhere: bool,
 }
 
@@ -115,7 +115,7 @@ impl Context {
         }
     }
 
-    /// Time never goes back, whatever the driver says.
+    /// Sets the gateway's time, which never goes back, whatever the driver says.
     pub(crate) fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
@@ -130,7 +130,7 @@ impl Context {
         self.stored.get(setting) == Some("yes")
     }
 
-    /// The ID of a new client. Those of other nodes differ in their high bits, and all fit a double.
+    /// The ID of a new client. The IDs of other nodes' clients differ in their high bits, and all fit a double.
     pub(crate) fn next_client_id(&mut self) -> u64 {
         const NODES: u64 = 1 << 13;
         let (core, smp) = (u64::from(self.settings.core), u64::from(self.settings.smp));
@@ -145,7 +145,7 @@ impl Context {
         u16::try_from(local % u64::from(self.settings.smp)).expect("below smp")
     }
 
-    /// What time it is.
+    /// The current wall time.
     pub(crate) const fn wall_time(&self) -> WallTime {
         WallTime(self.settings.wall_offset + self.now.0)
     }
@@ -156,9 +156,9 @@ impl Context {
         (micros / 1_000_000, micros % 1_000_000)
     }
 
-    /// Whether the node stops and cannot redirect such a client to another, so that it begins nothing more for it.
+    /// Whether the node is shutting down and refuses new commands in this `mode`, because it cannot redirect them.
     #[inline]
-    pub(crate) fn is_parting(&self, mode: Mode) -> bool {
+    pub(crate) fn is_draining(&self, mode: Mode) -> bool {
         self.is_stopping && (mode.forwards() || self.view.map.nodes.len() == 1)
     }
 
@@ -177,7 +177,7 @@ impl Context {
         self.reject(state, command, &format!("EXECABORT Transaction discarded because of: {error}"))
     }
 
-    /// Answers with an error a command that is not executed.
+    /// Rejects a command with an error, without executing it. This aborts any open transaction.
     pub(crate) fn reject(
         &mut self,
         state: &mut Connection,
@@ -208,7 +208,7 @@ impl Context {
         served.find(|&slot| !self.seems_down(slot)).unwrap_or(first)
     }
 
-    /// Steps to be asked for.
+    /// An empty list of steps, for a multi-step command to fill.
     pub(crate) fn steps(&self, mode: Mode, database: u8) -> Steps<'_> {
         let (when, rules) =
             ((self.now, self.wall_time()), (self.version, self.calls.core.call_max()));
@@ -224,7 +224,7 @@ impl Context {
         (0..self.settings.smp).filter(move |&core| core != own)
     }
 
-    pub(crate) fn tell(&mut self, core: u16, content: Content) {
+    pub(crate) fn send_to(&mut self, core: u16, content: Content) {
         self.outbox.emit(Output::Tell { core, message: Message(content) });
     }
 }

@@ -18,7 +18,7 @@ use crate::node::{Assignment, Parameter};
 use crate::plan::{Plan, Reach, Source, Watched, Way};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
-/// In the sign of a key that is not there, and in no other.
+/// A byte that occurs only in the version token of a missing key, for which `WATCH` has left a mark in its group.
 const MARKED: u8 = b'.';
 
 /// A connection that no client ever has.
@@ -99,10 +99,10 @@ impl Context {
         Ok(ticket)
     }
 
-    /// What to say if the slot is served elsewhere and its clients are to go there.
+    /// The `MOVED` error for a cluster client, if the slot is served elsewhere.
     ///
-    /// It is said of all commands on the slot that came together, whoever leads by the time of the last: were that
-    /// one executed here, a client that sends the others again would have them happen behind it.
+    /// All commands on the slot that arrived together get the same error, even if this node becomes the leader meanwhile.
+    /// Otherwise the last one could run here, before the earlier ones that the client sends again.
     pub(crate) fn moved(&self, state: &mut Connection, slot: Slot, way: Way) -> Option<String> {
         if state.mode().forwards() || state.modes.read_only && way == Way::Read {
             return None;
@@ -179,8 +179,7 @@ impl Context {
         Verdict::Begun
     }
 
-    /// Gives a command to the client core; the ticket that its outcome will come with. `slot`, if known,
-    /// saves hashing the key again.
+    /// Gives a command to the client core, and returns the ticket of its outcome. `slot` saves hashing the key again.
     pub(crate) fn submit(
         &mut self,
         native: client::Command<'_>,
@@ -212,8 +211,8 @@ impl Context {
         }
     }
 
-    /// Says where these keys are that no `EXEC` will come. Nobody waits for that, and should it not arrive, the marks
-    /// go by themselves in time.
+    /// Removes the marks of watched keys, because no `EXEC` will come. Nobody waits for these calls: if one is lost, its
+    /// marks expire in time.
     pub(crate) fn unwatch(&mut self, watched: &[Watched]) {
         let mut calls = BTreeMap::new();
         for Watched { key, sign, .. } in watched.iter().filter(|it| it.sign.contains(&MARKED)) {
@@ -230,13 +229,13 @@ impl Context {
     pub(crate) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
         let native = client::Command::CallSlot { slot, call, reads: false };
         let ticket = self.submit(native, Some(slot));
-        // A client's next command must not take this one for its predecessor.
+        // A client's next command must not be chained behind this call.
         self.calls.core.break_chain();
         let Ok(ticket) = ticket else { return };
         self.put_in_flight(ticket, self.unawaited(Way::Write.on(slot)));
     }
 
-    /// Stands for a call of no client's.
+    /// The [`Pending`] of a call that no client waits for.
     pub(crate) fn unawaited(&self, reach: Reach) -> Pending {
         Pending {
             connection: NOBODY,
@@ -270,8 +269,7 @@ pub(crate) fn write_head(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call[name..].make_ascii_uppercase();
 }
 
-/// The command of the native protocol that does the same, if one does, and what becomes of its answer. It is shorter
-/// than a call.
+/// The native operation that does the same as a command, if any, and the shape of its reply. It is shorter than a call.
 fn native_command<'a>(
     id: Id,
     key: &'a [u8],

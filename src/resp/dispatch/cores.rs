@@ -13,32 +13,32 @@ use crate::stats::{BlockingCounts, Report};
 use crate::tracking::target_gone;
 
 impl Gateway {
-    /// The answer to [`Output::EditUsers`](crate::Output::EditUsers).
+    /// Takes the answer to [`Output::EditUsers`](crate::Output::EditUsers).
     pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
         self.cx.advance(now);
         self.take_part(ticket, Part::Edited(answer));
     }
 
-    /// The end of an [`Output::Export`](crate::Output::Export). An error says why nothing of the file was sent.
+    /// Takes the result of an [`Output::Export`](crate::Output::Export). An error says why nothing of the file was sent.
     pub fn exported(&mut self, ticket: u64, result: Result<(), String>, now: Time) {
         self.cx.advance(now);
         self.take_part(ticket, Part::Exported(result));
     }
 
-    /// Answers another core, or begins an inquiry. The connection that asks is in its place again: it is among those
-    /// that are asked about. `figures`: what this core holds.
+    /// Answers another core's question, or begins an inquiry. It runs between commands, so that the connection that asks
+    /// is back among those that are asked about. `figures` returns this core's figures.
     #[cold]
     pub(super) fn inquire(&mut self, figures: &dyn Fn() -> NodeFigures) {
         if let Some((from, ticket, question)) = self.inquiries.questions.pop_front() {
             let part = self.answer(&question, figures);
-            self.cx.tell(from, Content::Part { ticket, part });
+            self.cx.send_to(from, Content::Part { ticket, part });
         } else if let Some((ticket, question)) = self.inquiries.send_next(&mut self.cx) {
             let own = self.answer(&question, figures);
             self.take_part(ticket, own);
         }
     }
 
-    /// Another core's gateway says something.
+    /// Takes a message from the gateway of the core `from`.
     pub fn heard(&mut self, from: u16, Message(content): Message, now: Time) {
         self.cx.advance(now);
         match content {
@@ -50,7 +50,7 @@ impl Gateway {
             Content::Heard(lines) => self.monitors.show(&mut self.cx, &lines),
             Content::Tracks(tracks) => self.tracker.core_tracks(&mut self.cx, from, tracks),
             Content::Changed(changes) => self.tracker.hear_changes(changes),
-            Content::Barrier(number) => self.cx.tell(from, Content::BarrierPassed(number)),
+            Content::Barrier(number) => self.cx.send_to(from, Content::BarrierPassed(number)),
             Content::BarrierPassed(number) => self.barriers.caught_up(number),
             Content::Redirected { source, target, owed } => {
                 self.tracker.redirected(&mut self.cx, (from, source), target, &owed);
@@ -59,23 +59,23 @@ impl Gateway {
         }
     }
 
-    /// One core's answer; the command is answered once all are there.
+    /// Takes one core's answer to an inquiry, and answers the command once all are there.
     fn take_part(&mut self, ticket: u64, part: Part) {
         let Some(inquiry) = self.inquiries.add_part(ticket, part, self.cx.settings.smp) else {
             return;
         };
-        let Inquiry { awaited, question, then, mut parts, surveyed, compose } = inquiry;
+        let Inquiry { awaited, question, then, mut parts, merged, compose } = inquiry;
         if let (Some(next), [Part::Edited(Ok(_))]) = (then, &parts[..]) {
             return self.inquiries.ask(awaited, next, compose);
         }
         if let Question::Track(_, Some(options)) = question {
             self.tracker.conclude_redirection(&mut self.cx, awaited.connection, options, &parts);
         }
-        parts.extend(surveyed.map(Part::Surveyed));
+        parts.extend(merged.map(Part::Cluster));
         self.cx.conclude(&awaited, |cx, writer| compose(cx, parts, writer));
     }
 
-    /// This core's part.
+    /// Answers a question, or carries out an order, for this core.
     fn answer(&mut self, question: &Question, figures: &dyn Fn() -> NodeFigures) -> Part {
         let cx = &mut self.cx;
         match question {

@@ -5,14 +5,14 @@ use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    CarriedOut, Connection, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape,
+    Connection, Executed, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape,
 };
 use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
 use crate::gateway::Gateway;
 use crate::plan::Way;
 use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
 use crate::routing::note_watcher;
-use crate::tracking::{note_carried_out, note_write};
+use crate::tracking::{note_executed, note_write};
 
 /// Bytes that a socket is given at once, at most. More are given in parts.
 const SENT_MAX: usize = 2 << 20;
@@ -20,7 +20,7 @@ const SENT_MAX: usize = 2 << 20;
 /// Reply buffers kept for reuse, at most.
 const SPARES_MAX: usize = 256;
 
-/// Capacity of such a buffer, at most. Larger replies cost more to copy than to allocate.
+/// The largest capacity of a reply buffer that is kept for reuse. Larger replies cost more to copy than to allocate.
 const SPARE_CAPACITY_MAX: usize = 4 << 10;
 
 impl Gateway {
@@ -70,7 +70,7 @@ impl Gateway {
                     note_write(state, &pending, &completion.outcome);
                 }
             }
-            let carried_out = self.tracker.carried_out(&pending, &completion.outcome);
+            let executed = self.tracker.executed(&pending, &completion.outcome);
             if let Outcome::Applied(applied) = completion.outcome {
                 self.cx.stats.statistics.looked_up(pending.shape, &applied);
                 if applied.value.len() > CLIENT_FRAME_BODY_MAX {
@@ -79,17 +79,17 @@ impl Gateway {
                         state.burst.sets_aside(&pending, &completion);
                     }
                     let number = applied.number;
-                    self.settle_long((ticket, pending), number, carried_out);
+                    self.settle_long((ticket, pending), number, executed);
                     continue;
                 }
             }
-            // A read needs no memory of its group.
+            // A read needs no memory of its group, so it is the gateway's budget that is full.
             if completion.outcome == Outcome::Rejected(Rejection::MemoryFull)
                 && pending.reach.way == Way::Read
                 && !pending.is_blocking()
             {
                 current = None;
-                self.tell(pending, Err(Refusal::NoRoom.into()));
+                self.pass_on(pending, Err(Refusal::NoRoom.into()));
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
@@ -97,8 +97,8 @@ impl Gateway {
                 let outcome = reply_of(&completion.outcome);
                 let outcome = outcome.map(|it| Shared::charged(it.to_vec(), &self.cx.budget));
                 current = None;
-                note_carried_out(&mut self.cx, pending.connection, carried_out);
-                self.tell(pending, outcome);
+                note_executed(&mut self.cx, pending.connection, executed);
+                self.pass_on(pending, outcome);
                 continue;
             }
             if pending.is_blocking() {
@@ -115,8 +115,8 @@ impl Gateway {
             if state.burst.sets_aside(&pending, &completion) {
                 continue;
             }
-            if let (Some(tracking), Some(carried_out)) = (&mut state.tracking, carried_out) {
-                tracking.note(carried_out);
+            if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
+                tracking.note(executed);
             }
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
@@ -125,7 +125,7 @@ impl Gateway {
                 let replies =
                     reply_of(&completion.outcome).map(|it| elements_in(&it.to_vec().into()));
                 let reply = state.learn_replies(replies);
-                state.tell(pending.place, pending.silent, reply);
+                state.settle_with(pending.place, pending.silent, reply);
             } else {
                 state.settle(pending.place, pending.silent, |writer| {
                     pending.answer(&completion.outcome, writer);
@@ -139,16 +139,16 @@ impl Gateway {
         }
     }
 
-    /// The same for the last outcome, whose reply was fetched in pieces. Its buffer is taken over.
+    /// Answers the command of the last outcome, whose reply was fetched in pieces. Takes that buffer over.
     #[cold]
     fn settle_long(
         &mut self,
         (ticket, pending): (usize, Pending),
         number: i64,
-        carried_out: Option<CarriedOut>,
+        executed: Option<Executed>,
     ) {
         let (buffer, range) = self.cx.calls.core.take_long_value().expect("no frame holds it");
-        // Only a read can be refused now that it has been executed.
+        // The command has run, so only a read may still fail for lack of room: a write must get its reply.
         let is_read = matches!(pending.reach.way, Way::Read | Way::LoggedRead);
         let fetching = self.cx.calls.core.fetching();
         self.cx.calls.fetched = self.cx.budget.charge(fetching);
@@ -161,8 +161,8 @@ impl Gateway {
             let (reply, is_kept) = (reply.expect("it is no read"), number == Applied::SERVED);
             return self.advance_wait(ticket, pending, Progress::Replied { reply, is_kept });
         }
-        note_carried_out(&mut self.cx, pending.connection, carried_out);
-        self.tell(pending, reply);
+        note_executed(&mut self.cx, pending.connection, executed);
+        self.pass_on(pending, reply);
     }
 
     /// Lets the sequencer send what can go, and gives out the replies that it has held back or made.
@@ -170,7 +170,7 @@ impl Gateway {
         for (pending, reply) in
             self.router.sequencer.advance(&mut self.cx, &self.router.coordination)
         {
-            self.tell(pending, reply);
+            self.pass_on(pending, reply);
         }
         self.cx.outbox.answered.dedup();
         while let Some(connection) = self.cx.outbox.answered.pop() {
@@ -178,8 +178,8 @@ impl Gateway {
         }
     }
 
-    /// Passes on a reply that has a buffer of its own.
-    fn tell(&mut self, pending: Pending, reply: Answered) {
+    /// Passes a reply that has a buffer of its own to its client, its multi-step command or the sequencer.
+    fn pass_on(&mut self, pending: Pending, reply: Answered) {
         match pending.shape {
             Shape::Step { number, step } => {
                 return self.router.advance(&mut self.cx, (number, step), reply, pending);
@@ -202,14 +202,14 @@ impl Gateway {
             (Shape::Value, Ok(value)) => state.settle_long(place, silent, LongReply::bulk(value)),
             (shape, outcome) => {
                 let reply = state.reply_to(shape, outcome);
-                state.tell(place, silent, reply);
+                state.settle_with(place, silent, reply);
             }
         }
         self.cx.stats.settled(state, place, pending.command, when);
         self.cx.outbox.answered.push(pending.connection);
     }
 
-    /// A step of a blocking command, or of the return of its elements, has its outcome.
+    /// Takes the outcome of a step of a blocking command, or of the return of its elements.
     fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: Progress) {
         match self.blocking.returns.take(ticket) {
             Some(it) => self.blocking.advance_return(&mut self.cx, ticket, it, progress),
@@ -227,7 +227,7 @@ impl Gateway {
             self.tracker.redirect(&mut self.cx, connection, target, owed);
             return self.next_output(connection);
         }
-        // A client that had the reply to its write would look into its cache at once.
+        // The reply to a write waits for its invalidations, because the client would look into its cache at once.
         if state.is_at_barrier() {
             return None;
         }
@@ -269,7 +269,7 @@ impl Gateway {
     fn next_part(&mut self, connection: ConnectionId) -> Option<Output> {
         let state = self.cx.connections.get_mut(connection)?;
         let mut bytes = std::mem::take(&mut state.replies.out);
-        // Other clients' commands wait instead.
+        // Only these two kinds of output can outgrow the budget. For other clients, the next commands wait instead.
         let may_grow = bytes.len() > SENT_MAX || state.hears_others();
         if may_grow && !self.cx.budget.admits(bytes.len()) {
             return Some(Output::Cut { connection, reason: NO_ROOM_FOR_CLIENT });
@@ -291,7 +291,7 @@ impl Gateway {
         self.cx.stats.statistics.sendings += 1;
         self.cx.outbox.touched.push(connection);
         if state.replies.withheld.is_empty() && state.replies.unsent == 0 {
-            // The driver says nothing of a socket that takes all at once.
+            // The driver does not call `unsent` for a socket that takes all bytes at once.
             state.replies.slow_since = None;
         }
         Some(if wants_receipt {

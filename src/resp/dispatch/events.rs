@@ -1,4 +1,4 @@
-//! What the driver tells a gateway, and asks of it.
+//! The events that the driver reports to a gateway, and the questions that it asks.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
-use crate::commands::{Surveyed, announce_changes};
+use crate::commands::{Responder, announce_changes};
 use crate::connection::{Client, Connection, Ending};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
@@ -20,7 +20,7 @@ use crate::routing::end_wait_across;
 use crate::stats::{CrossTotals, Totals};
 
 impl Gateway {
-    /// The cluster has changed.
+    /// Takes a new view of the cluster.
     pub fn see(&mut self, view: View) {
         self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.figures.state_bytes);
         self.sentinel.see(&self.cx, &view);
@@ -31,13 +31,13 @@ impl Gateway {
         self.cx.outages.see(&self.cx.view);
     }
 
-    /// The cluster version that is in force, or will be in a moment. Until this is said, it is the newest.
+    /// Sets the cluster version that is in force, or will be in a moment. Until then the gateway assumes the newest.
     pub const fn see_version(&mut self, version: ClusterVersion) {
         self.cx.version = version;
         self.cx.calls.core.mark_chains(version.stops_chains());
     }
 
-    /// Sets what `proto-max-bulk-len` and `client-query-buffer-limit` begin with.
+    /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.
     pub fn limit_sizes(&mut self, argument_max: u64, command_max: u64) {
         let limits = [(Parameter::ArgumentMax, argument_max), (Parameter::QueryMax, command_max)];
         for (parameter, bytes) in limits {
@@ -62,7 +62,7 @@ impl Gateway {
         self.cx.budget.used()
     }
 
-    /// Learns whether another core lacks room in that budget, and returns whether this one does.
+    /// Learns whether another core lacks room in the budget for long commands and replies, and returns whether this one does.
     pub fn share_want(&mut self, elsewhere: bool) -> bool {
         self.cx.flow.is_wanted_elsewhere = elsewhere;
         self.cx.lacks_room()
@@ -79,7 +79,7 @@ impl Gateway {
         self.cx.begin_turn();
     }
 
-    /// How far the node is in applying its log after a start; nothing once it serves.
+    /// Sets how far the node is in applying its log after a start; `None` once it serves.
     pub fn set_loading(&mut self, loading: Option<Loading>, now: Time) {
         self.cx.advance(now);
         self.cx.service.loading = loading;
@@ -129,7 +129,7 @@ impl Gateway {
         self.serve(connection, bytes);
     }
 
-    /// A client sends nothing more; it may still listen. What it has sent is executed and answered, as far as that needs
+    /// A client has closed its sending half, and may still read. What it has sent is executed and answered, as far as that needs
     /// no waiting for an element, and [`Output::Close`] follows.
     pub fn ended(&mut self, connection: ConnectionId, now: Time) {
         self.cx.advance(now);
@@ -142,7 +142,7 @@ impl Gateway {
         self.cx.outbox.ready.push_back(connection);
     }
 
-    /// A client's connection is gone. What it has in flight goes on.
+    /// A client's connection is closed. Its commands in flight go on.
     pub fn closed(&mut self, connection: ConnectionId) {
         self.blocking.abandon_wait(&mut self.cx, connection);
         self.blocking.give_back_unwritten(&mut self.cx, connection);
@@ -163,7 +163,7 @@ impl Gateway {
         }
     }
 
-    /// Time passed.
+    /// Advances the gateway's time, and handles the timeouts that are due.
     pub fn tick(&mut self, now: Time) {
         self.cx.advance(now);
         self.cx.review_service(self.access.freshness());
@@ -216,7 +216,7 @@ impl Gateway {
         .min()
     }
 
-    /// Where native clients reach this node, as it was told at first.
+    /// The address at which native clients reach this node, from [`Settings`](crate::Settings).
     pub fn client_address(&self) -> &str {
         &self.cx.settings.client_address
     }
@@ -239,16 +239,16 @@ impl Gateway {
             || self.cx.has_next_turn()
     }
 
-    /// The node stops, and leads nothing any more if that could be helped. Clients of a cluster are sent on by `MOVED`;
-    /// others hear that they are to come again, elsewhere if they can.
+    /// Begins a shutdown, after the node has handed over the groups that it could. Cluster clients are sent on by
+    /// `MOVED`; the others get `LOADING`, which has them try again, on another node if they can.
     pub fn part(&mut self) {
         self.cx.is_stopping = true;
         self.cx.calls.core.linger_for(Micros(0));
         unblock_clients(&mut self.cx, None, Ending::Stopping);
     }
 
-    /// Whether every command that was begun has its reply, and none waits for its turn. What a pause holds back
-    /// was not begun.
+    /// Whether every command that was begun has its reply, and none waits for its turn. Commands that a pause holds back
+    /// have not begun.
     pub fn owes_nothing(&self) -> bool {
         !self.cx.calls.is_busy()
             && !self.inquiries.is_busy()
@@ -261,19 +261,19 @@ impl Gateway {
             && self.cx.outbox.outputs.is_empty()
     }
 
-    /// A connection of the client core stands.
+    /// Reports that a connection of the client core is established.
     pub fn core_connected(&mut self, connection: ConnectionId, now: Time) {
         self.cx.advance(now);
         self.cx.calls.core.handle_connected(connection, self.cx.now);
     }
 
-    /// Frames for the client core.
+    /// Passes received frames to the client core.
     pub fn core_received(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.cx.advance(now);
         self.cx.calls.core.handle_bytes(connection, bytes, self.cx.now);
     }
 
-    /// A connection of the client core is gone, or never came to be.
+    /// Reports that a connection of the client core is closed, or could not be made.
     pub fn core_closed(&mut self, connection: ConnectionId, now: Time) {
         self.cx.advance(now);
         self.cx.calls.core.handle_closed(connection, self.cx.now);
@@ -284,23 +284,23 @@ impl Gateway {
         self.cx.calls.core.unsent(connection)
     }
 
-    /// So many bytes of that went out.
+    /// Reports that the first `count` bytes of [`core_unsent`](Self::core_unsent) were sent.
     pub fn core_sent(&mut self, connection: ConnectionId, count: usize) {
         self.cx.calls.core.handle_sent(connection, count);
     }
 
-    /// The next thing to do, if any. What the node holds is as it was last seen.
+    /// Returns the driver's next action, if any. `INFO` gets the node's figures from the last view.
     pub fn poll(&mut self) -> Option<Output> {
         let figures = self.figures_last_seen();
         self.poll_with(&|| figures)
     }
 
-    /// The first core stands for the whole node.
+    /// The figures from the last view. Core 0 reports those of the whole node, and the other cores none.
     fn figures_last_seen(&self) -> NodeFigures {
         if self.cx.settings.core == 0 { self.cx.view.figures } else { NodeFigures::default() }
     }
 
-    /// The same. `figures` looks at what this core holds now: it is asked for whoever wants to know it.
+    /// Returns the driver's next action, if any. `figures` is called for this core's current figures when `INFO` needs them.
     pub fn poll_with(&mut self, figures: &dyn Fn() -> NodeFigures) -> Option<Output> {
         // Most polls find nothing, so each step begins with an inlined test for an empty queue.
         loop {
@@ -332,12 +332,12 @@ impl Gateway {
                 self.inquire(figures);
                 continue;
             }
-            if self.tracker.tell_changes(&mut self.cx)
+            if self.tracker.send_due(&mut self.cx)
                 || self.barriers.maybe_advance(&mut self.cx, &self.tracker)
             {
                 continue;
             }
-            // Before more is executed for a client, it is known what it has not taken.
+            // Outputs go first, so that a client's untaken bytes are known before more of its commands are executed.
             if let Some(output) = self.cx.outbox.outputs.pop_front() {
                 return Some(output);
             }
@@ -357,11 +357,11 @@ impl Gateway {
                 self.router.send_merged(&mut self.cx);
                 continue;
             }
-            if self.monitors.tell_monitors(&mut self.cx) {
+            if self.monitors.flush(&mut self.cx) {
                 continue;
             }
             let Some(connection) = self.cx.outbox.touched.pop() else {
-                // What was sent just now may have made room.
+                // The output that was just sent may have made room for the client core to fetch long replies.
                 if !self.cx.calls.core.lacks_room() {
                     return None;
                 }
@@ -377,7 +377,7 @@ impl Gateway {
         }
     }
 
-    /// The node's wall clock was set: so many microseconds since 1970 it was at the node's time zero.
+    /// Reports that the wall clock was set. `offset`: the microseconds since 1970 at the node's time zero.
     pub const fn wall_clock_set(&mut self, offset: u64) {
         self.cx.settings.wall_offset = offset;
     }
@@ -395,13 +395,13 @@ impl Gateway {
         }
     }
 
-    /// From now on work on keys of several groups is atomic. That needs cluster version 4. Its driver is to call
+    /// From now on work on keys of several groups is atomic. That needs cluster version 4. The driver is to call
     /// [`resolve`](Self::resolve).
     pub const fn commit_cross_group(&mut self) {
         self.router.policy.cross_group = CrossGroup::Atomic;
     }
 
-    /// From now on such work is split again: the cluster turns out to have an earlier version.
+    /// From now on work on keys of several groups is split again: the cluster turns out to have an earlier version.
     pub const fn split_cross_group(&mut self) {
         if matches!(self.router.policy.cross_group, CrossGroup::Atomic) {
             self.router.policy.cross_group = CrossGroup::Split;
@@ -419,14 +419,14 @@ impl Gateway {
     /// Checks the connections' queues, the locked batches and the commits. For tests, once `poll` has returned `None`.
     ///
     /// # Panics
-    /// If one of them is in a state that cannot be.
+    /// If one of them breaks an invariant.
     #[doc(hidden)]
     pub fn check_invariants(&self) {
         self.cx.connections.iter().for_each(|state| state.burst.check_invariants());
         self.router.check_invariants(&self.cx);
     }
 
-    /// Its work across groups.
+    /// The counters of this gateway's work across groups.
     pub fn cross_totals(&self) -> CrossTotals {
         CrossTotals { pipelined: self.cx.stats.pipelined, ..self.router.coordination.totals() }
     }
@@ -446,12 +446,12 @@ impl Gateway {
         self.router.policy.orders_pipelines = false;
     }
 
-    /// This core's reactor says what has changed. To be told once the answers of the same turn are.
+    /// Takes the changes that this core's reactor reports. Call it after passing on the replies of the same turn.
     pub fn changed(&mut self, changes: Vec<Change>) {
         self.tracker.changed(&mut self.cx, changes);
     }
 
-    /// All answers of this turn were handed over: what changed is told behind them.
+    /// Reports that all replies of this turn were passed on, so that the invalidations can follow them.
     pub fn end_turn(&mut self) {
         self.tracker.end_turn();
         self.barriers.end_turn();
@@ -463,25 +463,25 @@ impl Gateway {
         self.barriers.is_enabled = true;
     }
 
-    /// The next frame for this core's reactor, whichever node leads its group.
+    /// The next read of a tracking barrier, as a frame for this core's reactor, whichever node leads its group.
     #[doc(hidden)]
     pub fn take_barrier_read(&mut self) -> Option<AlignedBuf> {
         self.barriers.take_read()
     }
 
-    /// The reactor has answered such a frame.
+    /// Takes the reactor's answer to a frame from `take_barrier_read`.
     #[doc(hidden)]
     pub fn barrier_answered(&mut self, head: &ReplyHead) {
         self.barriers.answered(&mut self.cx, head);
     }
 
-    /// Of what was sent to a client, so many bytes are not taken. To be told whenever that changes.
+    /// Reports how many of the bytes sent to a client are not taken yet. Call it whenever that number changes.
     pub fn unsent(&mut self, connection: ConnectionId, bytes: usize, now: Time) {
         self.cx.advance(now);
         self.cx.note_unsent(connection, bytes);
     }
 
-    /// Takes a message of this core's broker. What the node holds is as it was last seen.
+    /// Takes a message of this core's broker. `INFO` gets the node's figures from the last view.
     pub fn brokered(&mut self, message: ToGateway, now: Time) {
         let figures = self.figures_last_seen();
         self.brokered_with(message, now, &|| figures);
@@ -498,10 +498,10 @@ impl Gateway {
         match message {
             ToGateway::Serve(id, batch) => {
                 let Self { access, blocking, sentinel, .. } = self;
-                let mut surveyed = Surveyed { access, blocking, sentinel, figures };
+                let mut responder = Responder { access, blocking, sentinel, figures };
                 let answers =
                     self.pubsub.serve_batch(&mut self.cx, &batch, |cx, asker, command| {
-                        surveyed.answer(cx, asker, command)
+                        responder.answer(cx, asker, command)
                     });
                 self.cx.outbox.emit(Output::PubSub(ToBroker::Served(id, answers)));
             }

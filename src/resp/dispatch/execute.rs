@@ -10,12 +10,11 @@ use crate::context::Pause;
 use crate::gateway::Gateway;
 use crate::plan::{Traits, Watchlist};
 use crate::protocol::{
-    Args, STOPPING, TOLD_MAX, Verdict, arity_of, keys, told, unknown, wrong_arity,
+    Args, ECHOED_MAX, STOPPING, Verdict, arity_of, echoed, keys, unknown, wrong_arity,
 };
 use crate::routing::end_wait_across;
 
-/// What requests of HTTP begin with that a web page may have a browser send, and what follows in any: their body
-/// could be commands.
+/// Words that begin lines of an HTTP request. A web page could have a browser send one whose body holds commands.
 const PARTS_OF_HTTP: [&[u8]; 2] = [b"post", b"host:"];
 
 impl Gateway {
@@ -28,7 +27,7 @@ impl Gateway {
             return self.answered(state, state.last, args, Verdict::Done);
         }
         state.leave_gap();
-        // Most commands are like the one before.
+        // Most commands have the same name as the one before, which saves the lookup.
         let name = args.at(0);
         let same = state.last.map(Command::container).filter(|last| last.is_named(name));
         let other = || Command::named(name).inspect(|it| state.client.usage.note(it.id));
@@ -44,14 +43,14 @@ impl Gateway {
         if !command.accepts(args.len()) {
             let mut error = wrong_arity(command.name);
             if command.id == Id::EXEC {
-                // Whoever says `EXEC` has nothing to add to it.
+                // As in Redis, an `EXEC` with arguments discards the transaction.
                 (state.multi.queued, state.multi.watched) = (None, Watchlist::default());
                 error = format!("EXECABORT Transaction discarded because of: {}", arity_of("exec"));
             }
             let verdict = self.cx.reject(state, command, &error);
             return self.answered(state, Some(command), args, verdict);
         }
-        if self.cx.is_parting(state.mode())
+        if self.cx.is_draining(state.mode())
             && (command.id == Id::EXEC || !command.has(Flags::LOADING))
         {
             let verdict = self.cx.reject_or_abort(state, command, STOPPING);
@@ -65,8 +64,8 @@ impl Gateway {
             let verdict = self.cx.reject(state, command, &error);
             return self.answered(state, Some(called), args, verdict);
         }
-        // A user with all commands and keys may still lack channels.
-        if (!self.access.waves_through(state) || matches!(command.id, Id::PubSub(_)))
+        // Pub/Sub is always checked: a user with all commands and keys may still lack channels.
+        if (!self.access.needs_no_check(state) || matches!(command.id, Id::PubSub(_)))
             && found.is_ok()
             && let Err(verdict) = self.access.screen(&mut self.cx, state, called, args)
         {
@@ -99,7 +98,7 @@ impl Gateway {
             }
             (_, Err(error)) => self.cx.reject(state, command, &error),
             _ if state.only_listens()
-                && let Some(error) = state.listeners_error(called) =>
+                && let Some(error) = state.subscriber_error(called) =>
             {
                 self.cx.reject(state, command, &error)
             }
@@ -141,7 +140,7 @@ impl Gateway {
             }
             (Verdict::Wait, _) => return verdict,
             (Verdict::Done, Some(called)) => {
-                // What was only queued is counted when it is executed.
+                // A command that was only queued by `MULTI` is counted when it is executed.
                 if state.multi.queued.is_none() || ends_queue(called.id) {
                     self.cx.stats.answered(state, called, args, self.cx.wall_time());
                 }
@@ -161,8 +160,8 @@ impl Gateway {
             end_wait_across(&mut self.cx, state.waiting.across.take());
         }
         if state.tracking.is_some() {
-            let scripts_tell = self.router.situation(&self.cx, state).reports_reads();
-            self.tracker.note_reads(state, (called, args), verdict, scripts_tell);
+            let scripts_report = self.router.situation(&self.cx, state).reports_reads();
+            self.tracker.note_reads(state, (called, args), verdict, scripts_report);
         }
         if state.replies.mode != ReplyMode::Off {
             let skips = std::mem::take(&mut state.replies.skips_next);
@@ -172,18 +171,18 @@ impl Gateway {
     }
 }
 
-/// Whether the command may change something, or, if it is `EXEC`, one of those that it has executed.
+/// Whether the command may change something; for `EXEC`, whether one of the queued commands may.
 fn writes(state: &Connection, called: &'static Command) -> bool {
     let queued = || state.multi.queued.as_ref().is_some_and(|transaction| transaction.writes());
     called.has(Flags::WRITE)
         || called.publishes()
-        // Redis holds it too, because it may store its result there.
+        // Redis pauses `PFCOUNT` too, because it may cache its result in the key.
         || called.id == Id::PFCOUNT
         || called.runs_script() && !called.reads()
         || called.id == Id::EXEC && queued()
 }
 
-/// Such a command waits for the next burst if this one holds messages, which those of a script would overtake.
+/// Whether the command may run a script. It then waits for the burst's messages, which the script's own would overtake.
 fn may_run_script(state: &Connection, called: &'static Command) -> bool {
     match &state.multi.queued {
         Some(transaction) => called.id == Id::EXEC && transaction.work.has(Traits::ANY_KEYS),
@@ -213,21 +212,21 @@ const fn ends_queue(id: Id) -> bool {
     matches!(id, Id::DISCARD | Id::EXEC | Id::MULTI | Id::QUIT | Id::RESET | Id::WATCH)
 }
 
-/// What a container is called for: the subcommand that follows its name, or else itself.
+/// The subcommand that follows a container's name, as in `CLIENT LIST`; without one, the container itself.
 fn subcommand_of(container: &'static Command, args: Args<'_>) -> Result<&'static Command, String> {
     let Some(given) = args.get(1) else { return Ok(container) };
     match container.subcommand(given) {
         Some(subcommand) if subcommand.accepts(args.len()) => Ok(subcommand),
         Some(subcommand) => Err(wrong_arity(subcommand.name)),
         None => {
-            let (given, name) = (told(given, TOLD_MAX), container.name.to_ascii_uppercase());
+            let (given, name) = (echoed(given, ECHOED_MAX), container.name.to_ascii_uppercase());
             Err(format!("ERR unknown subcommand '{given}'. Try {name} HELP."))
         }
     }
 }
 
 impl Connection {
-    /// Whether this command may join those in flight although they are alone: the broker keeps messages in order.
+    /// Whether the command is a further `PUBLISH` behind exclusive ones. It may join them: the broker keeps their order.
     fn goes_on_publishing(&self, args: Args<'_>) -> bool {
         self.burst.in_flight < BURST_MAX
             && self.last.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))

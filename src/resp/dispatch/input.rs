@@ -11,13 +11,13 @@ use crate::node::Parameter;
 use crate::plan::Company;
 use crate::protocol::{Args, LIMITS, Verdict};
 
-/// What a command may be made of before the client has logged in.
-const STRANGERS_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
+/// The limits on a command's arguments before the client has logged in.
+const NO_LOGIN_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
 
 impl Gateway {
-    /// Executes what was kept and `bytes`, and keeps the rest.
+    /// Executes the connection's buffered input and then `bytes`, and buffers what has to wait.
     fn take_commands(&mut self, state: &mut Connection, bytes: &[u8]) {
-        // A client that is sent away may go on writing, and would keep its connection by that.
+        // A client that is sent away may go on writing, which must not keep its connection open.
         let bytes = if state.input.has_ended { &[] } else { bytes };
         if !bytes.is_empty() {
             state.client.heard = self.cx.now;
@@ -26,7 +26,7 @@ impl Gateway {
             }
         }
         if state.input.ahead() == 0 {
-            // Straight from where it was received: mostly nothing is left of it.
+            // Parse straight from the receive buffer: mostly no byte is left to be copied.
             let taken = self.take_burst(state, bytes);
             state.input.push(&bytes[taken..], &self.cx.budget);
         } else {
@@ -45,7 +45,7 @@ impl Gateway {
         }
     }
 
-    /// Executes what was kept, and as much of the backlog as one turn may.
+    /// Executes the connection's buffered input, and as much of its backlog as one turn may.
     fn take_kept(&mut self, state: &mut Connection) {
         let mut is_dry = false;
         while state.burst.in_flight == 0 && !state.is_closing {
@@ -99,7 +99,7 @@ impl Gateway {
         taken
     }
 
-    /// Gives a long command what belongs to it of `bytes`. Returns how many these were, and whether it has ended.
+    /// Passes a long command its share of `bytes`. Returns how many bytes it took, and whether it has ended.
     #[cold]
     fn absorb(&mut self, state: &mut Connection, bytes: &[u8]) -> (usize, bool) {
         let mut rest = bytes;
@@ -142,14 +142,14 @@ impl Gateway {
         self.cx.stats.take_failure(state);
     }
 
-    /// What came is no command, and where the next one begins nobody can say.
+    /// Answers a protocol error and closes the connection, because the start of the next command cannot be found.
     fn break_off(&mut self, state: &mut Connection, error: ProtocolError) {
-        let is_stranger = state.auth.login.is_none();
+        let lacks_login = state.auth.login.is_none();
         state.replies.error(&match error {
-            ProtocolError::Count if is_stranger => {
+            ProtocolError::Count if lacks_login => {
                 "ERR Protocol error: unauthenticated multibulk length".to_owned()
             }
-            ProtocolError::Length if is_stranger => {
+            ProtocolError::Length if lacks_login => {
                 "ERR Protocol error: unauthenticated bulk length".to_owned()
             }
             _ => format!("ERR {error}"),
@@ -158,7 +158,7 @@ impl Gateway {
         state.is_closing = true;
     }
 
-    /// Executes commands until one has to wait; how many bytes these were.
+    /// Executes the commands in `bytes` until one has to wait. Returns how many bytes were consumed.
     fn take_burst(&mut self, state: &mut Connection, bytes: &[u8]) -> usize {
         let mut taken = 0;
         if state.burst.in_flight > 0 || state.is_at_barrier() {
@@ -200,7 +200,7 @@ impl Gateway {
                 }
             }
             let (rest, is_known) = (&bytes[taken..], state.auth.login.is_some());
-            let step = parser.step(rest, if is_known { &LIMITS } else { &STRANGERS_LIMITS });
+            let step = parser.step(rest, if is_known { &LIMITS } else { &NO_LOGIN_LIMITS });
             let is_long = match step {
                 Ok(Step::Command(_)) => false,
                 Ok(Step::Incomplete) => rest.len() > SHORT_MAX,
@@ -209,7 +209,7 @@ impl Gateway {
             match step {
                 _ if is_long && is_known && parser.pass_over().is_some() => {
                     let begun = std::mem::take(&mut parser);
-                    // It is alone in its burst.
+                    // A long command is alone in its burst.
                     if state.burst.in_flight > 0 {
                         break;
                     }
@@ -225,7 +225,7 @@ impl Gateway {
                     if length > SHORT_MAX && args.size() > self.bounds().command_max {
                         self.refuse(state, COMMAND_TOO_LARGE);
                     } else if !parser.is_empty() && self.execute(state, args) == Verdict::Wait {
-                        // Looked at again from its beginning.
+                        // The command will be parsed again from its beginning.
                         parser = RequestParser::default();
                         break;
                     }

@@ -7,11 +7,11 @@ use sunstar_commands::script_notes::Note;
 
 use crate::gateway::Gateway;
 
-/// Bytes of storage that are kept for the next notes.
+/// The most bytes of capacity that are kept for the next notes.
 const KEPT_MAX: usize = 4 << 10;
 
 impl Gateway {
-    /// Before the scripts are answered, so that their clients' next commands see it.
+    /// Passes the notes on. It runs before the scripts are answered, so that their clients' next commands see the effect.
     pub(super) fn take_script_notes(&mut self) {
         let mut notes = std::mem::take(&mut self.cx.script_notes);
         notes.append(self.cx.calls.core.script_notes());

@@ -10,7 +10,7 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::protocol::{Args, INNER, Unfit, keys};
 
-/// Bytes of a command that carries no data, at most. Its handler may copy and keep its arguments.
+/// The size in bytes of the largest command that carries no data. Its handler may copy and keep its arguments.
 const CONTROL_MAX: usize = 8 << 20;
 
 const CONTROL_TOO_LARGE: &str =
@@ -20,7 +20,7 @@ const ABOVE_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxme
 const EMPTY_KEY: &str =
     "ERR empty keys are not supported before cluster version 4: finish the upgrade of all nodes";
 
-/// Checks a command that has as many arguments as it needs.
+/// Checks the sizes of a command whose arity is checked.
 #[inline]
 pub(super) fn check_sizes(
     cx: &Context,

@@ -10,7 +10,7 @@ use crate::connection::{Connection, SHORT_MAX, Shape};
 use crate::context::write_head;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::plan::{Calls, Exec, Way};
+use crate::plan::{Exec, ExecCall, Way};
 use crate::protocol::{Args, Code, Failure, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
 use crate::routing::keyspace_head;
 
@@ -18,9 +18,8 @@ const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
 const NOT_SENT: &str = "ERR not executed: the first command of the transaction says why";
 
-/// What can be part of no transaction, although Redis has it there: what takes keys away slot by slot would do so
-/// before or behind all that is queued, and `ONCE` has its own order. Or answers would be as many as were announced
-/// no longer.
+/// Whether a command is refused inside `MULTI`, although Redis may allow it. A flush that goes slot by slot would run
+/// before or after all other commands, `ONCE` has its own order, and the rest would break the announced count of replies.
 fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
     match called.id {
         Id::Transaction(_) => called.id != Id::UNWATCH,
@@ -33,7 +32,7 @@ fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
 }
 
 impl Gateway {
-    /// Keeps a command for `EXEC`.
+    /// Queues a command for `EXEC`.
     pub(super) fn queue(
         &mut self,
         state: &mut Connection,
@@ -82,7 +81,7 @@ impl Gateway {
                 if called.reads() {
                     let request = args.to_request();
                     transaction.plain_bytes += request.len();
-                    transaction.surveys.push((transaction.count, request));
+                    transaction.keyspace_reads.push((transaction.count, request));
                 }
             }
             _ if is_apart(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
@@ -90,7 +89,7 @@ impl Gateway {
                 if id == Id::SELECT {
                     transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
                 } else if id == Id::SCRIPT_LOAD {
-                    // For an `EVALSHA` in the same transaction. The command itself reports an error.
+                    // Cached now for an `EVALSHA` in the same transaction. `SCRIPT LOAD` itself reports any error.
                     _ = self.scripts.cache.add(args.at(2));
                 }
                 let request = args.to_request();
@@ -116,57 +115,58 @@ impl Gateway {
 
     /// Goes on with a transaction that is answered piece by piece.
     pub(super) fn resume_exec(&mut self, state: &mut Connection) -> Verdict {
-        let mut script = state.multi.exec.take().expect("looked at by the caller");
-        if script.place == script.count {
+        let mut exec = state.multi.exec.take().expect("looked at by the caller");
+        if exec.place == exec.count {
             return Verdict::Done;
         }
-        let verdict = self.next_of(state, &mut script);
-        if verdict == Verdict::Wait || script.place < script.count {
-            state.multi.exec = Some(script);
+        let verdict = self.next_of(state, &mut exec);
+        if verdict == Verdict::Wait || exec.place < exec.count {
+            state.multi.exec = Some(exec);
         }
         verdict
     }
 
-    fn next_of(&mut self, state: &mut Connection, script: &mut Exec) -> Verdict {
-        if script.is_in_doubt {
+    fn next_of(&mut self, state: &mut Connection, exec: &mut Exec) -> Verdict {
+        if exec.is_in_doubt {
             return Verdict::Wait;
         }
-        if let Some((_, request)) = script.plain.pop_front_if(|(place, _)| *place == script.place) {
+        if let Some((_, request)) = exec.plain.pop_front_if(|(place, _)| *place == exec.place) {
             let limits = Limits { argument_max: request.len(), ..LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
             let verdict = self.execute(state, Args::new(&parser, &request));
             if verdict == Verdict::Wait {
-                script.plain.push_front((script.place, request));
+                exec.plain.push_front((exec.place, request));
             } else {
-                script.place += 1;
+                exec.place += 1;
             }
             return verdict;
         }
-        match &mut script.calls {
-            Calls::Awaited => return Verdict::Wait,
-            Calls::Failed(failure) => state.replies.error(&failure.to_string()),
-            Calls::Answered(replies) => {
+        match &mut exec.calls {
+            ExecCall::Awaited => return Verdict::Wait,
+            ExecCall::Failed(failure) => state.replies.error(&failure.to_string()),
+            ExecCall::Answered(replies) => {
                 state.reply_stored(replies.next().unwrap_or_default());
             }
-            Calls::Due(_, plan, _) if !state.takes(plan.footprint()) => {
+            ExecCall::Due(_, plan, _) if !state.takes(plan.footprint()) => {
                 return Verdict::Wait;
             }
-            due @ Calls::Due(..) => {
-                let Calls::Due(command, plan, work) = std::mem::replace(due, Calls::Awaited) else {
+            due @ ExecCall::Due(..) => {
+                let ExecCall::Due(command, plan, work) = std::mem::replace(due, ExecCall::Awaited)
+                else {
                     unreachable!("matched above")
                 };
                 let verdict =
                     self.router.begin(&mut self.cx, state, (command, Shape::Queued), plan, *work);
                 if verdict != Verdict::Begun {
-                    script.calls =
-                        Calls::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));
-                    script.place += 1;
+                    exec.calls =
+                        ExecCall::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));
+                    exec.place += 1;
                 }
                 return verdict;
             }
         }
-        script.place += 1;
+        exec.place += 1;
         Verdict::Done
     }
 }

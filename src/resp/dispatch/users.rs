@@ -26,7 +26,7 @@ impl Gateway {
         }
     }
 
-    /// Judges clients by this guard from now on. To be called again whenever it has changed.
+    /// Checks clients against this guard from now on. Call it again whenever the guard has changed.
     pub fn follow_guard(&mut self, shared: &Rc<RefCell<Guard>>) {
         let guard = shared.borrow();
         self.access.follow(shared);
@@ -44,7 +44,7 @@ impl Gateway {
                     state.auth.login = Some(renewed);
                     continue;
                 }
-                // One that has only just connected is about to give its password.
+                // A client that has only just connected stays, because it is about to give its password.
                 Some(None) if state.last.is_some() => self.blocking.close_other(&mut self.cx, id),
                 Some(renewed) => state.auth.login = renewed,
                 None => {

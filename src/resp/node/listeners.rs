@@ -21,7 +21,7 @@ pub(crate) enum Mode {
 }
 
 impl Mode {
-    /// Whether commands on slots that are led elsewhere are executed all the same.
+    /// Whether the listener executes commands on slots that are led elsewhere, instead of answering `MOVED`.
     #[inline]
     pub(crate) const fn forwards(self) -> bool {
         matches!(self, Self::Plain)
@@ -36,7 +36,7 @@ impl Mode {
         }
     }
 
-    /// As `HELLO` and `INFO` call it.
+    /// The mode's name in `HELLO` and `INFO`.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Plain => "standalone",
@@ -49,7 +49,7 @@ impl Mode {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Listener {
     pub(crate) mode: Mode,
-    /// Its position among the node's listeners. Cluster clients are sent to the other nodes' at the same position.
+    /// The listener's position among the node's. Cluster clients are sent to other nodes' listeners at the same position.
     pub(crate) index: usize,
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
@@ -60,7 +60,7 @@ pub(crate) struct Listener {
 pub(crate) struct Listeners(Vec<(SocketAddr, Mode)>);
 
 impl Listeners {
-    /// A driver without sockets names no address, and gets one listener on port 0.
+    /// The listeners of these settings. A driver without sockets names no address, and gets one listener on port 0.
     pub(crate) fn new(settings: &Settings) -> Self {
         let mode = if settings.forward { Mode::Plain } else { Mode::Cluster };
         let unbound = settings.doors.is_empty().then(|| SocketAddr::from(([0; 4], 0)));

@@ -11,11 +11,11 @@ use super::view::View;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
-    /// Those that the view shows to lack a majority or a leader.
+    /// The groups that the view shows to lack a majority or a leader.
     reported: VecSet<GroupId>,
-    /// Those whose last call has ended without an answer.
+    /// The groups whose last call has ended without an answer.
     silent: VecSet<GroupId>,
-    /// A group has been added to either, and the work in flight has not been told.
+    /// A further group seems down, and the work in flight has not reacted yet.
     has_grown: bool,
 }
 
@@ -36,7 +36,7 @@ impl Outages {
         self.reported.contains(&group) || self.silent.contains(&group)
     }
 
-    /// Takes up what a new view shows.
+    /// Updates the groups that seem down from a new view.
     pub(crate) fn see(&mut self, view: &View) {
         self.silent.retain(|&group| view.map.group(group).is_some());
         let mut reported = VecSet::new();
@@ -47,7 +47,7 @@ impl Outages {
         self.reported = reported;
     }
 
-    /// A call has its outcome. `slot`: the one that it was sent to, if that is known.
+    /// Learns from a call's outcome whether its group answers. `slot`: where the call was sent, if that is known.
     #[inline]
     pub(crate) fn note(&mut self, view: &View, slot: Option<Slot>, outcome: &Outcome<'_>) {
         match (outcome, slot) {

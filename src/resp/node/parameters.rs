@@ -7,43 +7,43 @@ use sunstar_base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX};
 /// A setting that is a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Parameter {
-    /// Microseconds from which on a command is slow (`slowlog-log-slower-than`); negative: none is.
+    /// The microseconds from which on a command is slow (`slowlog-log-slower-than`); negative: no command is.
     SlowMicros,
-    /// Slow commands that are remembered (`slowlog-max-len`).
+    /// The most entries of the slow log (`slowlog-max-len`).
     SlowCommandsMax,
     /// Milliseconds from which on a command's latency is noted (`latency-monitor-threshold`); 0: never.
     LatencyMillis,
-    /// Whether it is kept how long commands take (`latency-tracking`).
+    /// Whether each command has a histogram of its latencies (`latency-tracking`).
     LatencyTracking,
-    /// Clients of the node (`maxclients`).
+    /// The most clients of the node (`maxclients`).
     ClientsMax,
     /// Seconds after which a client that says nothing is closed (`timeout`); 0: never.
     IdleSeconds,
-    /// Bytes of an argument (`proto-max-bulk-len`).
+    /// The most bytes of an argument (`proto-max-bulk-len`).
     ArgumentMax,
-    /// Bytes of a command, of a transaction, and of a pipeline that waits (`client-query-buffer-limit`).
+    /// The most bytes of a command, of a transaction, and of a pipeline that waits (`client-query-buffer-limit`).
     QueryMax,
-    /// Seconds of silence after which a new client's system is asked whether it is there (`tcp-keepalive`); 0: never.
+    /// Seconds of silence after which TCP probes a new client's connection (`tcp-keepalive`); 0: never.
     KeepaliveSeconds,
-    /// Refusals that are remembered (`acllog-max-len`).
+    /// The most entries of `ACL LOG` (`acllog-max-len`).
     RefusalsMax,
-    /// A position in [`LOG_LEVELS`] (`loglevel`).
+    /// The log's level, as a position in [`LOG_LEVELS`] (`loglevel`).
     LogLevel,
-    /// Of [`Class::limits`].
+    /// This and the following parameters are the parts of `client-output-buffer-limit`: see [`Class::limits`].
     NormalHard,
     NormalSoft,
     NormalSeconds,
     ReplicaHard,
     ReplicaSoft,
     ReplicaSeconds,
-    ListenerHard,
-    ListenerSoft,
-    ListenerSeconds,
+    PubSubHard,
+    PubSubSoft,
+    PubSubSeconds,
 }
 
-const COUNT: usize = Parameter::ListenerSeconds as usize + 1;
+const COUNT: usize = Parameter::PubSubSeconds as usize + 1;
 
-/// The highest values of the two limits of size, and the lowest of both, which is that of Redis.
+/// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `SIZE_MIN` is Redis' lower bound of both.
 pub(crate) const ARGUMENT_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
 pub(crate) const QUERY_MAX: i64 = (LONG_CALL_MAX as u64).cast_signed();
 pub(crate) const SIZE_MIN: i64 = 1 << 20;
@@ -51,7 +51,7 @@ pub(crate) const SIZE_MIN: i64 = 1 << 20;
 /// Redis' names for how much is logged, from most to least.
 pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
 
-/// What Redis begins with.
+/// The default of each [`Parameter`], as in Redis.
 const DEFAULTS: [i64; COUNT] = [
     10_000,
     128,
@@ -75,26 +75,26 @@ const DEFAULTS: [i64; COUNT] = [
     60,
 ];
 
-/// What a client is to the limits of what it has not taken (`client-output-buffer-limit`).
+/// A class of clients in `client-output-buffer-limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
-    /// It asks and is answered.
+    /// A client that only gets replies to its commands.
     Normal,
-    /// There is none.
+    /// A Redis replica. No client is one here.
     Replica,
-    /// It is told what happens.
-    Listener,
+    /// A client that subscribes, monitors, or tracks keys with `BCAST`.
+    PubSub,
 }
 
 impl Class {
-    pub(crate) const ALL: [Self; 3] = [Self::Normal, Self::Replica, Self::Listener];
+    pub(crate) const ALL: [Self; 3] = [Self::Normal, Self::Replica, Self::PubSub];
 
-    /// As Redis calls it.
+    /// The class's name in Redis.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Normal => "normal",
             Self::Replica => "slave",
-            Self::Listener => "pubsub",
+            Self::PubSub => "pubsub",
         }
     }
 
@@ -102,13 +102,13 @@ impl Class {
     /// many seconds that is; 0: no limit.
     pub(crate) const fn limits(self) -> [Parameter; 3] {
         use Parameter::{
-            ListenerHard, ListenerSeconds, ListenerSoft, NormalHard, NormalSeconds, NormalSoft,
+            NormalHard, NormalSeconds, NormalSoft, PubSubHard, PubSubSeconds, PubSubSoft,
             ReplicaHard, ReplicaSeconds, ReplicaSoft,
         };
         match self {
             Self::Normal => [NormalHard, NormalSoft, NormalSeconds],
             Self::Replica => [ReplicaHard, ReplicaSoft, ReplicaSeconds],
-            Self::Listener => [ListenerHard, ListenerSoft, ListenerSeconds],
+            Self::PubSub => [PubSubHard, PubSubSoft, PubSubSeconds],
         }
     }
 }
@@ -123,15 +123,15 @@ pub(crate) struct Assignment {
     pub(crate) parameter: Parameter,
     pub(crate) value: i64,
     pub(crate) stamp: Stamp,
-    /// A client has given it to this node, and the cluster has not stored it.
+    /// A client has set the value on this node, and the cluster has not stored it.
     pub(crate) is_own: bool,
 }
 
-/// All of them.
+/// The current value of each [`Parameter`].
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
     values: [i64; COUNT],
-    /// Of the change that each value comes from.
+    /// The stamp of the change that each value comes from.
     stamps: [Stamp; COUNT],
     are_own: [bool; COUNT],
 }
@@ -147,22 +147,22 @@ impl Parameters {
         self.values[parameter as usize]
     }
 
-    /// The same, of one that is never negative.
+    /// The value of a parameter that is never negative.
     pub(crate) const fn amount(&self, parameter: Parameter) -> u64 {
         self.get(parameter).unsigned_abs()
     }
 
-    /// The same, of a number of bytes.
+    /// The value of a parameter, as a size or an index.
     pub(crate) fn size(&self, parameter: Parameter) -> usize {
         usize::try_from(self.amount(parameter)).unwrap_or(usize::MAX)
     }
 
-    /// See [`Assignment::is_own`].
+    /// Whether a client has set the parameter on this node, and the cluster has not stored that value.
     pub(crate) const fn is_own(&self, parameter: Parameter) -> bool {
         self.are_own[parameter as usize]
     }
 
-    /// Whether `CONFIG SET` has changed it, here or for the cluster.
+    /// Whether `CONFIG SET` has changed the parameter, here or for the cluster.
     pub(crate) fn is_changed(&self, parameter: Parameter) -> bool {
         self.stamps[parameter as usize] > Stamp(Time(0), 0)
     }

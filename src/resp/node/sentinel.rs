@@ -12,9 +12,9 @@ pub(crate) const WITHOUT_PASSWORD: &str = "sentinel-without-password";
 /// What a Sentinel says of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SentinelEvent {
-    /// Its clients are to go to the master.
+    /// The node's clients are to go to the master.
     Switch,
-    /// It has become one of the replicas.
+    /// The node has become one of the replicas.
     Replica,
     Down,
     Back,

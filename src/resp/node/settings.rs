@@ -4,25 +4,25 @@ use std::net::SocketAddr;
 
 use sunstar_base::{Micros, Time};
 
-/// The version of Redis that clients take this for. Libraries choose commands by it, so `tools/likeness` checks that its
+/// The version of Redis that clients take this server for. Libraries choose commands by it, so `tools/likeness` checks that its
 /// commands and options are served.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
-/// What a gateway is told of its node once.
+/// The facts about its node that a gateway gets at its start.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This core, and how many there are.
+    /// The number of this core.
     pub core: u16,
-    /// Cores of the node.
+    /// How many cores the node has.
     pub smp: u16,
     /// Where other nodes' native clients reach this node, as the shard map has it.
     pub client_address: String,
-    /// Where the node listens for clients of Redis.
+    /// The addresses on which the node listens for Redis clients.
     pub doors: Vec<SocketAddr>,
-    /// Whether those listeners forward commands on slots that are led elsewhere, instead of answering `MOVED`.
+    /// Whether the listeners in `doors` forward commands on slots that are led elsewhere, instead of answering `MOVED`.
     pub forward: bool,
-    /// How long a command may take before its client is told that its outcome is unknown. It starts anew whenever
-    /// the command's group says that it is busy with long calls.
+    /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
+    /// command's group says that it is busy with long calls.
     pub patience: Micros,
     /// Seeds the pauses between attempts.
     pub seed: u64,
@@ -30,16 +30,16 @@ pub struct Settings {
     pub started: Time,
     /// Microseconds since 1970 at the node's time zero: what its wall clock says at the start.
     pub wall_offset: u64,
-    /// Bytes of state the node may hold.
+    /// The most bytes of state that the node may hold (`--memory`).
     pub memory: u64,
-    /// The process.
+    /// The ID of the node's process.
     pub process: u32,
-    /// Another one for each start of the node: forty hexadecimal digits.
+    /// The `run_id` of `INFO`: forty hexadecimal digits, new at each start of the node.
     pub run: String,
-    /// Where its data are.
+    /// The node's data directory.
     pub directory: String,
-    /// After how many seconds of silence a client's system is asked whether it is still there, until `CONFIG SET` changes it.
+    /// The initial `tcp-keepalive`: the seconds of silence after which TCP probes a client's connection.
     pub keepalive_seconds: u32,
-    /// Fills bytes with what nobody can guess.
+    /// Fills a buffer with cryptographically secure random bytes.
     pub unguessable: fn(&mut [u8]),
 }

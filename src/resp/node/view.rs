@@ -11,54 +11,53 @@ use sunstar_placement::ShardMap;
 /// What is known of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeView {
-    /// Where clients of Redis reach it, `host:port`, with commas between several; `None`: nowhere, or not
-    /// known yet.
+    /// Where Redis clients reach the node: `host:port`, with commas between several; `None`: nowhere, or not known yet.
     pub resp_address: Option<String>,
-    /// The same of its listeners that serve every key.
+    /// The addresses of the node's plain listeners, which serve every key, in the form of `resp_address`.
     pub plain_address: Option<String>,
-    /// The failure detector reaches it, or it is this one.
+    /// The failure detector reaches the node, or it is this node.
     pub is_up: bool,
-    /// Since when.
+    /// When `is_up` last changed.
     pub since: Time,
 }
 
-/// What this node holds and takes, with all its cores; or one of these.
+/// The keys, memory, disk and CPU time of this node, or of one of its cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeFigures {
-    /// Keys in the groups led here.
+    /// The number of keys in the groups that are led here.
     pub keys: u64,
-    /// Keys of those that have an expiry.
+    /// How many of `keys` have an expiry.
     pub expiring_keys: u64,
-    /// Both, for databases 1 and up.
+    /// The numbers of keys and of expiring keys by database, for databases 1 and up.
     pub databases: [(u64, u64); DATABASES as usize],
-    /// Milliseconds that expiring keys have in sum, about.
+    /// Roughly the sum of the expiring keys' times to live, in milliseconds.
     pub expiring_in_ms: u64,
-    /// Keys that expired in groups led here at the time, since the start.
+    /// How many keys have expired since the start, in groups that were led here at the time.
     pub expired_keys: u64,
-    /// The same of those that were evicted.
+    /// How many keys were evicted since the start, in groups that were led here at the time.
     pub evicted_keys: u64,
-    /// Keys in all groups that have a replica here.
+    /// The number of keys in all groups that have a replica here.
     pub held_keys: u64,
-    /// Bytes of state.
+    /// The bytes of memory that the replicas' state takes.
     pub state_bytes: u64,
-    /// The part of them that is working memory.
+    /// The part of `state_bytes` that is working memory.
     pub working_bytes: u64,
-    /// Cores that refuse writes since the disk is full.
+    /// How many cores refuse writes because the disk is full.
     pub full_cores: u64,
     /// Bytes of log on the disk that are in use.
     pub log_bytes: u64,
-    /// Keys of slots that left whose memory is not given back yet.
+    /// How many keys of slots that have moved away are not freed yet.
     pub unreclaimed_keys: u64,
-    /// Bytes of memory that the process has.
+    /// The resident memory of the process, in bytes.
     pub resident_bytes: u64,
-    /// Time of processors that it took for itself.
+    /// The CPU time of the process in user mode.
     pub cpu_user: Micros,
-    /// Time of processors that the system took for it.
+    /// The CPU time of the process in the kernel.
     pub cpu_system: Micros,
 }
 
 impl NodeFigures {
-    /// What another core holds, on top of this. What the process takes is not the cores' own.
+    /// Adds another core's figures. Those of the whole process, its memory and CPU time, are not added.
     pub(crate) fn add(&mut self, other: &Self) {
         for (own, other) in [
             (&mut self.keys, other.keys),
@@ -84,17 +83,17 @@ impl NodeFigures {
 /// The cluster as of the last tick.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Its identity.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
     /// The shard map this core goes by.
     pub map: Rc<ShardMap>,
-    /// Who leads each group of the map, as far as is known: this node, if it is one of several.
+    /// The known leader of each group of the map. For a group with several leaders, this node if it is one of them.
     pub leaders: BTreeMap<GroupId, NodeId>,
     /// The nodes of the map.
     pub nodes: BTreeMap<NodeId, NodeView>,
-    /// What this node holds and takes, as of some moments ago.
+    /// This node's figures, as of some moments ago.
     pub figures: NodeFigures,
 }
 
@@ -113,7 +112,7 @@ impl View {
         down > 0 && (self.leader(group).is_none() || 2 * down >= members.len())
     }
 
-    /// The group whose slot it is.
+    /// The group that owns a slot.
     pub(crate) fn group_of(&self, slot: Slot) -> GroupId {
         self.map.group_of(slot)
     }
@@ -124,18 +123,18 @@ impl View {
         slots.iter().all(|&slot| self.group_of(slot) == group)
     }
 
-    /// Whether one group has all slots. It looks at each.
+    /// Whether one group has all slots. This scans the whole map.
     pub(crate) fn has_one_owner(&self) -> bool {
         self.map.ranges().len() == 1
     }
 
-    /// Who leads `group`, if somebody is known to who is up.
+    /// The leader of `group`, if one is known and is up.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
         let leader = *self.leaders.get(&group)?;
         self.nodes.get(&leader).is_some_and(|node| node.is_up).then_some(leader)
     }
 
-    /// Who answers for `group`: its leader, else who leads by preference.
+    /// The node that answers for `group`: its leader, or else its preferred leader.
     ///
     /// A node without a Redis address has a stand-in, which forwards: the first member with one, else the first node.
     pub(crate) fn primary(&self, group: GroupId) -> Option<NodeId> {
@@ -178,18 +177,17 @@ impl View {
             && self.map.ranges().into_iter().all(|(_, _, group)| is_lost(group))
     }
 
-    /// Host and port of a node, for clients of Redis that came by the address of this number; the first one
-    /// if the node has fewer.
+    /// The host and port of a node's listener at this position, or of its first listener if the node has fewer.
     pub(crate) fn address(&self, node: NodeId, listener: usize) -> Option<(&str, u16)> {
         host_and_port(self.nodes.get(&node)?.resp_address.as_deref()?, listener)
     }
 
-    /// The same among the listeners that serve every key.
+    /// The host and port of a node's plain listener at this position, or of its first one if the node has fewer.
     pub(crate) fn plain_address(&self, node: NodeId, position: usize) -> Option<(&str, u16)> {
         host_and_port(self.nodes.get(&node)?.plain_address.as_deref()?, position)
     }
 
-    /// Who leads the group with the most slots.
+    /// The leader of the group with the most slots.
     pub(crate) fn main_leader(&self) -> Option<NodeId> {
         let mut slots = BTreeMap::<GroupId, u16>::new();
         for (first, last, group) in self.map.ranges() {
@@ -202,14 +200,14 @@ impl View {
     /// nodes apart by the first eight, so these come from the node, each its own for any two of a cluster whose
     /// numbers have 32 bits.
     pub(crate) fn name(&self, node: NodeId) -> String {
-        // Odd factors lose nothing: the golden ratio's spreads neighbours.
+        // An odd factor maps distinct numbers to distinct ones, and the golden ratio's moves neighbours far apart.
         const SPREAD: u64 = 0x9e37_79b1;
         let spread = (node.0 ^ node.0 >> 32).wrapping_mul(SPREAD);
         let first = (spread ^ self.cluster.0) & 0xffff_ffff;
         format!("{first:08x}{:016x}{:016x}", self.cluster.0, node.0)
     }
 
-    /// Where the key's slot is served, if that is certainly elsewhere and can be reached.
+    /// The address of the slot's leader, if that is certainly another node and can be reached.
     pub(crate) fn elsewhere(&self, slot: Slot, listener: usize) -> Option<(&str, u16)> {
         let group = self.group_of(slot);
         if self.leaders.get(&group) == Some(&self.node) {
@@ -219,7 +217,7 @@ impl View {
     }
 }
 
-/// Of several addresses with commas between them, the one at `position`, or else the first.
+/// Splits the address at `position` in a list with commas, or else the first, into host and port.
 pub(crate) fn host_and_port(addresses: &str, position: usize) -> Option<(&str, u16)> {
     let addresses = addresses.split(',');
     let address = addresses.clone().nth(position).or_else(|| addresses.clone().next())?;

@@ -21,13 +21,13 @@ use crate::context::{Content, Context, Output, Part, Question};
 /// A core's inquiries, and the questions of the others.
 #[derive(Debug, Default)]
 pub(crate) struct Inquiries {
-    /// What other cores ask, each with its ticket.
+    /// The questions of other cores, each with the number of its core and its ticket.
     pub(crate) questions: VecDeque<(u16, u64, Question)>,
-    /// Commands that are to be asked of all cores.
+    /// The inquiries that are yet to be sent to the cores.
     pub(crate) asked: VecDeque<Inquiry>,
-    /// Those that were, by ticket.
+    /// The inquiries that were sent and wait for answers, by ticket.
     in_flight: BTreeMap<u64, Inquiry>,
-    /// Tickets given so far.
+    /// How many tickets were given out, which numbers the next.
     tickets: u64,
 }
 
@@ -38,11 +38,11 @@ pub(crate) type Compose = Box<dyn FnOnce(&Context, Vec<Part>, &mut Writer<'_>)>;
 pub(crate) struct Inquiry {
     pub(crate) awaited: Awaited,
     pub(crate) question: Question,
-    /// Asked next, if an edit has succeeded.
+    /// The question to ask next, if this inquiry is an edit of the users that succeeds.
     pub(crate) then: Option<Question>,
     pub(crate) parts: Vec<Part>,
     /// What all gateways of the cluster have answered, if they were asked first.
-    pub(crate) surveyed: Option<Answer>,
+    pub(crate) merged: Option<Answer>,
     pub(crate) compose: Compose,
 }
 
@@ -54,8 +54,8 @@ impl fmt::Debug for Inquiry {
 
 impl Inquiries {
     pub(crate) fn ask(&mut self, awaited: Awaited, question: Question, compose: Compose) {
-        let (then, parts, surveyed) = (None, Vec::new(), None);
-        self.asked.push_back(Inquiry { awaited, question, then, parts, surveyed, compose });
+        let (then, parts, merged) = (None, Vec::new(), None);
+        self.asked.push_back(Inquiry { awaited, question, then, parts, merged, compose });
     }
 
     /// Whether a question is to be asked or answered.
@@ -80,7 +80,7 @@ impl Inquiries {
             Question::Export(connection) => cx.outbox.emit(Output::Export { ticket, connection }),
             _ => {
                 for core in cx.other_cores() {
-                    cx.tell(core, Content::Question { ticket, question: question.clone() });
+                    cx.send_to(core, Content::Question { ticket, question: question.clone() });
                 }
                 return Some((ticket, question));
             }

@@ -1,4 +1,4 @@
-//! `MONITOR`: who watches is told of every command that clients of Redis have this node carry out.
+//! `MONITOR`: a monitoring client is sent every command that this node executes for Redis clients.
 //!
 //! Each core writes a line per command while anybody watches on any core, and hands the lines of a turn over
 //! together. Whoever does not take them is cut off, by the limits of `client-output-buffer-limit pubsub`.
@@ -16,19 +16,19 @@ use crate::protocol::Args;
 /// Bytes of one command's arguments that are shown, at most. The line says how much more there is.
 const SHOWN_MAX: usize = (1 << 20) + (64 << 10);
 
-/// Who watches.
+/// The `MONITOR` clients of the node, and the lines that they have yet to get.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
-    /// On this core.
+    /// This core's `MONITOR` clients.
     own: Vec<ConnectionId>,
-    /// Other cores on which somebody does.
+    /// The other cores that have `MONITOR` clients.
     cores: Vec<u16>,
-    /// What they have not been told.
+    /// The lines that are not sent yet.
     lines: String,
 }
 
 impl Monitors {
-    /// Somebody watches on another core, or nobody any more.
+    /// Notes whether another core has `MONITOR` clients from now on.
     pub(crate) fn core_listens(&mut self, core: u16, listens: bool) {
         self.cores.retain(|&other| other != core);
         if listens {
@@ -49,7 +49,7 @@ impl Monitors {
         }
     }
 
-    /// A connection does not watch any more, if it did.
+    /// Removes a connection from the `MONITOR` clients, if it is one.
     pub(crate) fn end_monitor(&mut self, cx: &mut Context, connection: ConnectionId) {
         let before = self.own.len();
         self.own.retain(|&own| own != connection);
@@ -76,7 +76,7 @@ impl Monitors {
         }
     }
 
-    /// The same for a command that a script has run.
+    /// Writes the `MONITOR` line for a command that a script has run.
     pub(crate) fn show_scripted(&mut self, cx: &Context, database: u8, call: &[u8]) {
         if let Some(arguments) = arguments_of(call).filter(|_| self.is_active()) {
             self.write_line(cx, (database, &"lua"), &arguments);
@@ -109,21 +109,21 @@ impl Monitors {
         lines.push_str("\r\n");
     }
 
-    /// Hands over the lines that were written; whether there were any.
+    /// Sends the lines that were written to the `MONITOR` clients of all cores. Returns whether there were any.
     #[inline]
-    pub(crate) fn tell_monitors(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn flush(&mut self, cx: &mut Context) -> bool {
         if self.lines.is_empty() {
             return false;
         }
         let lines = std::mem::take(&mut self.lines).into_bytes();
         for core in self.cores.clone() {
-            cx.tell(core, Content::Heard(lines.clone()));
+            cx.send_to(core, Content::Heard(lines.clone()));
         }
         self.show(cx, &lines);
         true
     }
 
-    /// Sends lines to who watches on this core.
+    /// Sends lines to this core's `MONITOR` clients.
     pub(crate) fn show(&mut self, cx: &mut Context, lines: &[u8]) {
         for &connection in &self.own {
             if let Some(state) = cx.connections.get_mut(connection) {
@@ -136,7 +136,7 @@ impl Monitors {
 
 fn announce_monitors(cx: &mut Context, listens: bool) {
     for core in cx.other_cores() {
-        cx.tell(core, Content::Listens(listens));
+        cx.send_to(core, Content::Listens(listens));
     }
 }
 

@@ -13,10 +13,10 @@ use sunstar_base::{Micros, NodeId, Time};
 use crate::context::Context;
 use crate::node::{Listener, REPLICA_ROLE, SentinelEvent, View};
 
-/// Names that are remembered, and the bytes of each, at most.
+/// The most names of masters that are remembered, and the most bytes of each.
 const NAMES_MAX: usize = 256;
 
-/// A node that is being cut off loses the others one by one, and must not send clients to those that it still sees.
+/// How long a view must be stable before it is announced. A node that is being cut off loses the others one by one.
 const SETTLE_TIME: Micros = Micros::from_millis(500);
 
 /// How many times `SETTLE_TIME` an announcement waits for the leader of most keys. Its group may be down for good.
@@ -32,13 +32,13 @@ pub(crate) struct Sentinel {
     master: Option<NodeId>,
     /// When the view has settled, if it has changed since the last announcement.
     due: Option<Time>,
-    /// How often that was put off since a node last came or went.
+    /// How often the announcement was put off since a node last came or went.
     waits: u32,
 }
 
 #[derive(Debug)]
 struct Known {
-    /// Those of its plain listeners, which the view may forget when the node is down.
+    /// The addresses of the node's plain listeners, which the view may forget when the node is down.
     addresses: String,
     announced: Standing,
 }
@@ -50,11 +50,11 @@ enum Standing {
     Down,
 }
 
-/// What subscribers are to hear.
+/// What the Sentinel announces to its subscribers.
 #[derive(Debug)]
-pub(crate) struct News {
+pub(crate) struct Announcement {
     pub(crate) master: NodeId,
-    /// Each with the addresses of its node.
+    /// The events, each with the addresses of its node.
     pub(crate) events: Vec<(SentinelEvent, String)>,
     /// A node has come that may not know the names of the masters.
     pub(crate) has_newcomer: bool,
@@ -83,14 +83,14 @@ pub(crate) fn followed_address(cx: &Context, listener: Listener) -> Option<(&str
 }
 
 impl Sentinel {
-    /// Returns whether the name is new.
+    /// Remembers a master's name that a client has asked about. Returns whether the name is new.
     pub(crate) fn remember(&mut self, name: &str) -> bool {
         self.names.len() < NAMES_MAX
             && name.len() <= NAMES_MAX
             && self.names.insert(name.to_owned())
     }
 
-    /// The view is about to be replaced by `new`.
+    /// Compares the current view with the `new` one that replaces it, and schedules an announcement if they differ.
     pub(crate) fn see(&mut self, cx: &Context, new: &View) {
         let old = &cx.view;
         let have_nodes_changed = !plain_nodes(old).eq(plain_nodes(new));
@@ -118,11 +118,11 @@ impl Sentinel {
     }
 
     /// What has changed since the last announcement, once the view has settled.
-    pub(crate) fn take_news(&mut self, cx: &Context) -> Option<News> {
+    pub(crate) fn take_news(&mut self, cx: &Context) -> Option<Announcement> {
         self.due.take_if(|at| *at <= cx.now)?;
         let view = &cx.view;
         let is_up = |node| plain_nodes(view).any(|it| it.0 == node);
-        // All nodes are to name the same one, so an election is waited for.
+        // All nodes are to name the same master, so the announcement waits for an election.
         let leader = view.main_leader();
         if !cx.has_majority() || leader.is_none() && self.waits < WAITS_MAX {
             (self.due, self.waits) = (Some(cx.now + SETTLE_TIME), self.waits.saturating_add(1));
@@ -131,7 +131,7 @@ impl Sentinel {
         let master =
             leader.filter(|&it| is_up(it)).or_else(|| Some(plain_nodes(view).next()?.0))?;
         let demoted = self.master.replace(master).filter(|_| cx.is_on(REPLICA_ROLE));
-        let mut news = News { master, events: Vec::new(), has_newcomer: false };
+        let mut news = Announcement { master, events: Vec::new(), has_newcomer: false };
         for (&node, known) in &mut self.nodes {
             let now = if is_up(node) { Standing::Up } else { Standing::Down };
             let before = std::mem::replace(&mut known.announced, now);

@@ -30,6 +30,6 @@ pub(crate) use route::{Call, Company, Line, Plan, Route, Sharing, Validation};
 pub(crate) use sources::{Source, Sources, named_head_of};
 pub(crate) use split::{ABORTED, Split};
 pub(crate) use steps::{Merged, Request, Step, Steps};
-pub(crate) use transaction::{Calls, Exec, Multi, Transaction};
+pub(crate) use transaction::{Exec, ExecCall, Multi, Transaction};
 pub(crate) use watch::{WATCHED_MAX, Watched, Watchlist};
 pub(crate) use work::Work;

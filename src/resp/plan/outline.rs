@@ -6,10 +6,10 @@ use sunstar_commands::{Command, Flags, Id};
 use super::reach::Way;
 use crate::protocol::Args;
 
-/// Bytes of the parts of split work that are in flight together, about. Each part has the usual time for its outcome.
+/// Roughly how many bytes of a split command's parts are in flight at once. Each part has a full timeout of its own.
 pub(super) const WINDOW_BYTES: usize = 2 << 20;
 
-/// What a part counts in that window beside its bytes: handling it costs as much.
+/// The bytes that each part adds to [`WINDOW_BYTES`] beside its own, for the cost of handling it.
 pub(super) const PART_OVERHEAD: usize = 1 << 10;
 
 /// Bytes of `MSETEX`'s options that are repeated for each slot, at most. Any one lifetime fits.
@@ -20,55 +20,55 @@ pub(crate) struct Outline<'a> {
     /// The slots of the keys that the work names or watches. Empty only if no group is needed.
     pub(crate) slots: &'a [Slot],
     pub(crate) traits: Traits,
-    /// Bytes of the work as one call, about.
+    /// The approximate size in bytes of the work, if it is sent as one call.
     pub(crate) size: usize,
 }
 
 bitflags::bitflags! {
-    /// What is special about some work. A plain write has none of these.
+    /// The properties of a command or transaction that affect its route. A plain write has none.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub(crate) struct Traits: u32 {
-        /// Changes nothing.
+        /// The work changes nothing.
         const READS = 1;
-        /// A read that must not travel in the log.
+        /// The work is a read that must not travel in the log.
         const UNLOGGED = 1 << 1;
-        /// May use keys that it does not name: it has a script, or a `SORT` with patterns.
+        /// The work may use keys that it does not name: it has a script, or a `SORT` with patterns.
         const ANY_KEYS = 1 << 2;
-        /// What it asks of one slot may follow from the replies of another.
+        /// What the work does in one slot may depend on what it reads in another, as with `RENAME`.
         const DEPENDENT = 1 << 3;
-        /// Would mean something else if it were split by slot.
+        /// The work would mean something else if it were split by slot.
         const INDIVISIBLE = 1 << 4;
-        /// Has a command on the whole keyspace.
+        /// The work has a command on the whole keyspace, such as `FLUSHALL` or `DBSIZE`.
         const KEYSPACE = 1 << 5;
-        /// Reads the slots one run after another.
+        /// The command iterates over the slots, one run after another: `KEYS`, `DBSIZE`, `SCAN` or `RANDOMKEY`.
         const WALKS = 1 << 6;
-        /// May wait for an element.
+        /// The command may block until an element arrives.
         const BLOCKS = 1 << 7;
-        /// Has the row's flag of that name.
+        /// The command is a blocking pop that has only keys and a timeout, such as `BLPOP`.
         const PLAIN_POP = 1 << 8;
-        /// Is waiting at the gateway already. To begin again in one group would move its timeout and its `$`.
+        /// The command is blocked at the gateway already. Restarting it in one group would move its timeout and its `$`.
         const RESUMED = 1 << 9;
-        /// One try of a blocking command, which goes on waiting if the try finds nothing.
+        /// The work is one try of a blocking command, which goes on waiting if the try finds nothing.
         const TRY = 1 << 10;
-        /// A try for which keys may be reserved. Only the primary slot of a commit knows for whom they are.
+        /// The work is a try for which keys may be reserved. Only the primary slot of a commit knows for which client.
         const WOKEN = 1 << 11;
-        /// The commands of an `EXEC`.
+        /// The work is the queued commands of an `EXEC`.
         const TRANSACTION = 1 << 12;
-        /// Has watched keys.
+        /// The transaction has watched keys.
         const WATCHES = 1 << 13;
-        /// Must commit in its first slot, where `ONCE` keeps its record.
+        /// The work is inside `ONCE`, and must commit in its first slot, where `ONCE` keeps its record.
         const ONCE = 1 << 14;
-        /// Travels neither in a locked batch nor in its burst's transaction: its call has a prefix, or is sent later.
+        /// The work joins neither a locked batch nor its burst's commit: its call has a prefix, or is sent later.
         const DIRECT = 1 << 15;
-        /// Names no key. Its slot is any that can answer.
+        /// The work names no key, and goes to any slot that can answer.
         const KEYLESS = 1 << 16;
-        /// Has too many slots or bytes for all parts to be in flight at once.
+        /// The work has too many slots or bytes for all its parts to be in flight at once.
         const BULKY = 1 << 17;
     }
 }
 
 impl Outline<'_> {
-    /// Whether it has any of these traits.
+    /// Whether the work has any of these traits.
     #[inline]
     pub(crate) const fn has(self, traits: Traits) -> bool {
         self.traits.intersects(traits)
@@ -139,7 +139,7 @@ pub(super) fn is_one_slot(slots: &[Slot]) -> bool {
     slots.windows(2).all(|pair| pair[0] == pair[1])
 }
 
-/// Whether each slot can get its own pairs with the same options. `NX` and `XX` concern all keys.
+/// Whether the command is an `MSETEX` that can be split by slot. With `NX` or `XX` it cannot: they concern all keys.
 fn is_divisible_msetex(command: &Command, args: Args<'_>, keys: usize) -> bool {
     let first = 2 + 2 * keys;
     command.id == Id::MSETEX

@@ -1,4 +1,4 @@
-//! Chooses the route of every command that needs a group. No other code does, and the choice has no effects.
+//! Chooses the route of every command on keys or on the keyspace, except `WATCH`. The choice has no effects.
 //!
 //! The table below is made by the planner's test. Its columns are kinds of clusters and listeners.
 //!
@@ -15,13 +15,13 @@ use crate::node::{Mode, Outages, View};
 /// Bytes that a scope and an upper-case name add to a command's arguments, at most.
 const HEAD_BYTES: usize = 32;
 
-/// Bytes that these and the head of a lock or a transaction add, at most.
+/// The most bytes that the scope, the name and the head of a lock or a transaction add to a command's arguments.
 pub(crate) const ENVELOPE_BYTES: usize = HEAD_BYTES + 128;
 
-/// Bytes of work that shares a transaction, at most.
+/// The size in bytes of the largest work that may share a commit.
 const SHARED_BYTES_MAX: usize = 64 << 10;
 
-/// The most consecutive riders in a shared transaction. More are cheaper in a burst of their own.
+/// The most consecutive single-group commands (riders) in a shared commit. More are cheaper in a burst of their own.
 const RIDERS_MAX: usize = 32;
 
 /// All that the planner knows beside the work.
@@ -35,15 +35,15 @@ pub(crate) struct Situation<'a> {
     pub(crate) version: ClusterVersion,
     pub(crate) policy: Policy,
     pub(crate) mode: Mode,
-    /// A longer call is staged: sent in pieces, in no order with other calls.
+    /// The longest call that fits a frame. A longer one is staged: sent in pieces, in no order with other calls.
     pub(crate) call_max: usize,
-    /// The commands that the connection has in flight.
+    /// How the commands that the connection has in flight travel.
     pub(crate) company: Company,
-    /// The client caches values. Its invalidations are ordered by the outcomes of its own calls, so it shares none.
+    /// The client uses `CLIENT TRACKING`. Its invalidations are ordered by its own calls, so it shares no commit.
     pub(crate) is_caching: bool,
     /// The client needs to know which keys its scripts have read, beyond those that they declare.
     pub(crate) wants_reads: bool,
-    /// A group has answered a call `ACROSS` slots, so the cluster's version knows them.
+    /// A group has answered an `ACROSS` call, which proves that the cluster's version supports such calls.
     pub(crate) knows_across: bool,
     /// A script on one of the work's slots has just been committed across groups, and still has its locks.
     pub(crate) is_releasing: bool,
@@ -107,7 +107,7 @@ fn beyond_one_slot(work: Outline<'_>, at: Situation<'_>) -> Plan {
     }
 }
 
-/// `KEYS`, `DBSIZE`, `SCAN` and `RANDOMKEY`.
+/// Plans `KEYS`, `DBSIZE`, `SCAN` and `RANDOMKEY`.
 fn walk(work: Outline<'_>, at: Situation<'_>) -> Plan {
     if work.has(Traits::KEYSPACE) && at.is_atomic() {
         Plan::exclusive(Route::ValidatedRead(Validation::Census), Way::Read)
@@ -133,7 +133,7 @@ fn wait(work: Outline<'_>, at: Situation<'_>) -> Route {
     }
 }
 
-/// Work on any keys that happens at one moment, by the cheapest route that is open to it.
+/// Plans work that must be atomic wherever its keys are, by the cheapest route that is open to it.
 fn atomic(work: Outline<'_>, at: Situation<'_>) -> Plan {
     let is_local = seems_local(work, at);
     if let Some(plan) = with_burst(work, at, is_local) {
@@ -166,7 +166,7 @@ fn atomic(work: Outline<'_>, at: Situation<'_>) -> Plan {
 /// Whether one group seems to have all that the work needs.
 fn seems_local(work: Outline<'_>, at: Situation<'_>) -> bool {
     if !work.has(Traits::KEYSPACE) {
-        // A script that tried its group now would miss the next transaction on its keys, and wait for the one after.
+        // A script sent to its group now would wait for those locks, miss the next shared commit, and wait for that too.
         return at.has_one_owner || at.view.is_one_group(work.slots) && !at.is_releasing;
     }
     // At cluster version 4 only a commit finds out whether a flush is too large (`routing/commit/legacy.rs`).
@@ -174,7 +174,7 @@ fn seems_local(work: Outline<'_>, at: Situation<'_>) -> bool {
     at.has_one_owner && (is_harmless || at.version.commits_without_limits())
 }
 
-/// The plan of work that shares a commit with the rest of its burst, which takes two rounds for all; `None` if it does not.
+/// Plans work to share one commit, of two rounds, with the rest of its burst; `None` if it does not share one.
 #[inline(never)]
 fn with_burst(work: Outline<'_>, at: Situation<'_>, is_local: bool) -> Option<Plan> {
     // No locked batch can cover a script, which may use any key. So scripts for several groups keep their order in a commit.
@@ -197,18 +197,18 @@ fn with_burst(work: Outline<'_>, at: Situation<'_>, is_local: bool) -> Option<Pl
     may_join.then(|| Plan { sharing, ..Plan::of(Route::Commit, work.way().into()) })
 }
 
-/// A woken client would wait behind the clients that wait for its key.
+/// Whether work may share a commit. A woken client may not: it would queue behind those that wait for its reserved key.
 const fn may_share(work: Outline<'_>, at: Situation<'_>) -> bool {
     !work.has(Traits::KEYSPACE.union(Traits::WOKEN))
         && work.size <= SHARED_BYTES_MAX
         && !at.is_caching
 }
 
-/// Work on several slots for a client of Redis Cluster, or where the operator or the cluster's version rules commits out.
+/// Plans work on several slots for a cluster client, or where the operator or the cluster's version rules commits out.
 fn without_commit(work: Outline<'_>, at: Situation<'_>) -> Plan {
     let is_strict = at.policy.cross_group == CrossGroup::Refuse;
     if work.has(Traits::KEYSPACE) && !work.has(Traits::TRANSACTION) {
-        // A flush means the same in any order. `SWAPDB` does not, but is split unless the operator forbids that.
+        // A flush means the same if it is split. `SWAPDB` does not, but is split unless the operator forbids that.
         let is_refused = is_strict && work.has(Traits::INDIVISIBLE) && !at.has_one_owner;
         return Plan::exclusive(
             if is_refused { Route::CrossSlot } else { Route::Split },
@@ -244,7 +244,7 @@ impl Situation<'_> {
         self.view.map.groups.len() > 1
     }
 
-    /// Whether the work would be staged once it is in an envelope.
+    /// Whether the work is too long for one frame once [`ENVELOPE_BYTES`] are added, and so would be staged.
     #[inline]
     const fn is_staged(self, work: Outline<'_>) -> bool {
         work.size + ENVELOPE_BYTES > self.call_max

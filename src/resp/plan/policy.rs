@@ -7,7 +7,7 @@ use crate::node::Mode;
 /// The settings `cross-group` and `pipeline-order`, as far as the cluster's version allows them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
-    /// The driver sets this, because a node that has just started takes the cluster's version for an earlier one.
+    /// The setting `cross-group`. The driver sets it, because a node that has just started may not know the version yet.
     pub(crate) cross_group: CrossGroup,
     /// Where work is atomic, pipelined commands keep their order between slots too.
     pub(crate) orders_pipelines: bool,
@@ -21,26 +21,26 @@ pub(crate) enum CrossGroup {
     Refuse,
 }
 
-/// Which commands of a burst keep their order if they are sent at once. A burst with others is a locked batch.
+/// Which commands of a burst keep their order if they are sent at once. Any other mix needs a locked batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Commands need an order only within a slot, as in Redis Cluster, so any are sent at once.
+    /// No order is kept between slots, as in Redis Cluster, so all commands are sent at once.
     #[default]
     None,
-    /// The commands for one group, as a chain.
+    /// Commands for one group keep their order, as a chain.
     Group,
-    /// The commands for one slot, because groups of cluster version 4 do not stop a chain.
+    /// Only commands for one slot keep their order, because groups of cluster version 4 do not stop a chain.
     Slot,
 }
 
 impl Policy {
-    /// Whether the work of such a listener's clients is atomic across groups.
+    /// Whether work across groups is atomic for the clients of a listener in this `mode`.
     #[inline]
     pub(crate) const fn is_atomic(self, mode: Mode) -> bool {
         matches!(self.cross_group, CrossGroup::Atomic) && mode.forwards()
     }
 
-    /// How the bursts of such a listener's clients keep their order, in a map with this number of groups.
+    /// How bursts keep their order on a listener in this `mode`, in a map with this number of groups.
     #[inline]
     pub(crate) const fn order(self, mode: Mode, version: ClusterVersion, groups: usize) -> Order {
         if !(self.orders_pipelines && self.is_atomic(mode)) {

@@ -3,19 +3,19 @@
 //! A group's log orders writes and logged reads. Other reads bypass it, so they cannot share a burst with a
 //! logged command on their slot.
 //!
-//! What counts here is the slot. The order between slots is the burst's concern.
+//! This module checks conflicts within a slot. `connection/burst.rs` keeps the order between slots.
 
 use sunstar_base::Slot;
 
 use crate::planted::{Mistake, makes};
 
-/// What a command concerns, and how.
+/// Which slot a command uses, and whether it reads or writes there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reach {
     pub(crate) way: Way,
-    /// `None`: keys of any slots.
+    /// The slot of the command's keys; `None` if it may use keys of any slots.
     pub(crate) slot: Option<Slot>,
-    /// The slot that it is sent to, if it begins with a single call. Only such a command can be in a chain.
+    /// The slot that the command is sent to, if it begins with a single call. Only such a command can be in a chain.
     pub(crate) target: Option<Slot>,
 }
 
@@ -26,34 +26,34 @@ impl From<Way> for Reach {
 }
 
 impl Way {
-    /// Keys of this slot only.
+    /// The reach of a command that uses only keys of this slot.
     pub(crate) const fn on(self, slot: Slot) -> Reach {
         Reach { way: self, slot: Some(slot), target: Some(slot) }
     }
 
-    /// Keys of any slots, which the group of `target` is expected to have.
+    /// The reach of a command that may use keys of any slots, and is sent to the group of `target`.
     pub(crate) const fn at(self, target: Slot) -> Reach {
         Reach { way: self, slot: None, target: Some(target) }
     }
 }
 
-/// What the commands of a burst concern together.
+/// The slots that the commands of a burst read and write.
 #[derive(Debug, Default)]
 pub(crate) struct Reached {
     read: Slots,
     logged: Slots,
     written: Slots,
-    /// One that concerns the node, with all its cores, is alone.
+    /// The burst has an exclusive command, which no other may join.
     is_exclusive: bool,
 }
 
-/// Slots, once for each command on them.
+/// The slots of a burst's commands of one kind: one entry for each command that names its slot.
 #[derive(Debug, Default)]
 struct Slots {
-    /// How many commands.
+    /// The number of commands.
     count: usize,
     named: Vec<Slot>,
-    /// A command may concern any of them.
+    /// One of the commands may use any slot.
     any: bool,
 }
 
@@ -70,7 +70,7 @@ impl Reached {
         self.is_exclusive
     }
 
-    /// How many of them go this way.
+    /// How many of the burst's commands are of this kind.
     pub(crate) const fn count(&self, way: Way) -> usize {
         match way {
             Way::Read => self.read.count,
@@ -80,22 +80,22 @@ impl Reached {
         }
     }
 
-    /// How many there are, except one that is alone.
+    /// The number of commands in the burst, not counting an exclusive one.
     pub(crate) const fn len(&self) -> usize {
         self.reads() + self.written.count
     }
 
-    /// How many of them read, in the log or not.
+    /// How many of the burst's commands read, in the log or not.
     pub(crate) const fn reads(&self) -> usize {
         self.read.count + self.logged.count
     }
 
-    /// Whether one of them reads `slot`, in the log or not.
+    /// Whether one of the burst's commands reads `slot`, in the log or not.
     pub(crate) fn is_read(&self, slot: Option<Slot>) -> bool {
         self.read.meets(slot) || self.logged.meets(slot)
     }
 
-    /// Whether another command may join these.
+    /// Whether a command with this reach may join the burst.
     pub(crate) fn takes(&self, Reach { way, slot, .. }: Reach) -> bool {
         !self.is_exclusive
             && match way {
@@ -130,7 +130,7 @@ impl Slots {
     }
 }
 
-/// Whether a command changes anything.
+/// Whether a command reads or writes, which decides what may be in flight beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     Read,

@@ -2,10 +2,10 @@
 
 use crate::protocol::{Failure, Rope};
 
-/// What `EXEC` is answered when the outcome of its call is known, or the first command of that call.
+/// What a client is sent when a call has its outcome: the whole reply, or the next piece of the reply to `EXEC`.
 #[derive(Debug)]
 pub(crate) enum ExecReply {
-    /// So many replies follow.
+    /// The head of the array that answers `EXEC`, with the number of replies that follow.
     Count(usize),
     Reply(Rope),
     /// Nothing was done: a watched key had changed.

@@ -10,7 +10,7 @@ pub(crate) struct Plan {
     pub(crate) reach: Reach,
     /// The work is alone in its burst, because later commands could overtake it.
     pub(crate) is_exclusive: bool,
-    /// With whom the work shares a [`Route::Commit`], also one that it only falls back to.
+    /// Who shares the work's [`Route::Commit`], whether that is its planned route or its fallback.
     pub(crate) sharing: Sharing,
     /// The reply is followed by the keys that the work's scripts have read, for a caching client.
     pub(crate) reports_reads: bool,
@@ -24,7 +24,7 @@ pub(crate) enum Route {
     OneGroup(Call),
     /// One call, which waits in its connection's queue until the sequencer can send it in order (`routing/locked`).
     LockedBatch,
-    /// Reads of several groups, which count if a check shows that they are of one moment. Otherwise a commit follows.
+    /// Reads of several groups, with a check that they are consistent. [`Validation`] says which check.
     ValidatedRead(Validation),
     /// A transaction across groups (`routing/commit`).
     Commit,
@@ -32,28 +32,28 @@ pub(crate) enum Route {
     Split,
     /// The command may wait for an element.
     Wait(Line),
-    /// The client is told `CROSSSLOT`.
+    /// The client gets the error `CROSSSLOT`.
     CrossSlot,
 }
 
 /// The forms of a single call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
-    /// The command as it is, for its one slot, wherever that moves.
+    /// The command as it is, sent to whichever group has its one slot.
     Plain,
-    /// `ACROSS`: for several slots of one group. If one has just left, the work is split or fails.
+    /// An `ACROSS` call, for several slots of one group. If a slot has just moved, the work is split or fails.
     Across { may_split: bool },
-    /// `CROSS LOCAL`: for a group that seems to have all keys. If it lacks one, a commit follows, and the commands behind it in
-    /// its chain wait for that if the group `stops_chain`.
+    /// A `CROSS LOCAL` call, for a group that seems to have all keys. If the group lacks one, a commit follows.
+    /// `stops_chain`: the later commands of the chain wait for that commit.
     Tentative { stops_chain: bool },
 }
 
 /// What a validated read checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Validation {
-    /// None of the named keys has changed between two rounds (`routing/stamped_read.rs`).
+    /// None of the named keys has changed between two rounds (`routing/stamped_read.rs`). Otherwise a commit follows.
     Stamps,
-    /// No key has come or gone while all slots were read (`routing/census.rs`).
+    /// No key has come or gone while all slots were read (`routing/census.rs`). Otherwise a commit follows.
     Census,
     /// Each step has waited for the locked batches that had begun before it (`routing/survey.rs`).
     Survey,
@@ -62,19 +62,19 @@ pub(crate) enum Validation {
 /// Where a blocking command waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Line {
-    /// In the group that has its keys (`blocking`). If they part, the gateway takes the wait over if it `may_part`.
+    /// In the group that has its keys (`blocking`). `may_part`: the gateway takes over if they move to different groups.
     OneGroup { may_part: bool },
     /// At the gateway, with a watcher in each group (`routing/waiting`).
     Gateway,
 }
 
-/// With whom work shares a transaction across groups.
+/// Whose work shares a commit across groups with the planned work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sharing {
     Nobody,
-    /// With other clients' work on the same keys.
+    /// The commit is shared with other clients' work on the same keys.
     Clients,
-    /// Also with the other commands of its burst, among which it keeps its place.
+    /// The commit is also shared with the other commands of the burst, which keep their order in it.
     Burst,
     /// As `Burst`, although one group could run the work: a *rider* saves the rounds of a burst of its own.
     Rider,
@@ -85,18 +85,18 @@ pub(crate) enum Sharing {
 pub(crate) enum Company {
     /// No command is in flight.
     Empty,
-    /// No command is in flight, and the last ones that came together were for several groups. So may the next ones be.
+    /// No command is in flight, but the last burst was for several groups, so the next one probably is too.
     Scattered,
-    /// Each is sent at once.
+    /// Each command is sent at once.
     Direct,
-    /// They are a locked batch.
+    /// The commands are a locked batch.
     Locked,
-    /// They share transactions across groups. The last `riders` of them had no need of that.
+    /// The commands share commits across groups. One group could have run each of the last `riders` of them.
     Merged { riders: usize },
 }
 
 impl Plan {
-    /// What the work takes up of its burst.
+    /// The reach with which the work joins its burst: [`Way::Exclusive`] if it has to be alone.
     #[inline]
     pub(crate) fn footprint(self) -> Reach {
         if self.is_exclusive { Way::Exclusive.into() } else { self.reach }

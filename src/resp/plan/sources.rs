@@ -7,25 +7,25 @@ use std::sync::Arc;
 
 use sunstar_base::sources::{self, Name};
 
-/// Bytes that a source takes in a call besides its own, at most.
+/// The most bytes that a source adds to a call besides its text.
 const OVERHEAD: usize = 64;
 
-/// A script or a library.
+/// The source of a script or a library.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) name: Name,
-    /// Shared with the client core, which other drivers move between threads.
+    /// The Lua text. An `Arc`, because the client core shares it, and other drivers move that between threads.
     pub(crate) text: Arc<[u8]>,
     named_head: Vec<u8>,
 }
 
-/// Those of a command, or of the commands of a transaction.
+/// The sources that a command names, or the commands of a transaction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sources {
-    /// By the number of the command that names it.
+    /// Each source, by the number of the command that names it.
     by_command: BTreeMap<usize, Rc<Source>>,
     names: BTreeSet<Name>,
-    /// Of each source once, and of each as often as it is named.
+    /// The size of all sources, counting each once; `repeated_bytes` counts each as often as it is named.
     bytes: usize,
     repeated_bytes: usize,
 }
@@ -37,12 +37,12 @@ impl Source {
         Rc::new(Self { name, text: text.into(), named_head })
     }
 
-    /// What precedes a call that uses only this source, which is lent to the client core.
+    /// The prefix that names this source in a call, whose text is lent to the client core.
     pub(crate) fn named_head(&self) -> &[u8] {
         &self.named_head
     }
 
-    /// Bytes that the source takes in a call that brings it, or a few more.
+    /// An upper bound on the bytes that the source takes in a call that brings it.
     pub(crate) fn bytes(&self) -> usize {
         self.text.len() + OVERHEAD
     }
@@ -56,7 +56,7 @@ impl Sources {
         self.by_command.insert(command, source);
     }
 
-    /// Adds those of other commands, which follow its own.
+    /// Adds the sources of further commands, which follow those added so far.
     pub(crate) fn extend(&mut self, other: &Self) {
         for source in other.by_command.values() {
             let next = self.by_command.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -64,34 +64,34 @@ impl Sources {
         }
     }
 
-    /// Bytes of [`Self::head`], or a few more.
+    /// An upper bound on the size in bytes of [`Self::head`].
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The same of all heads together, if each command is a call of its own.
+    /// The size in bytes of all heads together, if each command is sent as a call of its own.
     pub(crate) const fn repeated_bytes(&self) -> usize {
         self.repeated_bytes
     }
 
-    /// What precedes a call of all the commands.
+    /// The prefix that brings the sources in a call of all the commands.
     pub(crate) fn head(&self) -> Vec<u8> {
         head_of(self.by_command.values().map(Rc::as_ref))
     }
 
-    /// Each source once, in the order of [`Self::head`].
+    /// The sources without repeats, in the order of [`Self::head`].
     pub(crate) fn distinct(&self) -> Vec<Rc<Source>> {
         let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
         by_name.into_values().cloned().collect()
     }
 
-    /// What precedes a call of some of the commands.
+    /// The prefix that brings the sources in a call of only these commands.
     pub(crate) fn head_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
         head_of(commands.filter_map(|command| self.by_command.get(&command)).map(Rc::as_ref))
     }
 }
 
-/// What precedes a call that uses these sources, if they are lent to the client core.
+/// The prefix that names these sources in a call, whose texts are lent to the client core.
 pub(crate) fn named_head_of(lent: &[Rc<Source>]) -> Vec<u8> {
     let mut head = Vec::new();
     sources::write(lent.iter().map(|it| (&it.name, &[][..])), &mut head);

@@ -20,7 +20,7 @@ use super::watch::exec_call;
 use super::work::Work;
 use crate::protocol::{Answered, Code, Failure, Progress, Refusal, Rope, Shared, UNREADABLE};
 
-/// Arguments of a call that may come before its command's first, at most: a scope and a name.
+/// The most arguments that precede a command's first one in a call: its scope and its name.
 const HEAD_MAX: usize = 4;
 
 /// The reply to a transaction whose watched keys have changed.
@@ -30,7 +30,7 @@ pub(crate) const ABORTED: &[u8] = b"_\r\n";
 #[derive(Debug, Default)]
 pub(crate) struct Split {
     parts: BTreeMap<Slot, Part>,
-    /// One for each command.
+    /// The reply so far to each command.
     sums: Vec<Sum>,
     sources: Sources,
     /// The parts that are not sent yet, and the bytes of those in flight.
@@ -42,34 +42,34 @@ pub(crate) struct Split {
     guard: Option<Slot>,
     is_transaction: bool,
     reads: bool,
-    /// Whether a part was executed.
+    /// Whether any part was executed.
     is_begun: bool,
-    /// Of the parts that were not, or not certainly.
+    /// The failure of a part that was not executed, or whose outcome is unknown.
     error: Option<Failure>,
 }
 
 #[derive(Debug, Default)]
 struct Part {
-    /// Empty once it is sent.
+    /// The part's call; empty once it is sent.
     call: Rope,
-    /// What it counts in the window, once it is sent.
+    /// The bytes that the part counts in the window, once it is sent.
     size: usize,
-    /// For each command in it, that command's number and which of its keys are here.
+    /// For each command in the part: that command's number, and the positions of its keys that are in this slot.
     shares: Vec<(usize, Vec<usize>)>,
 }
 
-/// What the replies to a command's shares become.
+/// One command's reply, joined from the replies of its slots.
 #[derive(Debug)]
 enum Sum {
-    /// Any of them, or the first error.
+    /// Any one of the slots' replies, or the first error.
     One(Option<Shared>),
     Number(i64),
-    /// The values, each in the place of its key.
+    /// The values of `MGET`, each at the position of its key.
     Values(Vec<Option<Shared>>),
 }
 
 impl Split {
-    /// `None` only if the work is [indivisible](Traits::INDIVISIBLE).
+    /// Splits work by slot; `None` only if it is [indivisible](Traits::INDIVISIBLE).
     pub(crate) fn of(work: &Work) -> Option<Self> {
         let (is_transaction, reads, calls) =
             (work.has(Traits::TRANSACTION), work.reads(), &work.calls);
@@ -108,7 +108,7 @@ impl Split {
         let name = first.len() - unscoped(&first).len();
         let (head, rest) = (call.start..places[name].end, &places[name + 1..]);
         let (width, sum) = match Command::of_call(first[name])?.id {
-            // A value is missing. Without any arguments it gets the same error.
+            // The last value is missing. `MSET` without any arguments gets the same error from a group.
             Id::MSET if rest.len() % 2 == 1 => return self.add((calls, head), &[], anywhere),
             Id::MSETEX => return self.add_msetex((calls, head), rest, slots),
             Id::MSET => (2, Sum::One(None)),
@@ -126,7 +126,7 @@ impl Split {
         Some(sum)
     }
 
-    /// Each slot gets its own count and pairs, and the lifetime.
+    /// Adds an `MSETEX`. Each slot gets its own count and pairs, and all options.
     fn add_msetex(
         &mut self,
         (calls, head): (&Rope, Range<usize>),
@@ -170,7 +170,7 @@ impl Split {
         ranges.for_each(|range| part.call.append_range(calls, range));
     }
 
-    /// Gives up the calls of all parts, to a caller that sends them itself.
+    /// Takes out the calls of all parts, for a caller that sends them itself.
     pub(crate) fn take_calls(&mut self) -> impl Iterator<Item = (Slot, Rope)> {
         self.unsent.clear();
         self.parts.iter_mut().map(|(&slot, part)| (slot, mem::take(&mut part.call)))
@@ -207,7 +207,7 @@ impl Split {
         let part = self.parts.remove(&step.slot).expect("it was sent");
         self.in_flight -= part.size;
         match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
-            // What may have happened outweighs what has not.
+            // An unknown outcome replaces a rejection, because the client must learn that something may have run.
             Err(error) if self.error.is_none() || error.code() == Code::Uncertain => {
                 self.error = Some(error);
                 // The reply is an error in any case, and each further window could take until its deadline.
@@ -275,7 +275,7 @@ impl Sum {
     }
 }
 
-/// The positions of these slots, with those of equal ones together and in their order.
+/// The positions in `slots`, sorted by slot. Positions of the same slot keep their order.
 fn ordered_by_slot(slots: &[Slot]) -> Vec<usize> {
     let mut positions: Vec<usize> = (0..slots.len()).collect();
     positions.sort_by_key(|&at| slots[at]);

@@ -14,39 +14,39 @@ use crate::protocol::{Answered, Refusal, Rope, Shared};
 /// Bytes of replies that one command collects although the budget is used up, at most.
 const CROWDED_MAX: usize = 4 << 20;
 
-/// Which call it was.
+/// Identifies one call of a multi-step command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) slot: Slot,
-    /// As the multi-step command counts its parts.
+    /// A number that the multi-step command chooses, to tell its calls on one slot apart.
     pub(crate) part: u32,
 }
 
-/// The steps to come, and what there is to know for choosing them.
+/// Collects the next calls of a multi-step command, and gives it the facts that it needs to choose them.
 #[derive(Debug)]
 pub(crate) struct Steps<'a> {
     pub(crate) view: &'a View,
     pub(crate) outages: &'a Outages,
     pub(crate) now: Time,
     pub(crate) wall: WallTime,
-    /// Decides which slots a command on the whole keyspace covers.
+    /// The listener's mode, which decides which slots a command on the whole keyspace covers.
     mode: Mode,
-    /// That of `read` and `write`; at first the connection's.
+    /// The database that `read` and `write` use; at first the connection's.
     pub(crate) database: u8,
-    /// What is left of the budget. Without any, no more long replies may be collected.
+    /// The bytes left in the memory budget. At 0, no more long replies may be collected.
     pub(crate) room: usize,
     /// The node's `proto-max-bulk-len`.
     pub(crate) string_max: usize,
-    /// A later command of its connection has begun.
+    /// A later command of the same connection has begun.
     pub(crate) is_followed: bool,
-    /// None is to begin before it ends.
+    /// No later command of the connection may begin before this one ends.
     pub(crate) is_exclusive: bool,
     pub(crate) version: ClusterVersion,
-    /// A longer call is staged, and so runs in an entry even if it reads.
+    /// The longest call that fits a frame. A longer one is staged, and so runs in the log even if it only reads.
     pub(crate) call_max: usize,
-    /// Earlier steps of the command that have no outcome yet.
+    /// How many earlier steps of the command have no outcome yet.
     pub(crate) in_flight: usize,
-    /// What the scripts of a rehearsal that has just ended have done.
+    /// What the scripts of a rehearsal that has just ended have done, for statistics, `MONITOR` and `ACL LOG`.
     pub(crate) script_notes: Vec<u8>,
     requests: Vec<Request>,
 }
@@ -58,19 +58,19 @@ pub(crate) struct Request {
     pub(crate) reads: bool,
     /// The sources that the call only names.
     pub(crate) lent: Vec<Rc<Source>>,
-    /// It is sent after so long. An empty call only ends then.
+    /// The delay before the call is sent. An empty call is only a timer, which ends after this delay.
     pub(crate) pause: Micros,
-    /// If it is no call of one slot, but a transaction across groups that may be merged with others.
+    /// Present if the call is a whole transaction across groups, which may share its commit with others.
     pub(crate) merged: Option<Box<Merged>>,
 }
 
-/// What is known of such a transaction besides its call, as in `Work`.
+/// What the merger needs to know of a transaction besides its call. The fields are as in `Work`.
 #[derive(Debug)]
 pub(crate) struct Merged {
     pub(crate) slots: Vec<Slot>,
     pub(crate) sources: Sources,
     pub(crate) method: Method,
-    /// It has watched keys or a record of `ONCE`. No copy has those, so it cannot be rehearsed behind other work.
+    /// The work has watched keys or a `ONCE` record. Copies lack those, so it cannot share a rehearsal.
     pub(crate) has_records: bool,
     pub(crate) primary: Option<Slot>,
     pub(crate) is_pipelined: bool,
@@ -104,7 +104,7 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Adds a reply that is to be kept to the bytes that its command has `collected`, unless there is no room for it.
+    /// Adds a reply's size to what its command has `collected`. Fails if that is much and the memory budget is used up.
     pub(crate) fn collect(&self, reply: Shared, collected: &mut usize) -> Answered {
         *collected += reply.len();
         if self.room == 0 && *collected > CROWDED_MAX {
@@ -114,33 +114,33 @@ impl<'a> Steps<'a> {
         }
     }
 
-    /// Lets no later command of the connection begin. Returns false if that is too late.
+    /// Lets no later command of the connection begin. Returns false if one has begun already.
     pub(crate) const fn make_exclusive(&mut self) -> bool {
         self.is_exclusive = !self.is_followed;
         self.is_exclusive
     }
 
-    /// A call that changes nothing.
+    /// Asks for a read in the current database.
     pub(crate) fn read<A: AsRef<[u8]>>(&mut self, step: Step, words: impl IntoIterator<Item = A>) {
         self.send(step, Scope::of(self.database).around(&call_of(words)), true);
     }
 
-    /// A call that may change something.
+    /// Asks for a write in the current database.
     pub(crate) fn write<A: AsRef<[u8]>>(&mut self, step: Step, words: impl IntoIterator<Item = A>) {
         self.send(step, Scope::of(self.database).around(&call_of(words)), false);
     }
 
-    /// A call that has its scope.
+    /// Asks for a call that already begins with its scope.
     pub(crate) fn send(&mut self, step: Step, call: impl Into<Rope>, reads: bool) {
         self.send_after(Micros(0), step, call.into(), reads);
     }
 
-    /// The same of one that is to wait first.
+    /// Asks for a call that is sent after `pause`.
     pub(crate) fn send_after(&mut self, pause: Micros, step: Step, call: Rope, reads: bool) {
         self.requests.push(Request { step, call, reads, lent: Vec::new(), pause, merged: None });
     }
 
-    /// A whole transaction across groups, which may share its rounds with others on the same keys.
+    /// Asks for a whole transaction across groups, which may share its commit with others on the same keys.
     pub(crate) fn merge(&mut self, call: Rope, merged: Merged) {
         let (step, merged) = (Step { slot: merged.slots[0], part: 0 }, Some(Box::new(merged)));
         self.requests.push(Request {
@@ -161,7 +161,7 @@ impl<'a> Steps<'a> {
         self.requests
     }
 
-    /// The first slot from the one numbered `from` on that clients look for at this node.
+    /// The first slot, from number `from` on, that this node serves to the client: for a plain client, any.
     pub(crate) fn served_from(&self, from: u16) -> Option<Slot> {
         let view = self.view;
         let is_served = |slot: &Slot| {

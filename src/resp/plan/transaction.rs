@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC`, `DISCARD`.
 //!
 //! What a client queues stays here until `EXEC`. Then it is one call, and so one entry of one group's log, which
-//! has the signs of the watched keys with it (`watch`): whether they changed is decided where the entry is applied.
+//! has the *signs* (version tokens) of the watched keys with it: whether they changed is decided where the entry is applied.
 //! Keys of several slots take the routes that the planner chooses.
 //!
 //! ```text
@@ -30,42 +30,42 @@ use super::watch::{Watched, Watchlist};
 use super::work::Work;
 use crate::protocol::{Args, Failure, Rope};
 
-/// What a connection has of transactions.
+/// A connection's state of `WATCH`, `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
 pub(crate) struct Multi {
     pub(crate) watched: Watchlist,
-    /// What is queued since `MULTI`.
+    /// The commands that were queued since `MULTI`.
     pub(crate) queued: Option<Box<Transaction>>,
-    /// What is left of one that is being executed piece by piece.
+    /// The rest of a transaction that is being executed and answered piece by piece.
     pub(crate) exec: Option<Box<Exec>>,
-    /// The current command was queued.
+    /// The current command comes from the transaction that `EXEC` is executing.
     pub(crate) is_in_exec: bool,
 }
 
 /// What a client has queued since `MULTI`.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    /// What groups execute.
+    /// The queued commands that groups execute.
     pub(crate) work: Work,
-    /// As the queued `SELECT`s leave it.
+    /// The current database, after the `SELECT`s that are queued so far.
     pub(crate) database: u8,
-    /// How many commands there are, those without keys included.
+    /// The number of queued commands, with or without keys.
     pub(crate) count: usize,
-    /// Commands without keys, by their places among all.
+    /// The commands without keys, each with its position in the transaction.
     pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
-    /// Those of its calls that only read the whole keyspace, in the same form.
-    pub(crate) surveys: Vec<(usize, Vec<u8>)>,
-    /// Bytes of both.
+    /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `plain`.
+    pub(crate) keyspace_reads: Vec<(usize, Vec<u8>)>,
+    /// The size in bytes of `plain` and `keyspace_reads` together.
     pub(crate) plain_bytes: usize,
-    /// Bytes of its long commands, whose buffers are charged by themselves.
+    /// The size in bytes of the queued long commands, whose buffers already count against the budget.
     pub(crate) shared_bytes: usize,
     /// The commands that groups execute, for statistics.
     pub(crate) called: Vec<Id>,
-    /// One of them may change something.
+    /// A queued command may write.
     pub(crate) writes: bool,
-    /// One of them is a message, which must follow the writes and depends on their success.
+    /// A queued command publishes a message, which must follow the writes and depends on their success.
     pub(crate) publishes: bool,
-    /// A command was rejected: nothing of it will be executed.
+    /// A command was rejected while it was queued, so `EXEC` will answer `EXECABORT`.
     pub(crate) is_spoiled: bool,
 }
 
@@ -82,22 +82,22 @@ impl Transaction {
         calls.arguments(0..calls.len()).map(arguments)
     }
 
-    /// Bytes held for it.
+    /// The bytes of memory that the queued commands take.
     pub(crate) fn held(&self) -> usize {
         self.work.calls.len() + self.work.sources.bytes() + self.plain_bytes
     }
 
-    /// Whether it may change something.
+    /// Whether the transaction may write or publish.
     pub(crate) const fn writes(&self) -> bool {
         self.writes || self.publishes
     }
 
-    /// Nothing of it will be executed, so nothing need be kept.
+    /// Marks the transaction as aborted, and frees its queued commands.
     pub(crate) fn spoil(&mut self) {
         *self = Self { count: self.count, is_spoiled: true, ..Self::default() };
     }
 
-    /// The call that is added next names this source.
+    /// Adds the source of the script whose call is added next.
     pub(crate) fn add_source(&mut self, source: Rc<Source>) {
         self.work.sources.add(self.work.key_counts.len(), source);
     }
@@ -123,9 +123,9 @@ impl Transaction {
         self.shared_bytes += if args.is_long() { args.size() } else { 0 };
     }
 
-    /// Completes the work for `EXEC`, which may have to wait and then comes here again. Calls without any key go to `any_slot`.
+    /// Completes the work for `EXEC`, which may have to wait and then calls this again. Calls without any key go to `any_slot`.
     pub(crate) fn seal(&mut self, watched: &[Watched], any_slot: impl FnOnce() -> Slot) {
-        self.release_surveys();
+        self.detach_keyspace_reads();
         let work = &mut self.work;
         work.slots.truncate(work.key_counts.iter().sum());
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
@@ -137,44 +137,46 @@ impl Transaction {
         }
     }
 
-    /// If no call has a key or changes anything, they are executed like the other commands without keys. A monitor's
-    /// `DBSIZE` then locks no slot, and needs no disk.
-    fn release_surveys(&mut self) {
-        if !self.surveys.is_empty() && self.surveys.len() == self.work.key_counts.len() {
+    /// If all calls only read the whole keyspace, turns them into commands without keys, which run one by one. The
+    /// `DBSIZE` of a monitoring tool then locks no slot, and needs no disk.
+    fn detach_keyspace_reads(&mut self) {
+        if !self.keyspace_reads.is_empty()
+            && self.keyspace_reads.len() == self.work.key_counts.len()
+        {
             (self.work, self.called) = Default::default();
-            self.plain.extend(self.surveys.drain(..));
+            self.plain.extend(self.keyspace_reads.drain(..));
             self.plain.make_contiguous().sort_by_key(|(place, _)| *place);
         }
     }
 
-    pub(crate) fn into_script(self, calls: Calls, is_in_doubt: bool) -> Exec {
+    pub(crate) fn into_exec(self, calls: ExecCall, is_in_doubt: bool) -> Exec {
         Exec { count: self.count, place: 0, plain: self.plain, calls, is_in_doubt }
     }
 }
 
-/// A transaction of which not all is one call: what is left of it.
+/// The rest of a transaction that is answered piece by piece, because some of its commands run at the gateway.
 #[derive(Debug)]
 pub(crate) struct Exec {
-    /// Commands, and how many of them are answered.
+    /// The number of the transaction's commands; `place` is how many of them are answered.
     pub(crate) count: usize,
     pub(crate) place: usize,
-    /// Commands without keys, by their places among all.
+    /// The remaining commands without keys, each with its position in the transaction.
     pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
-    /// The others.
-    pub(crate) calls: Calls,
-    /// How many there are is not said yet: a key that is watched may have changed.
+    /// The one call that holds the commands with keys.
+    pub(crate) calls: ExecCall,
+    /// The head of the reply is not sent yet, because the call may still abort the transaction.
     pub(crate) is_in_doubt: bool,
 }
 
-/// The call that the commands with keys are.
+/// The state of the one call that holds a transaction's commands with keys.
 #[derive(Debug)]
-pub(crate) enum Calls {
-    /// It is to be sent.
+pub(crate) enum ExecCall {
+    /// The call is yet to be sent.
     Due(&'static Command, Plan, Box<Work>),
-    /// It is in flight.
+    /// The call is in flight.
     Awaited,
-    /// Replies that are not told yet.
+    /// The call has succeeded, and these replies are not sent to the client yet.
     Answered(std::vec::IntoIter<Rope>),
-    /// All of them are answered with this.
+    /// The call has failed, and each of its commands is answered with this error.
     Failed(Failure),
 }

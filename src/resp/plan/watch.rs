@@ -7,10 +7,10 @@ use sunstar_base::call::exec_head;
 
 use crate::protocol::{Budget, Charge};
 
-/// Bytes of keys that one client watches, with their signs, at most.
+/// The most bytes of keys that one client may watch, with their version tokens.
 pub(crate) const WATCHED_MAX: usize = 64 << 20;
 
-/// What a sign takes, and what is around it and its key.
+/// The bytes that each watched key takes besides its name: its version token, and the lengths of both.
 const SIGN_BYTES: usize = 48;
 
 /// The beginning of a transaction's call. Its commands follow, each as an argument.
@@ -23,7 +23,7 @@ pub(super) fn exec_call(watched: &[Watched]) -> Vec<u8> {
 pub(crate) struct Watched {
     pub(crate) database: u8,
     pub(crate) key: Vec<u8>,
-    /// As of the `WATCH`.
+    /// The key's version token at the time of `WATCH`. Only groups know what it means.
     pub(crate) sign: Vec<u8>,
 }
 
@@ -31,15 +31,15 @@ pub(crate) struct Watched {
 #[derive(Debug, Default)]
 pub(crate) struct Watchlist {
     keys: Vec<Watched>,
-    /// The same with their databases, so that a `WATCH` costs no more for those before it.
+    /// An index of `keys` by database and name, so that `WATCH` does not slow down with the keys watched before.
     known: BTreeSet<(u8, Vec<u8>)>,
-    /// As [`WATCHED_MAX`] counts them.
+    /// The size of the keys with their version tokens, which [`WATCHED_MAX`] limits.
     pub(crate) bytes: usize,
     charge: Charge,
 }
 
 impl Watchlist {
-    /// What a key adds to `bytes`.
+    /// The bytes that watching `key` adds to `bytes`.
     pub(crate) const fn size_of(key: &[u8]) -> usize {
         key.len() + SIGN_BYTES
     }
@@ -54,7 +54,7 @@ impl Watchlist {
         self.keys.push(watched);
     }
 
-    /// Counts the keys, which are held twice, with `more` bytes of keys that are about to be added.
+    /// Charges the budget for the keys, which are stored twice, and for `more` bytes of keys that are about to be added.
     pub(crate) fn charge(&mut self, more: usize, budget: &Budget) {
         self.charge = budget.charge(2 * (self.bytes + more));
     }

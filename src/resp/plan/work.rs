@@ -21,13 +21,13 @@ pub(crate) struct Work {
     /// How many keys each call has.
     pub(crate) key_counts: Vec<usize>,
     pub(crate) watched: Vec<Watched>,
-    /// The traits of its commands. [`Self::outline`] adds those that follow from the other fields.
+    /// The traits of the work's commands. [`Self::outline`] adds those that follow from the other fields.
     pub(crate) traits: Traits,
     /// Since when the blocking command of a try has waited, if keys may be reserved for it.
     pub(crate) woken: Option<WallTime>,
     /// The slot in which a commit has to be decided, if that matters.
     pub(crate) primary: Option<Slot>,
-    /// The budget's share for what a transaction has copied, once that is much.
+    /// The budget's charge for the commands that a large transaction has copied.
     pub(crate) charge: Charge,
 }
 
@@ -44,7 +44,7 @@ impl Work {
         self
     }
 
-    /// Whether it has any of these traits.
+    /// Whether the work has any of these traits.
     pub(crate) const fn has(&self, traits: Traits) -> bool {
         self.traits.intersects(traits)
     }
@@ -75,7 +75,7 @@ impl Work {
         }
     }
 
-    /// Bytes of the work as one call, or a few more.
+    /// An upper bound on the size in bytes of the work as one call.
     pub(crate) fn size(&self) -> usize {
         let watched = self.watched.iter().map(|it| it.key.len() + it.sign.len() + 8);
         self.calls.len() + self.sources.bytes() + watched.sum::<usize>() + 32

@@ -8,14 +8,14 @@ use sunstar_wire::resp::{Limits, Protocol, RequestParser, Writer};
 
 use super::rope::{Rope, Shared};
 
-/// What a command that is parsed in place may be made of. One with a longer argument gets a buffer of its own.
+/// The limits of a command that is parsed in place. One with a longer argument gets a buffer of its own.
 pub(crate) const LIMITS: Limits =
     Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
 
 /// Bytes of a long call that the client core takes beside its one buffer, at most.
 pub(crate) const ENVELOPE_MAX: usize = 512 << 10;
 
-/// Where the command begins within a `ONCE`.
+/// The position of the inner command's name among the arguments of `ONCE`.
 pub(crate) const INNER: usize = 4;
 
 /// The arguments of a command, its name being the first.
@@ -23,18 +23,18 @@ pub(crate) const INNER: usize = 4;
 pub(crate) struct Args<'a> {
     places: &'a [Range<usize>],
     bytes: &'a [u8],
-    /// The same bytes, if the command is long. Each argument then follows its length, as in a call.
+    /// The shared buffer of `bytes`, if the command is long. Each argument then follows its length, as in a call.
     buffer: Option<&'a Shared>,
 }
 
 impl<'a> Args<'a> {
-    /// Those that `parser` found in `bytes`.
+    /// The arguments that `parser` has found in `bytes`.
     pub(crate) fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
         let (places, bytes) = parser.places(bytes);
         Self { places, bytes, buffer: None }
     }
 
-    /// Those of a long command.
+    /// The arguments of a long command, at these `places` of its buffer.
     pub(crate) fn long(places: &'a [Range<usize>], buffer: &'a Shared) -> Self {
         Self { places, bytes: buffer, buffer: Some(buffer) }
     }
@@ -43,7 +43,7 @@ impl<'a> Args<'a> {
         self.buffer.is_some()
     }
 
-    /// Those from `position` on: of a command within this one, or for a call.
+    /// The arguments from `position` on, such as those of the command within a `ONCE`.
     pub(crate) fn within(self, position: usize) -> Self {
         Self { places: &self.places[position..], ..self }
     }
@@ -52,7 +52,7 @@ impl<'a> Args<'a> {
         self.places.len()
     }
 
-    /// Bytes that they take in a call.
+    /// The size in bytes of the arguments in a call.
     pub(crate) fn size(self) -> usize {
         self.places.iter().map(|place| size_of::<u32>() + place.len()).sum()
     }
@@ -63,7 +63,7 @@ impl<'a> Args<'a> {
         &self.bytes[self.places[position].clone()]
     }
 
-    /// The same without a copy, if the command is long.
+    /// The argument at `position` as a share of its buffer, without a copy; `None` unless the command is long.
     pub(crate) fn shared(self, position: usize) -> Option<Shared> {
         Some(self.buffer?.slice(self.places[position].clone()))
     }
@@ -82,7 +82,7 @@ impl<'a> Args<'a> {
         self.places.iter().skip(position).map(move |place| &self.bytes[place.clone()])
     }
 
-    /// Appends all of them to a call. A long command's buffer is shared.
+    /// Appends all arguments to a call. A long command's buffer is shared, not copied.
     pub(crate) fn append_to(self, call: &mut Rope) {
         let longest = (0..self.len()).max_by_key(|&at| self.places[at].len());
         let (Some(buffer), Some(longest)) = (self.buffer, longest) else {
@@ -99,7 +99,7 @@ impl<'a> Args<'a> {
         call.end().extend_from_slice(&buffer[value.end..all.end]);
     }
 
-    /// The same command as a client would send it.
+    /// Encodes the command in RESP, as a client would send it.
     pub(crate) fn to_request(self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes, Protocol::Resp2);
@@ -108,7 +108,7 @@ impl<'a> Args<'a> {
         bytes
     }
 
-    /// The argument at `position` as a text, with what is no UTF-8 replaced.
+    /// The argument at `position` as text, with invalid UTF-8 replaced.
     pub(crate) fn text(self, position: usize) -> String {
         String::from_utf8_lossy(self.at(position)).into_owned()
     }

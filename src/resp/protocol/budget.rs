@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Bytes of the budget, at least.
+/// The smallest budget in bytes, however little memory the node has.
 const BUDGET_MIN: u64 = 32 << 20;
 
 /// What this core holds of the budget, and what is left of it.
@@ -13,13 +13,13 @@ const BUDGET_MIN: u64 = 32 << 20;
 pub(crate) struct Budget {
     used: Rc<Cell<usize>>,
     pub(crate) limit: usize,
-    /// What the other cores held when the driver last looked.
+    /// The bytes that the other cores held when the driver last looked.
     pub(crate) elsewhere: usize,
-    /// Something did not fit since this was last taken.
+    /// `admits` has refused something since this flag was last cleared.
     pub(crate) has_refused: Cell<bool>,
 }
 
-/// A part of what is used, until it is dropped.
+/// Bytes that count against the budget until this value is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Charge {
     used: Option<Rc<Cell<usize>>>,
@@ -27,7 +27,7 @@ pub(crate) struct Charge {
 }
 
 impl Budget {
-    /// That of a node with so many bytes of `--memory`.
+    /// The budget of a node whose `--memory` is `memory` bytes.
     pub(crate) fn new(memory: u64) -> Self {
         let limit = usize::try_from((memory / 2).max(BUDGET_MIN)).unwrap_or(usize::MAX);
         Self { used: Rc::default(), limit, elsewhere: 0, has_refused: Cell::new(false) }
@@ -37,19 +37,19 @@ impl Budget {
         self.used.get()
     }
 
-    /// Bytes that are left.
+    /// How many bytes of the budget are left.
     pub(crate) fn room(&self) -> usize {
         self.limit.saturating_sub(self.used() + self.elsewhere)
     }
 
-    /// Whether so many more fit. If not, clients that hold some and do nothing are closed soon.
+    /// Whether `bytes` more fit the budget. If not, idle clients that hold some of it are closed soon.
     pub(crate) fn admits(&self, bytes: usize) -> bool {
         let fits = bytes <= self.room();
         self.has_refused.set(self.has_refused.get() || !fits);
         fits
     }
 
-    /// Counts bytes, whether or not there is room for them.
+    /// Counts bytes against the budget, whether or not there is room for them.
     pub(crate) fn charge(&self, bytes: usize) -> Charge {
         self.used.set(self.used() + bytes);
         Charge { used: Some(self.used.clone()), bytes }
@@ -57,7 +57,7 @@ impl Budget {
 }
 
 impl Charge {
-    /// Another one, of the same budget.
+    /// A further charge on the same budget.
     pub(crate) fn another(&self, bytes: usize) -> Self {
         self.used.iter().for_each(|used| used.set(used.get() + bytes));
         Self { used: self.used.clone(), bytes }

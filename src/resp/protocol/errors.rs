@@ -4,44 +4,44 @@ use std::fmt::Write as _;
 
 use super::args::Args;
 
-/// Bytes of an unknown command's name and arguments that are told back.
-pub(crate) const TOLD_MAX: usize = 128;
+/// The most bytes of an unknown command's name, and of its arguments, that its error repeats.
+pub(crate) const ECHOED_MAX: usize = 128;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
-/// What a command is told that has waited in vain for a majority, and did not run.
+/// The error for a command that has waited in vain for a majority, and did not run.
 pub(crate) const NO_MAJORITY: &str =
     "LOADING this node reaches no majority: connect to another node, or try again later";
 
-/// Libraries that send anything again by themselves do so after `LOADING`.
+/// The error during a shutdown. It begins with `LOADING`, after which the libraries that retry at all do so.
 pub(crate) const STOPPING: &str =
     "LOADING this node is shutting down: connect to another node, or try again later";
 
 pub(crate) const VALUE_TOO_LARGE: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 
-/// What is said when the [budget](super::Budget) is used up.
+/// The error when the [budget](super::Budget) is used up.
 pub(crate) const NO_ROOM: &str =
     "OOM long commands and replies may take half of --memory together: try again, or raise it";
 
 pub(crate) const DISABLED: &str = "ERR This instance has cluster support disabled";
 
-/// What Redis says of a command it does not know.
+/// Redis' error for an unknown command.
 pub(crate) fn unknown(args: Args<'_>) -> String {
     let mut arguments = String::new();
     for argument in args.from(1) {
-        if arguments.len() >= TOLD_MAX {
+        if arguments.len() >= ECHOED_MAX {
             break;
         }
-        let text = told(argument, TOLD_MAX - arguments.len());
+        let text = echoed(argument, ECHOED_MAX - arguments.len());
         write!(arguments, "'{text}' ").expect("a string takes everything");
     }
-    let name = told(args.at(0), TOLD_MAX);
+    let name = echoed(args.at(0), ECHOED_MAX);
     format!("ERR unknown command '{name}', with args beginning with: {arguments}")
 }
 
-/// What Redis says of a word that takes no further arguments.
+/// Redis' error for a subcommand with too many arguments.
 pub(crate) fn too_many(args: Args<'_>) -> String {
     let (container, word) = (args.text(0).to_ascii_uppercase(), args.text(1));
     format!(
@@ -58,7 +58,7 @@ pub(crate) fn arity_of(name: &str) -> String {
 }
 
 /// At most `length` bytes of `bytes`, up to a zero byte, as a text.
-pub(crate) fn told(bytes: &[u8], length: usize) -> String {
+pub(crate) fn echoed(bytes: &[u8], length: usize) -> String {
     let bytes = &bytes[..bytes.len().min(length)];
     let bytes = bytes.split(|&byte| byte == 0).next().unwrap_or_default();
     String::from_utf8_lossy(bytes).into_owned()

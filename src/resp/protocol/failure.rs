@@ -38,7 +38,7 @@ pub(crate) enum Failure {
     Redis(Code, String),
 }
 
-/// Why the gateway gives a command up.
+/// Why the gateway has refused a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The [budget](super::Budget) for long commands and replies is used up.
@@ -64,7 +64,7 @@ pub(crate) enum Refusal {
     TooLargeToCommit,
 }
 
-/// What is known of a command whose outcome is not.
+/// What is known of a command whose outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Doubt {
     Unanswered,
@@ -84,11 +84,11 @@ pub(crate) enum Progress {
 /// The classes of error replies that the gateway tells apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
-    /// `ERR`: sending the command again does not help.
+    /// The reply begins with `ERR`: sending the command again does not help.
     Invalid,
     /// An `ERR` for a call that the group cannot parse, as cluster version 4 says of later steps of a transaction.
     Malformed,
-    /// `TRYAGAIN`, `CLUSTERDOWN`: nothing has run, for want of a group or a key, for now.
+    /// The reply begins with `TRYAGAIN` or `CLUSTERDOWN`: nothing has run, because a group or a key is unavailable for now.
     Outage,
     Uncertain,
     WrongType,
@@ -132,7 +132,7 @@ impl Failure {
         }
     }
 
-    /// Whether nothing has run for want of a group or a key, for now.
+    /// Whether nothing has run because a group or a key is unavailable for now.
     pub(crate) const fn is_outage(&self) -> bool {
         matches!(self.code(), Code::Outage)
     }

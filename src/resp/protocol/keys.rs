@@ -10,7 +10,7 @@ use super::args::Args;
 
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
-/// The keys of a command that has as many arguments as it needs.
+/// The keys of a command whose arity is checked.
 pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + Clone {
     let positions =
         command.keys.iter().flat_map(move |keys| keys.find(args.len(), |at| args.at(at)));
@@ -20,14 +20,14 @@ pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = 
 /// Why keys cannot be those of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unfit {
-    /// They have different slots.
+    /// The keys are in different slots.
     CrossSlot,
-    /// One has so many bytes.
+    /// A key has this many bytes, which is over the limit.
     TooLong(usize),
 }
 
 impl Unfit {
-    /// What is said of it.
+    /// The error that the client gets.
     pub(crate) fn text(self) -> Cow<'static, str> {
         match self {
             Self::CrossSlot => CROSS_SLOT.into(),
@@ -38,10 +38,10 @@ impl Unfit {
     }
 }
 
-/// The first key and the slot of all.
+/// The first key and the slot of all keys; `None` if there is no key.
 ///
 /// # Errors
-/// If they do not share one, or one of them cannot be.
+/// If the keys are in different slots, or one is too long.
 pub(crate) fn slot_of<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Option<(&'a [u8], Slot)>, Unfit> {

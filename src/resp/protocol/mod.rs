@@ -13,8 +13,8 @@ mod verdict;
 pub(crate) use args::{Args, ENVELOPE_MAX, INNER, LIMITS};
 pub(crate) use budget::{Budget, Charge};
 pub(crate) use errors::{
-    DISABLED, NO_MAJORITY, NO_ROOM, NOT_AN_INTEGER, STOPPING, SYNTAX, TOLD_MAX, VALUE_TOO_LARGE,
-    arity_of, told, too_many, unknown, wrong_arity,
+    DISABLED, ECHOED_MAX, NO_MAJORITY, NO_ROOM, NOT_AN_INTEGER, STOPPING, SYNTAX, VALUE_TOO_LARGE,
+    arity_of, echoed, too_many, unknown, wrong_arity,
 };
 pub(crate) use failure::{
     Answered, Code, Failure, Progress, Refusal, UNANSWERED, UNREADABLE, reply_of,

@@ -2,7 +2,7 @@
 
 use sunstar_base::glob::Budget;
 
-const TOO_DEAR: &str = "ERR matching takes too long: use fewer or shorter patterns";
+const TOO_SLOW: &str = "ERR matching takes too long: use fewer or shorter patterns";
 
 /// The items whose names fit any of the patterns, whatever the case of their letters.
 pub(crate) fn select<'a, T, N: AsRef<[u8]>>(
@@ -15,7 +15,7 @@ pub(crate) fn select<'a, T, N: AsRef<[u8]>>(
     for item in items {
         let name = name_of(&item).as_ref().to_ascii_lowercase();
         for pattern in &patterns {
-            if budget.matches(pattern, &name).ok_or(TOO_DEAR)? {
+            if budget.matches(pattern, &name).ok_or(TOO_SLOW)? {
                 selected.push(item);
                 break;
             }

@@ -1,4 +1,4 @@
-//! From what a group has answered to what a client is told.
+//! Converts a group's reply into what a client is sent.
 
 use sunstar_base::ClusterVersion;
 use sunstar_client::Reply;
@@ -47,7 +47,7 @@ fn awaits_upgrade(error: &[u8]) -> Option<String> {
     ))
 }
 
-/// Writes a reply that was read.
+/// Writes a decoded reply.
 pub(crate) fn write_reply(reply: &Reply, writer: &mut Writer<'_>) {
     match reply {
         Reply::Simple(text) => writer.simple(text),
@@ -66,13 +66,13 @@ pub(crate) fn write_reply(reply: &Reply, writer: &mut Writer<'_>) {
     }
 }
 
-/// Writes a set of flags.
+/// Writes the names of flags as a set.
 pub(crate) fn write_names(names: impl Iterator<Item = String>, writer: &mut Writer<'_>) {
     let names: Vec<_> = names.collect();
     writer.simple_set(&names.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
-/// Writes an array of replies that were read.
+/// Writes an array of decoded replies.
 pub(crate) fn write_array(values: &[Reply], writer: &mut Writer<'_>) {
     writer.array(values.len());
     for value in values {

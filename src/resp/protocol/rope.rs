@@ -6,13 +6,13 @@ use std::rc::Rc;
 
 use super::budget::{Budget, Charge};
 
-/// Up to so many bytes cost less to copy than to share.
+/// Up to this size in bytes, a piece costs less to copy than to share.
 const COPIED_MAX: usize = 64;
 
 /// A rope's own buffer is closed at this size, so that growing never moves more.
 const OPEN_MAX: usize = 1 << 20;
 
-/// A part of a buffer that several may hold.
+/// A range of a reference-counted buffer.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
     buffer: Rc<(Vec<u8>, Charge)>,
@@ -23,9 +23,9 @@ pub(crate) struct Shared {
 /// may be apart from its length, and a call that is an argument may consist of any number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rope {
-    /// Each with the position of its end.
+    /// The shared pieces, each with the position of its end in the rope.
     closed: Vec<(Shared, usize)>,
-    /// The bytes behind them.
+    /// The rope's own buffer, which holds the bytes behind the pieces.
     open: Vec<u8>,
 }
 
@@ -42,18 +42,18 @@ impl Shared {
         Self { buffer: self.buffer.clone(), range }
     }
 
-    /// The same for bytes that were borrowed from it.
+    /// Turns `part`, a slice that was borrowed from these bytes, into a share of the buffer.
     pub(crate) fn share(&self, part: &[u8]) -> Self {
         let start = part.as_ptr().addr() - self.as_ptr().addr();
         self.slice(start..start + part.len())
     }
 
-    /// Whether the rest of its buffer is held by nobody.
+    /// Whether no other share of the buffer exists.
     pub(crate) fn is_unique(&self) -> bool {
         Rc::strong_count(&self.buffer) == 1
     }
 
-    /// The whole buffer and its place in it, if it [is unique](Self::is_unique).
+    /// The whole buffer and this share's range in it, if the share [is unique](Self::is_unique).
     pub(crate) fn into_buffer(self) -> Option<(Vec<u8>, Range<usize>)> {
         Rc::into_inner(self.buffer).map(|(bytes, _)| (bytes, self.range))
     }
@@ -121,7 +121,7 @@ impl Rope {
         }
     }
 
-    /// Makes all its bytes shareable.
+    /// Turns the rope's own buffer into a shared piece.
     pub(crate) fn close(&mut self) {
         if !self.open.is_empty() {
             let end = self.len();
@@ -129,13 +129,13 @@ impl Rope {
         }
     }
 
-    /// All its bytes, in order.
+    /// The rope's bytes, piece by piece.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         let open = (!self.open.is_empty()).then_some(&self.open[..]);
         self.closed.iter().map(|(piece, _)| &piece[..]).chain(open)
     }
 
-    /// Copies it behind `bytes`.
+    /// Appends a copy of the rope to `bytes`.
     pub(crate) fn write_to(&self, bytes: &mut Vec<u8>) {
         self.chunks().for_each(|chunk| bytes.extend_from_slice(chunk));
     }
@@ -145,7 +145,7 @@ impl Rope {
         self.closed.into_iter().map(|(piece, _)| piece).collect()
     }
 
-    /// Shows `look` its bytes in one piece. Only for a short rope, because they may be copied.
+    /// Calls `look` with the rope's bytes in one piece. Only for a short rope, because they may be copied.
     pub(crate) fn with_flat<R>(&self, look: impl FnOnce(&[u8]) -> R) -> R {
         match &self.closed[..] {
             [] => look(&self.open),

@@ -5,20 +5,20 @@ use super::failure::{Code, Failure};
 /// What became of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is answered.
+    /// The command is answered.
     Done,
-    /// It is in flight.
+    /// The command is in flight.
     Begun,
-    /// It was answered with an error before anything was done for it.
+    /// The command was answered with an error before anything was done for it.
     Rejected,
-    /// It is to be tried again when what is in flight has its outcome.
+    /// The command is to be executed again when what it waits for has happened.
     Wait,
 }
 
 /// Why a command cannot go on.
 #[derive(Debug)]
 pub(crate) enum Unresolved {
-    /// It is to be looked at again.
+    /// The command has to wait, and is executed again later.
     Wait,
     Failed(Failure),
 }

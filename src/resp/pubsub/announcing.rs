@@ -18,9 +18,9 @@ pub(crate) fn announce(
 ) {
     let (mut budget, mut receivers) = (Budget::default(), Vec::new());
     for state in cx.connections.iter().filter(|it| !it.is_closing) {
-        let is_stranger = state.auth.login.is_none();
+        let lacks_login = state.auth.login.is_none();
         let Some(own) = &state.subscriber else { continue };
-        if is_stranger && !cx.is_on(WITHOUT_PASSWORD) {
+        if lacks_login && !cx.is_on(WITHOUT_PASSWORD) {
             continue;
         }
         let mut receive = |pattern| receivers.push((state.id, state.client.listener, pattern));
@@ -29,7 +29,7 @@ pub(crate) fn announce(
         }
         for pattern in &own.names[Kind::Pattern as usize] {
             budget.top_up(STEPS_FREE);
-            let is_meant = is_expected || is_stranger || pattern != b"*";
+            let is_meant = is_expected || lacks_login || pattern != b"*";
             if is_meant && budget.matches(pattern, channel) == Some(true) {
                 receive(Some(pattern.clone()));
             }

@@ -11,11 +11,11 @@ use super::state::{Arrival, PubSub};
 use crate::context::{Context, UNTAKEN};
 use crate::node::Parameter;
 
-/// A sender gives up long before so much time has passed between two pieces, so it has stopped.
+/// The silence between two pieces after which a message is dropped. A sender gives up much sooner, so it has stopped.
 const SILENCE_MAX: Micros = Micros::from_secs(30);
 
 impl PubSub {
-    /// Returns whether the message may have a receiver here, and so is awaited.
+    /// Begins to collect a long message. Returns whether it may have a receiver on this core, and so is collected.
     pub(super) fn begin_message(
         &mut self,
         cx: &Context,
@@ -34,7 +34,7 @@ impl PubSub {
             return false;
         }
         let held: usize = self.arrivals.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
-        let bytes = match cx.stats.parameters.amount(Parameter::ListenerHard) {
+        let bytes = match cx.stats.parameters.amount(Parameter::PubSubHard) {
             limit if (1..length as u64).contains(&limit) => Err(UNTAKEN),
             _ if (held + length) as u64 > copies_max(cx) => Err(NO_ROOM),
             _ => Ok(Vec::with_capacity(length)),
@@ -44,7 +44,7 @@ impl PubSub {
         true
     }
 
-    /// Returns the number of receivers if the piece is the last.
+    /// Adds a piece to a long message. After the last one, publishes the message and returns the number of receivers.
     pub(super) fn take_piece(
         &mut self,
         cx: &mut Context,

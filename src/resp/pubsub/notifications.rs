@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::node::View;
 use crate::node_wide::Inquiries;
 
-/// What `A` stands for.
+/// The classes of keyspace events that the letter `A` stands for.
 const ALL: &str = "g$lshzxetd";
 
-/// All other letters, in the order of `CONFIG GET`.
+/// The letters that `A` does not include, in the order of `CONFIG GET`.
 const OTHERS: &str = "nKEm";
 
 /// Parses the setting into [`Notifications::letters`].
@@ -29,14 +29,14 @@ pub(crate) fn text_of(setting: Notifications) -> String {
     each_letter(setting.letters).replace(ALL, "A")
 }
 
-/// The same without the abbreviation.
+/// The letters of the classes of keyspace events, without the abbreviation `A`.
 pub(crate) fn each_letter(letters: u128) -> String {
     ALL.chars().chain(OTHERS.chars()).filter(|&it| letters >> u32::from(it) & 1 == 1).collect()
 }
 
 /// Whether a message is the event of a key that cluster clients look for at another node.
 ///
-/// They subscribe on every node, so they would hear an event several times where it is spread for plain clients.
+/// They subscribe on every node, so they would hear an event several times if it is sent to all nodes for plain clients.
 pub(super) fn is_foreign_event(view: &View, channel: &[u8], message: &[u8]) -> bool {
     let key = if channel.starts_with(b"__keyspace@") {
         channel.splitn(2, |&byte| byte == b':').nth(1)
@@ -57,6 +57,6 @@ impl PubSub {
         let stamp = cx.wall_time().0.max(self.notifications.stamp.saturating_add(1));
         let request =
             Request::Configure(Notifications { stamp, letters, spread: cx.listeners.has_plain() });
-        self.survey_first(cx, inquiries, request.into());
+        self.query_first(cx, inquiries, request.into());
     }
 }

@@ -3,13 +3,13 @@
 use sunstar_wire::pubsub::{Answer, Audience, BATCH_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
-use super::waiter::{Shape, Waiter};
+use super::waiter::{Format, Waiter};
 use crate::connection::{BURST_MAX, Connection, HeldMessage, SHORT_MAX};
 use crate::context::{Context, Output};
 use crate::node_wide::Inquiries;
 use crate::protocol::Verdict;
 
-/// Bytes that a core's clients may have with the broker. Beyond that they wait.
+/// The most bytes of commands that a core's clients may have with the broker. Beyond that, further commands wait.
 const SUBMITTED_MAX: usize = 8 << 20;
 
 /// What a submitted command costs besides its bytes, about.
@@ -35,13 +35,13 @@ impl PubSub {
         cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.tickets, audience, batch)));
     }
 
-    /// Whether further commands have to wait.
+    /// Whether the broker has so much from this core that further commands have to wait.
     pub(crate) const fn is_crowded(&self) -> bool {
         self.submitted_bytes > SUBMITTED_MAX
     }
 
-    /// Whether a message of so many bytes may wait for the end of its burst while later commands join that. Their keyspace
-    /// events would overtake it, and their replies would overtake it on its way to its own client.
+    /// Whether a message of this size may wait for the end of its burst while later commands join. It may not if their
+    /// keyspace events would overtake it, or if their replies would overtake it on its way to its own client.
     pub(crate) fn may_hold(&self, state: &Connection, bytes: usize) -> bool {
         let has_room = state.burst.messages.len() < BURST_MAX && !self.is_crowded();
         let has_events = self.notifications.has(b'K') || self.notifications.has(b'E');
@@ -54,16 +54,16 @@ impl PubSub {
 
     pub(crate) fn publish_held(&mut self, cx: &mut Context, message: HeldMessage) {
         let HeldMessage { awaited, audience, batch } = message;
-        self.submit_to_broker(cx, audience, batch, Waiter::Command(awaited, Shape::Receivers));
+        self.submit_to_broker(cx, audience, batch, Waiter::Command(awaited, Format::Receivers));
     }
 
     /// Has every gateway of the cluster serve a batch, and waits for none.
-    pub(crate) fn tell_all(&mut self, cx: &mut Context, batch: Batch) {
+    pub(crate) fn broadcast(&mut self, cx: &mut Context, batch: Batch) {
         self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Nobody);
     }
 
     /// Has every gateway of the cluster serve a batch, before this node's cores get the inquiry that was just asked.
-    pub(crate) fn survey_first(
+    pub(crate) fn query_first(
         &mut self,
         cx: &mut Context,
         inquiries: &mut Inquiries,
@@ -73,16 +73,16 @@ impl PubSub {
         self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Inquiry(Box::new(inquiry)));
     }
 
-    /// Clients of Redis Cluster ask every node and add up.
-    pub(crate) fn survey(
+    /// Asks all gateways of the cluster, or of this node for a cluster client, which asks every node and adds up.
+    pub(crate) fn query(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         batch: Batch,
-        shape: Shape,
+        format: Format,
     ) -> Verdict {
         let audience = if state.mode().forwards() { Audience::Cluster } else { Audience::Node };
-        self.submit_command(cx, state, audience, batch, shape)
+        self.submit_command(cx, state, audience, batch, format)
     }
 
     pub(crate) fn submit_command(
@@ -91,7 +91,7 @@ impl PubSub {
         state: &mut Connection,
         audience: Audience,
         batch: Batch,
-        shape: Shape,
+        format: Format,
     ) -> Verdict {
         let long_bytes = batch.long_message().map_or(0, |(.., message)| message.len());
         if batch.size() - long_bytes > BATCH_MAX {
@@ -100,8 +100,8 @@ impl PubSub {
         if self.is_crowded() {
             return cx.postpone(state);
         }
-        let shape = if long_bytes > 0 { Shape::ReceiversOfLong } else { shape };
-        let waiter = Waiter::Command(state.begin_alone(cx.now), shape);
+        let format = if long_bytes > 0 { Format::ReceiversOfLong } else { format };
+        let waiter = Waiter::Command(state.begin_alone(cx.now), format);
         self.submit_to_broker(cx, audience, batch, waiter);
         Verdict::Begun
     }
@@ -119,13 +119,13 @@ impl PubSub {
         }
         self.submitted_bytes -= size;
         match waiter {
-            Waiter::Command(awaited, shape) => cx.conclude(&awaited, |_, writer| match answers {
-                Some(answers) => shape.write(answers, writer),
-                None if matches!(shape, Shape::ReceiversOfLong) => writer.error(TOO_OLD_FOR_LONG),
+            Waiter::Command(awaited, format) => cx.conclude(&awaited, |_, writer| match answers {
+                Some(answers) => format.write(answers, writer),
+                None if matches!(format, Format::ReceiversOfLong) => writer.error(TOO_OLD_FOR_LONG),
                 None => writer.error(TOO_OLD),
             }),
             Waiter::Inquiry(mut inquiry) => {
-                inquiry.surveyed = answers.and_then(<[Answer]>::first).cloned();
+                inquiry.merged = answers.and_then(<[Answer]>::first).cloned();
                 inquiries.asked.push_back(*inquiry);
             }
             Waiter::Nobody => {}

@@ -11,10 +11,10 @@ use super::state::PubSub;
 use crate::context::{Context, Output, UNTAKEN};
 use crate::node::Parameter;
 
-/// The least that the copies of one batch may take, whatever the node's memory.
+/// The bytes that the subscribers' copies of one batch of messages may always take, however small the node's memory.
 const COPIES_MIN: u64 = 32 << 20;
 
-/// What any one comparison may cost, even when others have spent the budget of their batch.
+/// The steps that matching any one pattern may take, even when others have spent the budget of their batch.
 pub(super) const STEPS_FREE: u64 = 4_096;
 
 const UNDECIDED: &str = "its pattern takes too long to compare with a channel: use a simpler one";
@@ -23,7 +23,7 @@ pub(super) const NO_ROOM: &str =
     "the messages for this core's subscribers exceed a quarter of its memory";
 
 impl PubSub {
-    /// `clients` serves [`Request::Clients`].
+    /// Answers each request of a batch from the broker. `clients` serves [`Request::Clients`].
     pub(crate) fn serve_batch(
         &mut self,
         cx: &mut Context,
@@ -81,7 +81,7 @@ impl PubSub {
         answer
     }
 
-    /// Returns the number of receivers. In place of a `message` there may be a reason to disconnect them.
+    /// Sends a message to this core's subscribers, and counts them. An `Err` in its place disconnects them instead.
     pub(super) fn publish(
         &mut self,
         cx: &mut Context,
@@ -90,7 +90,7 @@ impl PubSub {
         room: &mut u64,
         budget: &mut Budget,
     ) -> u32 {
-        let limit = cx.stats.parameters.amount(Parameter::ListenerHard);
+        let limit = cx.stats.parameters.amount(Parameter::PubSubHard);
         let (subscribers, mut count) = (&self.subscribers, 0);
         let may_be_event = self.notifications.spread && kind == Kind::Channel;
         let is_foreign =
@@ -117,7 +117,7 @@ impl PubSub {
                     });
                     if (1..state.untaken()).contains(&limit) { Err(UNTAKEN) } else { Ok(()) }
                 });
-                // Redis counts those whom the message takes over their limit.
+                // Redis also counts the subscribers that the message takes over their output limit.
                 count += u32::from(matches!(taken, Ok(()) | Err(UNTAKEN)));
                 if let Err(reason) = taken {
                     state.is_closing = true;
@@ -152,7 +152,7 @@ impl PubSub {
         count
     }
 
-    /// A broken connection is the only sign of lost messages that Redis clients know.
+    /// Disconnects subscribers that may have lost messages. A broken connection is the only sign that Redis clients know.
     fn cut_subscribers_older_than(&mut self, cx: &mut Context, age: Micros) {
         for connection in self.clients() {
             if let Some(state) = cx.connections.get_mut(connection)
@@ -165,7 +165,7 @@ impl PubSub {
     }
 }
 
-/// What the copies of messages may take. The sockets have the same bound, but notice only when every subscriber has its copy.
+/// The most bytes for copies of messages. The sockets have the same bound, but notice it only after all are made.
 pub(super) fn copies_max(cx: &Context) -> u64 {
     (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(COPIES_MIN)
 }

@@ -15,11 +15,11 @@ pub(crate) struct PubSub {
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
     /// What was submitted to the broker, by ticket, with its size.
     pub(super) submitted: BTreeMap<u64, (Waiter, usize)>,
-    /// The sum of those sizes.
+    /// The size in bytes of all that is in `submitted`.
     pub(super) submitted_bytes: usize,
     /// The long messages of which pieces are still to come.
     pub(super) arrivals: BTreeMap<BatchId, Arrival>,
-    /// Tickets given so far.
+    /// How many tickets were given out, which numbers the next.
     pub(super) tickets: u64,
     pub(crate) notifications: Notifications,
 }
@@ -31,9 +31,9 @@ pub(super) struct Arrival {
     pub(super) channel: Vec<u8>,
     pub(super) length: usize,
     pub(super) received: usize,
-    /// What was received, or why its subscribers will be disconnected instead.
+    /// The message's bytes so far, or why its subscribers will be disconnected instead.
     pub(super) bytes: Result<Vec<u8>, &'static str>,
-    /// When the last piece came.
+    /// When the message's latest piece arrived.
     pub(super) heard_at: Time,
 }
 

@@ -99,9 +99,9 @@ fn holds(cx: &Context, slot: Slot) -> bool {
 }
 
 impl Connection {
-    /// The error for a command that such a connection may not send.
+    /// The error for a command that a RESP2 subscriber may not send; `None` if it may.
     #[cold]
-    pub(crate) fn listeners_error(&self, called: &'static Command) -> Option<String> {
+    pub(crate) fn subscriber_error(&self, called: &'static Command) -> Option<String> {
         let is_allowed = matches!(
             called.id,
             Id::SUBSCRIBE | Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::PING | Id::QUIT | Id::RESET
@@ -118,7 +118,7 @@ impl Connection {
         self.subscriber.iter().flat_map(|own| &own.names[kind as usize]).cloned().collect()
     }
 
-    /// As in Redis, `CLIENT REPLY` does not silence it. No reply is awaited, so this is its place.
+    /// Confirms a subscription or its end, at once: no reply is awaited. As in Redis, `CLIENT REPLY` does not silence this.
     pub(crate) fn confirm(&mut self, words: [&'static str; 3], kind: Kind, name: Option<&[u8]>) {
         self.confirmation(words, kind, name)(&mut Writer::new(
             &mut self.replies.out,

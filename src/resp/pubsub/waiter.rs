@@ -12,29 +12,29 @@ const TOO_MANY: &str = "ERR a node has more than 8 MiB of matching names, or mat
 const TOO_MANY_CLIENTS: &str =
     "ERR the lines of a node's clients exceed 8 MiB: add a filter, such as TYPE, USER or NAME";
 
-/// What waits for the broker.
+/// The command or inquiry that waits for the broker's answers.
 #[derive(Debug)]
 pub(crate) enum Waiter {
-    Command(Awaited, Shape),
+    Command(Awaited, Format),
     Inquiry(Box<Inquiry>),
     Nobody,
 }
 
-/// How answers become a reply.
+/// How the broker's answers become a reply.
 #[derive(Debug)]
-pub(crate) enum Shape {
+pub(crate) enum Format {
     Receivers,
     ReceiversOfLong,
     Names,
     NumberOfNames,
     SubscribersOf(Vec<Vec<u8>>),
-    /// Each name is a client's ID in eight big-endian bytes, and then its line.
+    /// The lines of `CLIENT LIST`. Each name in the answer is a client's ID in eight big-endian bytes, then its line.
     Clients,
-    /// `+OK` if a client was found.
+    /// The reply to `CLIENT KILL address`: `+OK` if a client was found.
     Killed,
 }
 
-impl Shape {
+impl Format {
     pub(crate) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
         match self {
             Self::SubscribersOf(channels) => {

@@ -12,10 +12,10 @@ use crate::plan::{Call, Line, Outline, Plan, Route, Situation, Traits, Validatio
 use crate::protocol::{CROSS_SLOT, Verdict};
 
 impl Router {
-    /// Plans work, and lets it join its connection's burst. The caller has to begin it.
+    /// Plans work, and lets it join its connection's burst. The caller then has to begin the work.
     ///
     /// # Errors
-    /// [`Verdict::Wait`] if it has to wait for the next burst, and [`Verdict::Rejected`] if `command` has got its error.
+    /// [`Verdict::Wait`] if the work must wait for the next burst; [`Verdict::Rejected`] if `command` has got an error.
     #[inline]
     pub(crate) fn admit(
         &self,
@@ -105,7 +105,7 @@ impl Router {
     /// Begins work that was admitted. Its outcome becomes a reply of this `shape`.
     ///
     /// # Panics
-    /// If its route needs more than the work: a wait at the gateway and a walk through the keyspace need their commands.
+    /// If the route needs no call, or needs the command itself, as a wait at the gateway, a census and a survey do.
     pub(crate) fn begin(
         &mut self,
         cx: &mut Context,

@@ -14,7 +14,7 @@ use sunstar_client::Rejection;
 use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
 
 use super::commit::{Commit, Coordination, Whose};
-use super::stamped_read::{Ending, StampedRead};
+use super::stamped_read::{ReadEnd, StampedRead};
 use super::state::EncodedMultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{
@@ -23,7 +23,7 @@ use crate::plan::{
 };
 use crate::protocol::{Answered, Failure, Refusal, Rope, UNANSWERED, UNREADABLE};
 
-/// A command or a transaction in flight.
+/// A command or a transaction that is in flight as a tentative call, a stamped read or a commit.
 #[derive(Debug)]
 pub(super) struct Atomic {
     shared: Rc<Coordination>,
@@ -31,11 +31,11 @@ pub(super) struct Atomic {
     shape: Shape,
     work: Work,
     phase: Phase,
-    /// The outcome, from when it is known until it is made the reply.
+    /// The work's outcome, from when it is known until it becomes the reply.
     outcome: Option<Answered>,
-    /// The reply, until it is told.
+    /// The reply, until the connection takes it.
     reply: Option<ExecReply>,
-    /// It has needed another group than its chain's, and has held up the commands behind it.
+    /// The tentative call has needed another group, and has held up the later commands of its chain.
     has_strayed: bool,
 }
 
@@ -75,12 +75,12 @@ impl Atomic {
         Self { shared, plan, shape, work, phase, outcome: None, reply: None, has_strayed }
     }
 
-    /// What its client is to be told, from when that is known until it is finished.
+    /// The work's outcome, from when it is known until `finish` makes the reply of it.
     pub(super) const fn outcome(&self) -> Option<&Answered> {
         self.outcome.as_ref()
     }
 
-    /// What precedes the work in its call.
+    /// The prefix of the work's call, which asks for the keys that scripts have read if the plan wants them.
     fn head(&self) -> Vec<u8> {
         call_of(self.plan.reports_reads.then_some(READS))
     }
@@ -112,7 +112,7 @@ impl Atomic {
             return;
         }
         work.calls = Rope::default();
-        // The whole keyspace needs runs of slots, which only a primary slot asks for.
+        // The whole keyspace is prepared in runs of slots, which only a primary slot asks for.
         let is_wide = work.has(Traits::KEYSPACE);
         let primary = primary.or(is_wide.then(|| self.shared.most_contested(&work.slots)));
         let (call, how) =
@@ -126,7 +126,7 @@ impl Atomic {
             Ok((bytes, Some(Answer::Committed(_, reply)))) => return Some(Ok(bytes.share(reply))),
             Ok((_, Some(Answer::Foreign))) => self.has_strayed = steps.is_followed,
             Ok(_) => return Some(Err(UNREADABLE)),
-            // The group is about to take up the cluster's version, for which a commit waits.
+            // The group has not taken up the cluster's version yet. A commit waits until it has.
             Err(failure) if failure.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
@@ -141,11 +141,11 @@ impl Atomic {
         None
     }
 
-    fn end_read(&mut self, ending: Ending, steps: &mut Steps<'_>) -> Option<Answered> {
+    fn end_read(&mut self, ending: ReadEnd, steps: &mut Steps<'_>) -> Option<Answered> {
         match ending {
-            Ending::GivenUp => self.commit(self.plan.sharing, steps),
-            Ending::Replied(Err(failure)) => return Some(Err(failure)),
-            Ending::Replied(Ok(reply)) => {
+            ReadEnd::GivenUp => self.commit(self.plan.sharing, steps),
+            ReadEnd::Replied(Err(failure)) => return Some(Err(failure)),
+            ReadEnd::Replied(Ok(reply)) => {
                 self.shared.count(|it| it.reads += 1);
                 // A wait looks at the outcome of its try, which is short. Other replies may be too long to be copied.
                 if self.work.has(Traits::TRY) {
@@ -157,12 +157,12 @@ impl Atomic {
         None
     }
 
-    /// Takes the keys that scripts have read off the end of the reply, and tells the connection of them.
+    /// Takes the keys that scripts have read off the end of the reply, and passes them to the connection's tracking.
     fn take_reads(&mut self, state: &mut Connection) {
-        let told = self.outcome.clone().and_then(Result::ok);
+        let whole = self.outcome.clone().and_then(Result::ok);
         let mut keys = Some(Vec::new());
         if let Some((bytes, (reply, read))) =
-            told.as_ref().and_then(|it| Some((it, ReadKeys::split(it)?)))
+            whole.as_ref().and_then(|it| Some((it, ReadKeys::split(it)?)))
         {
             (self.outcome, keys) = (Some(Ok(bytes.share(reply))), read);
         }

@@ -1,4 +1,4 @@
-//! Lets `KEYS` and `DBSIZE` tell of one moment, although they take many steps.
+//! Makes `KEYS` and `DBSIZE` see the keys of one moment, although they take many steps.
 //!
 //! ```text
 //! stamp all slots ─▶ the `survey` ─▶ stamp them again ─┬─ no key has come or gone ─▶ the survey's reply
@@ -25,19 +25,19 @@ use crate::connection::{Connection, Shape};
 use crate::plan::{ExecReply, Plan, Step, Steps, Work};
 use crate::protocol::{Answered, Failure, UNREADABLE};
 
-/// Bytes of a reply that is made again, at most. It would pass through the logs while all other clients wait.
+/// The longest reply in bytes that is read again atomically. It passes through the logs while all other clients wait.
 const REPEATED_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct Census<J> {
     shared: Rc<Coordination>,
     survey: Survey<J>,
-    /// The command as atomic work. `None` once that has begun, or is not to be.
+    /// The command as atomic work, for a repeat. `None` once the repeat has begun, or if a group is too old for one.
     whole: Option<(Plan, Work)>,
     phase: Phase,
-    /// The sum of the first stamps, less that of the second ones.
+    /// The sum of the stamps before the survey, less the sum of those after it. Zero means that no key came or went.
     difference: u64,
-    /// Of the survey's replies so far.
+    /// The size in bytes of the survey's replies so far.
     bytes: usize,
 }
 
@@ -51,8 +51,8 @@ enum Phase {
 }
 
 impl<J: EncodedMultiStep> Census<J> {
-    /// `repeat`: the command as atomic work. `is_one_step`: the survey takes a single step unless a slot is locked. Then the
-    /// later stamps match nothing, so the command is repeated.
+    /// Begins a census. `repeat`: the command as atomic work. `is_one_step`: skip the first stamps, because the survey
+    /// takes a single step unless a slot is locked. If it takes more, the stamps differ and the command is repeated.
     pub(super) fn begin(
         shared: Rc<Coordination>,
         survey: Survey<J>,
@@ -102,7 +102,7 @@ impl<J: EncodedMultiStep> Census<J> {
         let (is_first, has_failed) = (self.bytes == 0, outcome.is_err());
         self.bytes += outcome.as_ref().map_or(0, |reply| reply.len());
         self.survey.take(step, outcome, steps);
-        // A single step is of one moment anyway.
+        // A survey of a single step is atomic anyway.
         let is_final = is_first || has_failed || self.bytes > REPEATED_MAX || self.whole.is_none();
         if steps.last_request().is_none() && !is_final {
             self.phase = Phase::After;
@@ -160,7 +160,7 @@ fn stamp_from(slot: Slot, steps: &mut Steps<'_>) {
     steps.send(Step { slot, part: 0 }, [Kind::Peek.head(), count].concat(), true);
 }
 
-/// That stamp, and the slot to go on with.
+/// Decodes the answer to [`stamp_from`]: the stamp, and the slot to go on with.
 fn stamped(answer: &[u8]) -> Option<(u64, Option<Slot>)> {
     let Answer::Stamped(stamp, reply) = Answer::read(answer)? else { return None };
     let mut reader = Reader::new(reply);

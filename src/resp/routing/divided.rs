@@ -11,15 +11,15 @@ use crate::protocol::{Answered, CROSS_SLOT, Code, Failure, Rope};
 #[derive(Debug)]
 pub(super) struct Divided {
     shared: Rc<Coordination>,
-    /// Kept while its one call is in flight, if it is split should that fail.
+    /// The work, kept while its `ACROSS` call is in flight if it may be split when that call fails.
     fallback: Option<Work>,
-    /// It is alone in its burst, so its parts need not all be sent at once.
+    /// The work is exclusive, so its parts need not all be sent at once.
     is_paced: bool,
     shape: Shape,
     split: Option<Split>,
-    /// The outcome of the one call, or of the part with the watched keys if that ends it.
+    /// The outcome of the `ACROSS` call, or of the part with the watched keys if that ends the work.
     outcome: Option<Answered>,
-    /// The reply, from when every step has its outcome until it is told.
+    /// The reply, from when every step has its outcome until the connection takes it.
     reply: Option<ExecReply>,
 }
 

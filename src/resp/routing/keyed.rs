@@ -13,11 +13,11 @@ use crate::context::{Context, rope_of, write_head};
 use crate::plan::{Call, Line, Outline, Plan, Route, Traits, Work};
 use crate::protocol::{Args, Unfit, Verdict, keys};
 
-/// Bytes that the prefix of a read without a touch adds to its call.
+/// The bytes that the prefix for `CLIENT NO-TOUCH` adds to a read's call.
 const UNTOUCHED_BYTES: usize = size_of::<u32>() + UNTOUCHED.len();
 
 impl Router {
-    /// Puts a command on keys in flight, or says who has them. `called` may be a subcommand.
+    /// Plans a command on keys, and begins it unless it must wait or is redirected. `called` may be a subcommand.
     pub(crate) fn keyed(
         &mut self,
         cx: &mut Context,
@@ -28,7 +28,7 @@ impl Router {
         let mut traits = Traits::of(called, args);
         let (key, slot) = match keys::slot_of(keys::of(called, args)) {
             Ok(Some(found)) => found,
-            // Its count of keys is wrong. Any group can say how.
+            // The command's count of keys is invalid. Any group can answer with the right error.
             Ok(None) => {
                 traits &= Traits::READS;
                 traits |= Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
@@ -104,7 +104,7 @@ fn read_untouched(
 ) -> Verdict {
     let mut head = Vec::new();
     write_head(scope, called, &mut head);
-    // An exclusive plain call is staged, and so runs in an entry, which knows no such prefix.
+    // An exclusive plain call is staged, and so runs in the log, where the `NO-TOUCH` prefix is unknown.
     cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
     let ticket = cx.submit_buffer(slot, args.within(1), plan.reach.way);
     cx.begin_plain(state, called, (plan, Shape::Reply), ticket)
@@ -128,14 +128,14 @@ fn enqueue(
     })
 }
 
-/// Whether anything but its row keeps a read out of the log.
+/// Whether the connection's state and the command's size let a read travel in the log.
 #[inline]
 fn may_log(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
     // No fallback could repeat a long command.
     !args.is_long()
         && !state.burst.logged_reads.has_large_replies
-        // The client's own earlier write would invalidate what it has just read.
+        // A caching client's own earlier write would invalidate what it has just read.
         && state.tracking.is_none()
-        // Whoever pauses writes expects clients to add nothing to the log.
+        // `CLIENT PAUSE WRITE` promises that clients add nothing to the log.
         && cx.postponed.pause.is_none()
 }

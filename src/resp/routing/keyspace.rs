@@ -27,7 +27,7 @@ impl Router {
     ) -> Verdict {
         let (command, database) = (state.called(), state.modes.database);
         let traits = Traits::of(command, args) | Traits::KEYLESS;
-        // With one primary slot for all such commands, they do not lock each other's.
+        // All such commands have slot 0 as their primary, so none of them locks another's primary.
         let call = rope_of(keyspace_head(database), args);
         let mut work = Work::command(call, vec![Slot::default()], traits);
         let plan = match self.admit(cx, state, command, work.outline()) {
@@ -66,7 +66,7 @@ impl Router {
     }
 }
 
-/// What precedes a command on the whole keyspace in its call.
+/// The prefix of the call for a command on the whole keyspace.
 pub(crate) fn keyspace_head(database: u8) -> Vec<u8> {
     Scope::of(database).around(&call_of(["KEYSPACE"]))
 }

@@ -1,4 +1,4 @@
-//! A plain flush happens at one moment. One that is too large for that (`commit/legacy.rs`) goes slot by slot instead.
+//! At cluster version 4, a flush is first tried atomically. If it is too large (`commit/legacy.rs`), it goes slot by slot.
 
 use sunstar_wire::resp::Writer;
 
@@ -10,10 +10,10 @@ use crate::protocol::{Answered, Failure, Refusal};
 
 #[derive(Debug)]
 pub(super) struct Flushing<J> {
-    /// `None` once it was refused and has released its slots.
+    /// The atomic flush; `None` once it was refused and has released its locks.
     atomic: Option<Atomic>,
     stepwise: J,
-    /// The first steps of that.
+    /// The first steps of the flush that goes slot by slot.
     requests: Vec<Request>,
 }
 

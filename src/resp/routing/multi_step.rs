@@ -31,7 +31,7 @@ impl Router {
         self.send_requests(cx, state, (state.called().container(), way), job, steps.into_requests())
     }
 
-    /// The same where the first steps are known.
+    /// Begins a multi-step command whose first steps are `requests`.
     pub(super) fn send_requests(
         &mut self,
         cx: &mut Context,
@@ -64,7 +64,7 @@ impl Router {
         Verdict::Begun
     }
 
-    /// Begins steps that no client has asked for.
+    /// Begins a multi-step job that no client waits for.
     pub(super) fn send_unawaited(
         &mut self,
         cx: &mut Context,
@@ -86,7 +86,7 @@ impl Router {
         self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
     }
 
-    /// A step has its outcome. After the last one the multi-step command is answered, unless it was before.
+    /// Takes the outcome of a step, and answers the multi-step command as soon as it has a reply.
     pub(crate) fn advance(
         &mut self,
         cx: &mut Context,
@@ -124,7 +124,7 @@ impl Router {
         self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
     }
 
-    /// Further groups seem down. The transactions that wait for one of them release their locks in the others.
+    /// Has the transactions that wait for a group that now seems down release their locks in the other groups.
     #[cold]
     pub(crate) fn review_outages(&mut self, cx: &mut Context) {
         let mut multi_steps = std::mem::take(&mut self.multi_steps);
@@ -139,7 +139,7 @@ impl Router {
         self.multi_steps = multi_steps;
     }
 
-    /// When the next step is due that waits for its time.
+    /// When the next delayed step is due, or the sequencer's next timeout.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.delayed.keys().take(1).copied().chain(self.sequencer.deadline()).min()
     }
@@ -156,7 +156,7 @@ impl Router {
         }
     }
 
-    /// Puts calls in flight, and those that follow from one that cannot be.
+    /// Puts `requests` in flight. A call that cannot be submitted fails at once, which may lead to further requests.
     fn take_steps(
         &mut self,
         cx: &mut Context,
@@ -186,7 +186,7 @@ impl Router {
     }
 }
 
-/// A caching client's barrier waits for the steps that follow its reply.
+/// Makes a caching client's barrier wait for the steps that its command still takes after its reply.
 fn note_rest(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
     let state = cx.connections.get_mut(pending.connection);
     let Some(writes) = state.and_then(Connection::own_writes) else { return };
@@ -237,7 +237,7 @@ fn conclude(cx: &mut Context, job: &mut dyn EncodedMultiStep, pending: &Pending)
 
 fn answer(job: &mut dyn EncodedMultiStep, state: &mut Connection, pending: &Pending) {
     match job.take_reply() {
-        Some(reply) => state.tell(pending.place, pending.silent, reply),
+        Some(reply) => state.settle_with(pending.place, pending.silent, reply),
         None => state.settle(pending.place, pending.silent, |writer| job.answer(writer)),
     }
 }

@@ -17,8 +17,8 @@ pub(crate) const READ: &[u8] = b"REGISTRY_RO";
 pub(crate) const WRITE: &[u8] = b"REGISTRY";
 
 #[derive(Debug)]
-pub(crate) struct Call {
-    /// Whether the outcome is the command's reply. Otherwise it is left in the connection's prefetch.
+pub(crate) struct RegistryCall {
+    /// Whether the outcome is the command's reply. Otherwise it is left in the connection's `Prefetch`.
     answers: bool,
     outcome: Option<Result<Vec<u8>, Failure>>,
 }
@@ -35,7 +35,7 @@ impl Router {
         self.call_registry(cx, state, words, true)
     }
 
-    /// The string, if any, that the registry replies. The command waits for it, and gets it when it asks again.
+    /// Asks the registry for a string. Returns `Unresolved::Wait` first, and the reply when the command is executed again.
     pub(crate) fn consult_registry(
         &mut self,
         cx: &mut Context,
@@ -62,13 +62,23 @@ impl Router {
         words: &[&[u8]],
         answers: bool,
     ) -> Verdict {
-        self.begin_steps(cx, state, Way::Exclusive, Call { answers, outcome: None }, |steps| {
-            steps.send(Step { slot: Slot::default(), part: 0 }, call_of(words), words[0] == READ);
-        })
+        self.begin_steps(
+            cx,
+            state,
+            Way::Exclusive,
+            RegistryCall { answers, outcome: None },
+            |steps| {
+                steps.send(
+                    Step { slot: Slot::default(), part: 0 },
+                    call_of(words),
+                    words[0] == READ,
+                );
+            },
+        )
     }
 }
 
-impl EncodedMultiStep for Call {
+impl EncodedMultiStep for RegistryCall {
     fn take(&mut self, _: Step, outcome: Answered, _: &mut Steps<'_>) {
         let outcome = outcome.map(|reply| reply.to_vec());
         self.outcome = Some(

@@ -1,7 +1,7 @@
-//! Finishes the transactions that their gateways or clients have left: holds and decisions that outlast their leases in the replicas of
-//! this core.
+//! Finishes the transactions that their gateways or clients have abandoned: prepared slots and decisions that outlast
+//! their leases in the replicas of this core.
 //!
-//! Time only chooses when to ask. Whoever asks, and however often, the transaction's home gives the same answer.
+//! Time only chooses when to ask. Whoever asks, and however often, the primary slot gives the same answer.
 
 use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
@@ -14,20 +14,20 @@ use crate::node::Mode;
 use crate::plan::{Step, Steps};
 use crate::protocol::Answered;
 
-/// A replica that does not lead waits so much longer. It steps in where the leader's node does not.
+/// How much longer than the lease a follower waits. It steps in only if the leader's node does not.
 const FOLLOWERS_DELAY: Micros = Micros::from_secs(1);
 
-/// What was not finished is taken up again after so long.
+/// The time after which the resolver tries again to finish a transaction.
 const REPEAT_AFTER: Micros = Micros::from_secs(2);
 
-/// A replica shows nothing while it is in the middle of a long call, so what is not seen may still be there.
+/// How long a sighting is kept. A replica in the middle of a long call shows nothing, so unseen work may still exist.
 const REMEMBERED: Micros = Micros::from_secs(30);
 
 #[derive(Debug)]
 struct Resolution(Commit);
 
 impl Router {
-    /// `seen`: all that is unfinished in this core's replicas, each with whether its replica leads.
+    /// Finishes abandoned transactions. `seen`: the unfinished ones in this core's replicas, and whether each replica leads.
     pub(crate) fn resolve(&mut self, cx: &mut Context, seen: &[(Unfinished, bool)]) {
         let mut oldest = Micros(0);
         for &(left, leads) in seen {

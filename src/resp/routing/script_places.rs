@@ -1,4 +1,4 @@
-//! What is kept of the scripts that `scripts` has sent as plain calls, in buffers that later scripts reuse.
+//! What is kept of each script that is in flight as a tentative call, in buffers that later scripts reuse.
 
 use std::rc::Rc;
 
@@ -14,31 +14,31 @@ const PLACES_KEPT_MAX: usize = 2048;
 /// Bytes of each buffer that a free place keeps, at most.
 const BUFFER_KEPT_MAX: usize = 1 << 10;
 
-/// The scripts in flight that are no multi-step commands yet. A script's place is the `part` of its step.
+/// The scripts in flight that are not multi-step commands yet. The `part` of a script's step is its index in `places`.
 #[derive(Debug)]
 pub(crate) struct LocalScripts {
     pub(super) places: Vec<Place>,
     free: Vec<u32>,
-    /// What makes a call the step `LOCAL`.
+    /// The encoded prefix `CROSS LOCAL`, which makes a call tentative.
     pub(super) head: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Place {
     pub(super) sent: Option<Sent>,
-    /// Its call as it was submitted.
+    /// The script's call, as it was submitted.
     pub(super) call: Vec<u8>,
-    /// Those of its declared keys.
+    /// The slots of the script's declared keys.
     pub(super) slots: Vec<Slot>,
 }
 
-/// How things stood when a script was sent.
+/// What is needed to turn a script in flight into a multi-step command.
 #[derive(Debug)]
 pub(super) struct Sent {
-    /// Reserved among those of multi-step commands.
+    /// The number that the script would have as a multi-step command.
     pub(super) number: u64,
     pub(super) source: Option<Rc<Source>>,
-    /// Where the script's own call begins, behind the step.
+    /// The offset in `Place::call` at which the script's own call begins, behind the prefixes.
     pub(super) start: usize,
     pub(super) plan: Plan,
     pub(super) mode: Mode,

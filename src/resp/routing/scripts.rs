@@ -26,7 +26,7 @@ use crate::plan::{Call, Outline, Plan, Route, Source, Step, Traits, Way, Work};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
-    /// Puts the script in flight whose call is the submitter's buffer and `args`. `source`: if the call only names it.
+    /// Plans and begins the script whose call is the submitter's buffer and `args`. `source`: the one that the call names.
     pub(crate) fn run_script(
         &mut self,
         cx: &mut Context,
@@ -53,7 +53,7 @@ impl Router {
                 }
                 cx.begin_plain(state, command, (plan, Shape::Reply), ticket)
             }
-            // A multi-step command also tells a caching client's barrier of its steps, and lets a prefetch end.
+            // A caching client's barrier and a prefetch need a multi-step command, so they cannot take this short cut.
             Route::OneGroup(Call::Tentative { .. })
                 if is_short && state.tracking.is_none() && state.prefetch.is_none() =>
             {
@@ -111,7 +111,7 @@ impl Router {
         Verdict::Begun
     }
 
-    /// If this is the outcome of such a script, and its group has run it: turns both into those of a plain call.
+    /// If the outcome is that of a tentative script that its group has run, makes it the outcome of a plain call.
     #[inline]
     pub(crate) fn maybe_end_script(&mut self, pending: &mut Pending, outcome: &mut Outcome<'_>) {
         if let Shape::Step { number, step } = pending.shape
@@ -126,7 +126,7 @@ impl Router {
         }
     }
 
-    /// Makes the multi-step command of a script whose call has another outcome.
+    /// Turns a tentative script into a multi-step command, after its call has had any outcome but a commit.
     pub(super) fn promote_script(
         &mut self,
         (number, step): (u64, Step),

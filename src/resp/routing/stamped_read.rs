@@ -16,7 +16,7 @@ use crate::protocol::{Answered, Failure, Rope, Shared, UNREADABLE};
 /// How often both rounds are tried before a commit locks the keys.
 const TRIES_MAX: u32 = 3;
 
-/// Bytes of keys in one read, and in all reads in flight, about. Each has the usual time for its outcome.
+/// Roughly the most bytes of keys in one read; `WINDOW` limits all reads in flight. Each read has a full timeout.
 const PART_BYTES: usize = 512 << 10;
 const WINDOW: usize = 4 << 20;
 
@@ -30,11 +30,11 @@ pub(super) struct StampedRead {
     /// The parts of this round that are not sent yet, and the bytes of those in flight.
     unsent: Vec<Slot>,
     in_flight: usize,
-    /// Bytes of the replies so far.
+    /// The size in bytes of the replies so far.
     collected: usize,
     is_second_round: bool,
     has_changed: bool,
-    /// How long the keys stay as the second round has found them.
+    /// The span of time in which no key that the second round has found expires.
     validity: Validity,
     /// A group lacks one of the slots.
     is_foreign: bool,
@@ -43,7 +43,7 @@ pub(super) struct StampedRead {
 }
 
 /// How a stamped read ends.
-pub(super) enum Ending {
+pub(super) enum ReadEnd {
     Replied(Result<Rope, Failure>),
     /// Only a commit can give the reply.
     GivenUp,
@@ -56,7 +56,7 @@ impl StampedRead {
         let mut split = Split::of(&by_part)?;
         let parts = split.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
         let mut read = Self { split, parts, ..Self::default() };
-        // A longer call would run in an entry, which cannot tell a stamp.
+        // A longer call would be staged and run in the log, which returns no stamp.
         let head = Kind::Stamp.head().len();
         if read.parts.values().any(|(call, _)| head + call.len() > steps.call_max) {
             return None;
@@ -71,7 +71,7 @@ impl StampedRead {
         work: &Work,
         (step, outcome): (Step, Answered),
         steps: &mut Steps<'_>,
-    ) -> Option<Ending> {
+    ) -> Option<ReadEnd> {
         let outcome = outcome.and_then(|reply| steps.collect(reply, &mut self.collected));
         if let Some(reply) = self.take(step.slot, outcome) {
             self.split.take(step, Ok(reply), steps);
@@ -83,16 +83,16 @@ impl StampedRead {
             return None;
         }
         if let Some(failure) = self.error.take() {
-            return Some(Ending::Replied(Err(failure)));
+            return Some(ReadEnd::Replied(Err(failure)));
         }
         if self.is_foreign || self.has_changed || self.is_between_clocks() {
             let tries = self.tries + 1;
             let again = (!self.is_foreign && tries < TRIES_MAX).then(|| Self::begin(work, steps));
-            let Some(again) = again.flatten() else { return Some(Ending::GivenUp) };
+            let Some(again) = again.flatten() else { return Some(ReadEnd::GivenUp) };
             *self = Self { tries, ..again };
         } else if self.is_second_round {
             let joined = std::mem::take(&mut self.split).join();
-            return Some(Ending::Replied(joined.map(|mut replies| replies.swap_remove(0))));
+            return Some(ReadEnd::Replied(joined.map(|mut replies| replies.swap_remove(0))));
         } else {
             self.is_second_round = true;
             self.begin_round(steps);
@@ -124,7 +124,7 @@ impl StampedRead {
         }
     }
 
-    /// Returns the reply in an outcome of the first round.
+    /// Notes the outcome of one part. Returns the values in it, if it is of the first round.
     fn take(&mut self, slot: Slot, outcome: Answered) -> Option<Shared> {
         self.in_flight -= self.parts[&slot].0.len();
         let fail = |error: Failure| {

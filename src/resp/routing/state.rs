@@ -1,4 +1,4 @@
-//! Multi-step commands in flight.
+//! The router, and the interface of multi-step commands.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,29 +18,29 @@ use crate::node::Mode;
 use crate::plan::{CrossGroup, ExecReply, Order, Policy, Request, Step, Steps};
 use crate::protocol::{Answered, Failure, UNREADABLE};
 
-/// Commands that take several calls, and what is done with keys of several slots.
+/// Sends each command on its planned route, and holds the commands in flight that take several calls.
 #[derive(Debug)]
 pub(crate) struct Router {
-    /// By number.
+    /// The multi-step commands in flight, by number.
     pub(super) multi_steps: BTreeMap<u64, InFlight>,
     pub(super) local_scripts: LocalScripts,
-    /// Multi-step commands so far.
+    /// How many multi-step commands have begun, which numbers the next.
     pub(super) begun: u64,
-    /// Steps that wait for their time, each with the number of its command.
+    /// The steps that are sent after a pause, by due time, each with the number of its command.
     pub(super) delayed: BTreeMap<Time, Vec<(u64, Request, Pending)>>,
-    /// The replies of blocking pops that were transactions, until they are handed over.
+    /// The replies of blocking pops that ran as transactions, until `blocking` hands them to their clients.
     pub(crate) popped: Vec<(Popped, Pending)>,
     pub(crate) coordination: Rc<Coordination>,
     pub(crate) merger: Merger,
     pub(crate) sequencer: Sequencer,
-    /// Of holds and decisions, by nonce and held slot.
+    /// The unfinished transactions that the resolver has seen, by nonce and prepared slot (`None` for a decision).
     pub(super) sightings: BTreeMap<(u64, Option<Slot>), Sighting>,
     pub(crate) policy: Policy,
-    /// The log has said what to do about `CROSSSLOT`.
+    /// The remedy for `CROSSSLOT` has been logged once.
     pub(super) has_warned: Cell<bool>,
 }
 
-/// When something unfinished was seen, and when it was last taken up.
+/// When the resolver first and last saw an unfinished transaction, and when it last tried to finish it.
 #[derive(Debug)]
 pub(super) struct Sighting {
     pub(super) first: Time,
@@ -70,8 +70,7 @@ impl Router {
         self.multi_steps.is_empty() && self.local_scripts.is_empty() && self.sequencer.is_idle()
     }
 
-    /// # Panics
-    /// If a locked batch or a commit is in a state that cannot be.
+    /// Panics if a locked batch or a commit breaks an invariant.
     pub(crate) fn check_invariants(&self, cx: &Context) {
         self.sequencer.check_invariants(&cx.connections);
         for (number, in_flight) in &self.multi_steps {
@@ -87,37 +86,36 @@ impl Router {
     }
 }
 
-/// What is executed in steps.
+/// A command that takes several calls, its *steps*, and makes one reply of their outcomes.
 pub(crate) trait MultiStep: fmt::Debug {
-    /// A step has its outcome: the reply to its call, or the error that is told of it. Whatever follows from
-    /// that is asked for by `steps`.
+    /// Takes the reply or the failure of a step, and asks `steps` for any further calls.
     fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>);
 
-    /// Every step has its outcome. What of it the connection is to remember is left there.
+    /// Stores in the connection what it has to remember of the command, once every step has its outcome.
     fn finish(&mut self, _: &mut Connection) {}
 
-    /// Writes the reply: every step has its outcome.
+    /// Writes the command's reply, once every step has its outcome.
     fn answer(&self, writer: &mut Writer<'_>);
 }
 
-/// The same for a multi-step command that passes replies on. Decoding would lose their RESP3 types.
+/// A [`MultiStep`] that takes its replies encoded, to pass them on. Decoding would lose their RESP3 types.
 pub(crate) trait EncodedMultiStep: fmt::Debug {
     fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>);
     fn finish(&mut self, state: &mut Connection);
     fn answer(&self, _: &mut Writer<'_>) {}
 
-    /// Further groups seem down. It may ask for steps, but gets no reply this way.
+    /// Reacts to further groups seeming down. The command may ask for steps here, but cannot be answered.
     fn review_outages(&mut self, _: &mut Steps<'_>) {}
 
-    /// Panics if it leads a commit whose state cannot be.
+    /// Panics if the command coordinates a commit that breaks an invariant.
     fn check_invariants(&self) {}
 
-    /// Whether it can be finished and answered although steps are in flight.
+    /// Whether the command can be finished and answered although steps are in flight.
     fn has_reply(&self) -> bool {
         false
     }
 
-    /// Gives up its reply, if that may be long. `answer` is then not called.
+    /// Takes out the command's reply, if it keeps one that may be long. `answer` is then not called.
     fn take_reply(&mut self) -> Option<ExecReply> {
         None
     }
@@ -142,13 +140,13 @@ impl<E: MultiStep> EncodedMultiStep for E {
 #[derive(Debug)]
 pub(crate) struct InFlight {
     pub(super) job: Box<dyn EncodedMultiStep>,
-    /// Whom its steps belong to.
+    /// The client's command, to which the steps belong.
     pub(super) pending: Pending,
     pub(super) mode: Mode,
     pub(super) database: u8,
     pub(super) awaited: usize,
-    /// Its client has its reply, or there is no client.
+    /// The client has its reply, or there is no client.
     pub(super) is_answered: bool,
-    /// How many commands its burst had with it.
+    /// How many commands the burst had once this one had joined. If it has more now, later ones have begun.
     pub(super) in_burst: usize,
 }

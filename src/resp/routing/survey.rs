@@ -1,7 +1,7 @@
 //! Lets `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see the commands of pipelines that have begun to take effect.
 //!
-//! Each of their steps reads thousands of slots, and under load some of these are always claimed. So a step is first told which
-//! claims there are, and is then sent again to wait for those alone.
+//! Each of their steps reads thousands of slots, and under load some of these are always locked. So a step first learns
+//! which locks there are, and is then sent again to wait for those alone.
 
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
@@ -13,11 +13,11 @@ use crate::connection::Connection;
 use crate::plan::{ExecReply, Step, Steps};
 use crate::protocol::{Answered, Failure, Rope};
 
-/// A command that has one step in flight at a time, each of them a read.
+/// Wraps a command that has one read in flight at a time, so that each read waits for earlier locked batches.
 #[derive(Debug)]
 pub(super) struct Survey<J> {
     job: J,
-    /// That of the step in flight, as the command has made it.
+    /// The call of the step in flight, as the command has made it.
     call: Rope,
 }
 
@@ -29,7 +29,7 @@ impl<J> Survey<J> {
         survey
     }
 
-    /// One of all slots. Its first step, which `ask` asks for, waits for [`Self::send`].
+    /// A survey that begins at slot 0. Its first step, which `ask` asks for, waits for [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, ask: impl FnOnce(&mut Steps<'_>)) -> Self {
         ask(&mut steps);
         Self { job, call: steps.into_requests().pop().expect("all slots are served").call }
@@ -59,7 +59,7 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Survey<J> {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read) {
             return steps.send(step, self.past(nonces), true);
         }
-        // A group of an earlier cluster version has no claims.
+        // A group of an earlier cluster version has no locked batches.
         if outcome.as_ref().is_err_and(Failure::is_unknown_call) && !self.call.is_empty() {
             return steps.send(step, std::mem::take(&mut self.call), true);
         }

@@ -8,7 +8,7 @@ use sunstar_base::sources::Name;
 use super::program::Program;
 use crate::plan::Source;
 
-/// Past so many bytes the cache begins anew. The registry still has the scripts.
+/// The size in bytes above which the cache is emptied. The registry still has the scripts.
 const BYTES_MAX: usize = 16 << 20;
 
 const SCRIPT_OVERHEAD: usize = 256;
@@ -16,7 +16,7 @@ const SCRIPT_OVERHEAD: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     pub(crate) by_sha: Map<Name, Program>,
-    /// Saves `EVAL` the SHA-1.
+    /// The scripts by their text, which saves `EVAL` computing the SHA-1.
     pub(crate) by_source: Map<Arc<[u8]>, Program>,
     bytes: usize,
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use sunstar_lua::Library;
 use sunstar_meter::{self as meter, Progress, Task};
 
-/// Instructions of one slice: about two milliseconds.
+/// The Lua instructions of one slice: about two milliseconds.
 const SLICE_WORK: u64 = 400_000;
 
 /// Instructions that compiling takes, for a library and for each of its bytes.
@@ -18,14 +18,14 @@ const BYTE_WORK: u64 = 10;
 /// A library and its source.
 pub(crate) type Described = (Rc<Library>, Rc<[u8]>);
 
-/// By source.
+/// Each library, or the error of its top level, by source.
 pub(crate) type Results = BTreeMap<Rc<[u8]>, Result<Rc<Library>, String>>;
 
-/// The libraries of one command at a time.
+/// Learns the functions of the libraries that one command has named. Other commands wait their turn.
 #[derive(Default)]
 pub(crate) struct Describing {
     task: Option<Task<Results>>,
-    /// Of the last command that named a new source.
+    /// The results for the last command that named a new source.
     pub(crate) results: Results,
 }
 

@@ -10,10 +10,10 @@ use crate::plan::Source;
 /// One state of the cluster's libraries.
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
-    /// Names this state in the registry.
+    /// The tag by which the registry knows this state of the libraries.
     pub(crate) tag: Vec<u8>,
     pub(crate) all: Vec<Described>,
-    /// By their names in lower case.
+    /// The functions of all libraries, by their names in lower case.
     pub(crate) functions: BTreeMap<Vec<u8>, Program>,
 }
 

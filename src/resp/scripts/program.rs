@@ -6,11 +6,11 @@ use sunstar_lua::Flags;
 
 use crate::plan::Source;
 
-/// Something to run.
+/// A script, or a function of a library, that a client can call.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     pub(crate) source: Rc<Source>,
-    /// Of a library.
+    /// The function's name, if `source` is a library.
     pub(crate) function: Option<Rc<str>>,
     pub(crate) flags: Flags,
 }

@@ -22,6 +22,6 @@ pub(crate) struct Scripts {
     pub(crate) cache: Cache,
     pub(crate) libraries: Rc<Libraries>,
     pub(crate) describing: Describing,
-    /// Room for the slots of the current script's keys.
+    /// A reused buffer for the slots of the current script's keys.
     pub(crate) slots: Vec<Slot>,
 }

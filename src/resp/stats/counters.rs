@@ -11,57 +11,57 @@ use sunstar_commands::{Command, Id};
 use crate::connection::Shape;
 use crate::node::NodeFigures;
 
-/// Codes of errors that are told apart, at most.
+/// The most error codes that are counted separately.
 const CODES_MAX: usize = 128;
 
 /// How often rates are computed.
 const SAMPLE_INTERVAL: Micros = Micros::from_secs(1);
 
-/// Of one command.
+/// The counters of one command on one core.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Figures {
     pub(crate) calls: u64,
-    /// From its beginning to its outcome, in sum.
+    /// The total time of the command's calls, each from its beginning to its outcome.
     pub(crate) took: Micros,
-    /// Not begun: wrong arguments, keys that are elsewhere.
+    /// How many calls were not begun, such as for wrong arguments or keys that are elsewhere.
     pub(crate) rejected: u64,
-    /// Begun, and answered with an error.
+    /// How many calls were begun, and answered with an error.
     pub(crate) failed: u64,
-    /// How long calls took, if that is kept.
-    pub(crate) spread: Option<Box<FineHistogram>>,
+    /// The histogram of the calls' durations, if `latency-tracking` is on.
+    pub(crate) histogram: Option<Box<FineHistogram>>,
 }
 
-/// Since the start of this core, or since `CONFIG RESETSTAT`.
+/// A core's counters since its start, or since `CONFIG RESETSTAT`.
 #[derive(Clone, Debug)]
 pub(crate) struct Statistics {
-    /// By [`Id::index`].
+    /// The counters of each command, by [`Id::index`].
     figures: Vec<Figures>,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
-    /// Replies that were errors, by their codes.
+    /// The number of error replies, by code.
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) commands: u64,
-    /// What there was when the current second began, and when that was.
+    /// The totals when the current second began, and when that was.
     sampled: (Sample, Time),
-    /// What came in the second before.
+    /// The rates during the last full second.
     pub(crate) per_second: Sample,
-    /// Clients that connected.
+    /// How many connections were accepted.
     pub(crate) accepted: u64,
-    /// Clients that were one too many.
+    /// How many connections were refused, by `maxclients` or protected mode.
     pub(crate) refused: u64,
-    /// Keys that commands looked up and found, and those that they looked up in vain.
+    /// How many lookups have found their key; `misses` is how many have not.
     pub(crate) hits: u64,
     pub(crate) misses: u64,
-    /// Keys that had expired when the rest was last forgotten; in a report, those since then.
+    /// The count of expired keys at the last `CONFIG RESETSTAT`; in a report, the number since then.
     pub(crate) expired: u64,
-    /// The same of those that were evicted.
+    /// The count of evicted keys at the last `CONFIG RESETSTAT`; in a report, the number since then.
     pub(crate) evicted: u64,
-    /// Times that clients' sockets had something to read, and that something was written to them.
+    /// The number of reads from clients' sockets; `sendings` is the number of writes to them.
     pub(crate) receipts: u64,
     pub(crate) sendings: u64,
 }
 
-/// What is counted by the second.
+/// The counters of which `INFO` also shows a rate per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
     pub(crate) commands: u64,
@@ -78,7 +78,7 @@ pub struct Totals {
     pub errors: BTreeMap<String, u64>,
     /// Key lookups that found a key.
     pub hits: u64,
-    /// Key lookups that did not.
+    /// Key lookups that found no key.
     pub misses: u64,
 }
 
@@ -86,26 +86,26 @@ pub struct Totals {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct CrossTotals {
-    /// Transactions that have reached their end.
+    /// Transactions across groups that have committed.
     pub committed: u64,
     /// Pipelined commands that were kept in order between slots, also within one group.
     pub pipelined: u64,
-    /// Reads that needed no hold.
+    /// Reads across groups that needed no lock.
     pub reads: u64,
-    /// Times that one met a lock, or was taken for abandoned.
+    /// Times that a transaction or a locked batch met a lock, or a transaction was taken for abandoned.
     pub conflicts: u64,
-    /// Transactions that it has ended by asking their homes.
+    /// Abandoned transactions that the gateway has finished by asking their primary slots.
     pub resolved: u64,
-    /// Slots that are held now in the groups that its core leads, and since when the first of them is known to be.
+    /// Slots that are prepared now in the groups that the gateway's core leads.
     pub held_slots: u64,
-    /// In milliseconds.
+    /// For how many milliseconds the oldest of `held_slots` is known to have been prepared.
     pub oldest_hold_ms: u64,
 }
 
 /// The counters of one command.
 #[derive(Debug)]
 pub struct CommandTotals {
-    /// As in `INFO commandstats`.
+    /// The command's name, as in `INFO commandstats`.
     pub name: String,
     /// Calls that were executed, including those that `failed`.
     pub calls: u64,
@@ -115,7 +115,7 @@ pub struct CommandTotals {
     pub rejected: u64,
     /// The total duration of `calls`.
     pub took: Micros,
-    /// How long they took, unless `latency-tracking` was off throughout.
+    /// The histogram of the calls' durations, unless `latency-tracking` was off throughout.
     pub durations: Option<Histogram>,
 }
 
@@ -140,25 +140,25 @@ impl Statistics {
         }
     }
 
-    /// A command has its answer. `keeps_spread`: how long it took is kept by itself, too.
+    /// Counts a command that was answered. `tracks_latency`: its duration also goes into its histogram.
     pub(crate) fn done(
         &mut self,
         called: &Command,
         took: Micros,
         failed: bool,
-        keeps_spread: bool,
+        tracks_latency: bool,
     ) {
         self.commands += 1;
         let figures = self.of(called);
         figures.calls += 1;
         figures.took.0 = figures.took.0.saturating_add(took.0);
         figures.failed += u64::from(failed);
-        if keeps_spread {
-            figures.spread.get_or_insert_default().record(took, 1);
+        if tracks_latency {
+            figures.histogram.get_or_insert_default().record(took, 1);
         }
     }
 
-    /// Transactions or scripts have executed a command so often. The time counts as theirs.
+    /// Counts the `calls` of a command within transactions or scripts. Their time counts for `EXEC` or the script.
     pub(crate) fn done_within(&mut self, called: &Command, calls: u32, failed: u32) {
         self.commands += u64::from(calls);
         let figures = self.of(called);
@@ -170,7 +170,7 @@ impl Statistics {
         self.of(called).rejected += 1;
     }
 
-    /// A reply was an error with this code.
+    /// Counts an error reply with this code.
     pub(super) fn error(&mut self, code: String) {
         if self.errors.len() < CODES_MAX || self.errors.contains_key(&code) {
             *self.errors.entry(code).or_default() += 1;
@@ -199,7 +199,7 @@ impl Statistics {
         }
     }
 
-    /// Counts from zero, also the keys that have gone by these figures.
+    /// Resets the counters. Expired and evicted keys are counted from these `figures` on.
     pub(crate) fn forget(&mut self, figures: &NodeFigures) {
         let (expired, evicted) = (figures.expired_keys, figures.evicted_keys);
         *self =
@@ -220,7 +220,7 @@ impl Statistics {
         }
     }
 
-    /// Adds the hits and misses that the number of a call's outcome tells.
+    /// Adds the hits and misses that are packed into the number of a call's outcome.
     pub(crate) const fn add_lookups(&mut self, number: i64) {
         self.hits += number.cast_unsigned() & 0xffff_ffff;
         self.misses += number.cast_unsigned() >> 32;
@@ -228,15 +228,15 @@ impl Statistics {
 
     pub(crate) fn totals(&self) -> Totals {
         let commands = self.of_commands().map(|(name, figures)| {
-            let Figures { calls, took, rejected, failed, ref spread } = *figures;
-            let durations = spread.as_ref().map(|spread| spread.to_coarse(took));
+            let Figures { calls, took, rejected, failed, ref histogram } = *figures;
+            let durations = histogram.as_ref().map(|histogram| histogram.to_coarse(took));
             CommandTotals { name: name.to_owned(), calls, failed, rejected, took, durations }
         });
         let Statistics { hits, misses, ref errors, .. } = *self;
         Totals { commands: commands.collect(), errors: errors.clone(), hits, misses }
     }
 
-    /// Another core's, on top of these.
+    /// Adds another core's counters to these.
     pub(crate) fn add(&mut self, other: &Self) {
         for (own, other) in self.figures.iter_mut().zip(&other.figures) {
             own.add(other);
@@ -284,9 +284,9 @@ impl Figures {
         self.took.0 = self.took.0.saturating_add(other.took.0);
         self.rejected += other.rejected;
         self.failed += other.failed;
-        if let Some(spread) = &other.spread {
-            let own = self.spread.get_or_insert_default();
-            **own = own.plus(spread);
+        if let Some(histogram) = &other.histogram {
+            let own = self.histogram.get_or_insert_default();
+            **own = own.plus(histogram);
         }
     }
 }
@@ -309,7 +309,7 @@ mod tests {
         let counts = (figures.calls, figures.took.0, figures.rejected, figures.failed);
         assert_eq!((name, counts), ("get", (3, 17, 1, 1)));
         assert_eq!(one.errors.get("ERR"), Some(&2));
-        assert_eq!(figures.spread.as_ref().map(|spread| spread.within(999)), Some(5));
+        assert_eq!(figures.histogram.as_ref().map(|histogram| histogram.within(999)), Some(5));
     }
 
     #[test]

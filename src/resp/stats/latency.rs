@@ -1,4 +1,4 @@
-//! When commands took how long on one core.
+//! One core's samples for the latency monitor (`LATENCY`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,18 +6,18 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::{Micros, WallTime};
 use sunstar_commands::{Command, Flags};
 
-/// Samples of an event, at most.
+/// The most samples that are kept of an event.
 const SAMPLES_MAX: usize = 160;
 
-/// What took long, by event.
+/// The samples of the latency monitor, by event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Latencies(pub(crate) BTreeMap<String, Event>);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Event {
-    /// Seconds since 1970 in which something took long, ascending, and the most milliseconds in each.
+    /// The seconds since 1970 in which a command reached the threshold, ascending, each with its longest milliseconds.
     pub(crate) samples: VecDeque<(u64, u64)>,
-    /// The most milliseconds ever.
+    /// The event's longest latency ever, in milliseconds.
     pub(crate) max: u64,
 }
 
@@ -35,7 +35,7 @@ impl Event {
 }
 
 impl Latencies {
-    /// Takes in a command, if it took at least so many milliseconds.
+    /// Adds a sample for a command that took at least `threshold` milliseconds, unless that is 0.
     pub(super) fn sample(
         &mut self,
         called: &'static Command,
@@ -49,21 +49,21 @@ impl Latencies {
         }
     }
 
-    /// Forgets these events, or all if none is named; what there was of them.
+    /// Removes these events, or all if none is named, and returns their samples.
     pub(crate) fn forget(&mut self, events: &[String]) -> Self {
         let is_named = |event: &String, _: &mut Event| events.is_empty() || events.contains(event);
         Self(self.0.extract_if(.., is_named).collect())
     }
 
-    /// Those of all cores.
+    /// Merges the samples of all cores.
     pub(crate) fn merged(all: impl IntoIterator<Item = Self>) -> Self {
         let mut samples: BTreeMap<String, Vec<(u64, u64)>> = BTreeMap::new();
         let mut most: BTreeMap<String, u64> = BTreeMap::new();
         for latencies in all {
-            for (event, told) in latencies.0 {
+            for (event, own) in latencies.0 {
                 let max = most.entry(event.clone()).or_default();
-                *max = told.max.max(*max);
-                samples.entry(event).or_default().extend(told.samples);
+                *max = own.max.max(*max);
+                samples.entry(event).or_default().extend(own.samples);
             }
         }
         let mut gathered = Self::default();

@@ -6,11 +6,11 @@ use sunstar_commands::Command;
 use super::counters::Statistics;
 use super::latency::Latencies;
 use super::slow_log::SlowLog;
-use crate::connection::{Connection, told};
+use crate::connection::{Connection, abridged};
 use crate::node::{Parameter, Parameters};
 use crate::protocol::Args;
 
-/// All that is noted, and the settings that say how much.
+/// A core's statistics, slow log and latency samples, and the parameters of `CONFIG SET`.
 #[derive(Debug)]
 pub(crate) struct Stats {
     pub(crate) parameters: Parameters,
@@ -19,7 +19,7 @@ pub(crate) struct Stats {
     pub(crate) latencies: Latencies,
     /// The most bytes of state that the node was seen to hold.
     pub(crate) peak_bytes: u64,
-    /// See `CrossTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
+    /// The counter behind `CrossTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
     pub(crate) pipelined: u64,
 }
 
@@ -35,12 +35,12 @@ impl Stats {
         }
     }
 
-    /// Whether it has to be known what commands in flight are: any of them may be slow.
+    /// Whether the slow log is on, so that the arguments of commands in flight have to be kept.
     pub(crate) const fn wants_notes(&self) -> bool {
         self.parameters.get(Parameter::SlowMicros) >= 0
     }
 
-    /// A command that was in flight, and whose reply has this place, was answered at `at`.
+    /// Counts a command that was in flight, whose reply has this `place`, and was answered at `at`.
     pub(crate) fn settled(
         &mut self,
         state: &mut Connection,
@@ -57,7 +57,7 @@ impl Stats {
         }
     }
 
-    /// A command was answered at once, at `at`.
+    /// Counts a command that was answered at once, at `at`.
     pub(crate) fn answered(
         &mut self,
         state: &mut Connection,
@@ -67,7 +67,7 @@ impl Stats {
     ) {
         self.done(state, called, (at, Micros(0)));
         if self.is_slow(Micros(0)) {
-            self.note_slow((at, Micros(0)), state, told(called.id, args));
+            self.note_slow((at, Micros(0)), state, abridged(called.id, args));
         }
     }
 
@@ -89,8 +89,8 @@ impl Stats {
         (at, took): (WallTime, Micros),
     ) {
         let failed = self.take_failure(state);
-        let keeps_spread = self.parameters.get(Parameter::LatencyTracking) != 0;
-        self.statistics.done(called, took, failed, keeps_spread);
+        let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
+        self.statistics.done(called, took, failed, tracks_latency);
         let threshold = self.parameters.amount(Parameter::LatencyMillis);
         self.latencies.sample(called, (at, took), threshold);
     }

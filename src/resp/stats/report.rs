@@ -11,12 +11,12 @@ use super::counters::Statistics;
 use crate::node::NodeFigures;
 use crate::protocol::INNER;
 
-/// How many there are, for `INFO`.
+/// The counts of client tracking, for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TrackingCounts {
     pub(crate) clients: usize,
     pub(crate) keys: usize,
-    /// Clients of each key, in sum.
+    /// The number of readers, summed over all tracked keys.
     pub(crate) readers: usize,
     pub(crate) prefixes: usize,
 }
@@ -30,34 +30,34 @@ impl TrackingCounts {
     }
 }
 
-/// What a core has done for clients, and has of them now.
+/// One core's counters and current figures, for `INFO`.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     pub(crate) statistics: Statistics,
-    /// What it holds.
+    /// The keys, memory and log of the core's replicas.
     pub(crate) figures: NodeFigures,
-    /// The most bytes of state that it has seen the node hold.
+    /// The most bytes of state that the core has seen the node hold.
     pub(crate) peak_bytes: u64,
     pub(crate) clients: usize,
     /// Clients whose commands are held back or wait for an element.
     pub(crate) postponed: usize,
     /// Bytes that connections hold.
     pub(crate) client_bytes: usize,
-    /// Bytes of the longest command that has not wholly arrived, and of the most replies that wait for one client.
+    /// The most bytes of unexecuted input of one client, and the most bytes of untaken replies.
     pub(crate) longest: (usize, usize),
     /// Clients that watch keys, and how many keys these are.
     pub(crate) watched: (usize, usize),
-    /// Of clients that keep copies.
+    /// The counts of client tracking.
     pub(crate) copies: TrackingCounts,
     pub(crate) blocking: BlockingCounts,
     pub(crate) pubsub: PubSubCounts,
     /// Commands, keys and channels that users were denied.
     pub(crate) denied: [u64; 3],
-    /// Scripts, libraries and functions that the core has which answers `INFO`.
+    /// The numbers of scripts, libraries and functions on the core that answers `INFO`.
     pub(crate) scripts: [usize; 3],
 }
 
-/// For `INFO`.
+/// The counts of Pub/Sub, for `INFO`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PubSubCounts {
     pub(crate) clients: u64,
@@ -72,17 +72,17 @@ impl PubSubCounts {
     }
 }
 
-/// What clients wait for.
+/// The keys that blocked clients wait for, for `INFO`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BlockingCounts {
     /// Hashes of the keys with their databases, so that one which several wait for counts once.
     pub(crate) keys: BTreeSet<u64>,
-    /// Those whose removal ends a wait: the streams of `XREADGROUP`.
+    /// The hashes of the keys whose removal ends a wait: the streams of `XREADGROUP`.
     pub(crate) streams: BTreeSet<u64>,
 }
 
 impl BlockingCounts {
-    /// A client of this database waits with this call.
+    /// Adds the keys of the blocking `call` of a client in this database.
     pub(crate) fn count(&mut self, database: u8, call: &[u8]) {
         let args = arguments_of(call).unwrap_or_default();
         let command_of = |args: &[&[u8]]| Command::of_call(args.first()?);

@@ -10,15 +10,15 @@ use crate::connection::Connection;
 /// Bytes that an entry keeps of its client's name, which may have a megabyte.
 const NAME_MAX: usize = 1 << 10;
 
-/// A command that took long.
+/// An entry of the slow log.
 #[derive(Clone, Debug)]
 pub(crate) struct SlowCommand {
-    /// No other of the node has it.
+    /// The entry's ID, which is unique within the node.
     pub(crate) id: u64,
-    /// When it had its outcome.
+    /// When the command had its outcome.
     pub(crate) at: WallTime,
     pub(crate) took: Micros,
-    /// Shortened.
+    /// The command's arguments, shortened and without passwords.
     pub(crate) arguments: Vec<Vec<u8>>,
     pub(crate) address: SocketAddr,
     pub(crate) name: Vec<u8>,
@@ -28,8 +28,7 @@ pub(crate) struct SlowCommand {
 #[derive(Debug)]
 pub(crate) struct SlowLog {
     commands: VecDeque<SlowCommand>,
-    /// The number of the next one, and what lies between two numbers: this core's own are apart from the
-    /// others'.
+    /// The ID of the next entry. IDs advance by `step`, the number of cores, so that no two cores use the same.
     next: u64,
     step: u64,
 }
@@ -39,14 +38,13 @@ impl SlowLog {
         Self { commands: VecDeque::new(), next: u64::from(core), step: u64::from(smp) }
     }
 
-    /// Whether a command of this moment is to be noted. Under load most may be slow: of those that are done at
-    /// one moment no more are than are remembered.
+    /// Whether to log a slow command that ends at `at`. Under load most are slow, so one moment logs at most `max`.
     pub(super) fn wants(&self, at: WallTime, max: u64) -> bool {
         let is_full = self.commands.len() as u64 >= max;
         !is_full || self.commands.front().is_some_and(|oldest| oldest.at != at)
     }
 
-    /// Takes in a command of `client`'s; of more than `max` the oldest is forgotten.
+    /// Adds a command of `client`, and drops the oldest entries beyond `max`.
     pub(super) fn push(
         &mut self,
         (at, took): (WallTime, Micros),

@@ -24,7 +24,7 @@ use crate::context::{Content, Context};
 /// How long replies wait for a replica that lags.
 const WAIT_MAX: Micros = Micros::from_secs(1);
 
-/// Any key will do: a replica catches up before it looks whether the key is its own.
+/// The key that a barrier reads. Any will do: a replica catches up before it checks whether the key is its own.
 const KEY: &[u8] = b"sunstar:barrier";
 
 /// The barriers of one core's connections.
@@ -32,14 +32,14 @@ const KEY: &[u8] = b"sunstar:barrier";
 pub(crate) struct Barriers {
     /// Whether the driver takes reads to this node's replicas.
     pub(crate) is_enabled: bool,
-    /// By number, which is also the order of their deadlines.
+    /// The open barriers by number, which is also the order of their deadlines.
     open: BTreeMap<u64, Barrier>,
     begun: u64,
     /// Reads to be sent, each with its barrier's number.
     reads: VecDeque<(u64, GroupId)>,
-    /// One number for each group whose changes have arrived in this turn.
+    /// A barrier's number for each of its groups whose changes have arrived in this turn.
     heard: Vec<u64>,
-    /// Those whose connections may go on.
+    /// The numbers of the barriers whose connections may go on.
     over: Vec<u64>,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Barriers {
 struct Barrier {
     connection: ConnectionId,
     deadline: Time,
-    /// Groups whose changes have not arrived yet; `None` until the reads are sent.
+    /// How many groups' changes have not arrived yet; `None` until the reads are sent.
     awaited: Option<usize>,
 }
 
@@ -60,7 +60,7 @@ impl Barriers {
         self.open.first_key_value().map(|(_, barrier)| barrier.deadline)
     }
 
-    /// Takes one step, if one is due. The tracker has told all changes that are due.
+    /// Begins or ends one barrier, if that is due. Call it only after the tracker has sent all due invalidations.
     #[inline]
     pub(crate) fn maybe_advance(&mut self, cx: &mut Context, tracker: &Tracker) -> bool {
         if let Some(connection) = cx.outbox.at_barrier.pop() {
@@ -107,7 +107,7 @@ impl Barriers {
         !self.reads.is_empty()
     }
 
-    /// The next frame for this core's reactor.
+    /// The next read of a barrier, as a frame for this core's reactor.
     pub(crate) fn take_read(&mut self) -> Option<AlignedBuf> {
         let (number, group) = self.reads.pop_front()?;
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
@@ -116,7 +116,7 @@ impl Barriers {
         Some(AlignedBuf::copy_of(&frame))
     }
 
-    /// A replica has answered such a frame.
+    /// Takes a replica's answer to a barrier's read.
     pub(crate) fn answered(&mut self, cx: &mut Context, head: &ReplyHead) {
         let core = ShardMap::home_core(head.group, cx.settings.smp).0;
         if head.outcome != Outcome::Ok {
@@ -124,11 +124,11 @@ impl Barriers {
         } else if core == cx.settings.core {
             self.caught_up(head.request);
         } else {
-            cx.tell(core, Content::Barrier(head.request));
+            cx.send_to(core, Content::Barrier(head.request));
         }
     }
 
-    /// This core has the changes of one more group by the end of this turn.
+    /// Notes that this core will have one more group's changes for a barrier by the end of this turn.
     pub(crate) fn caught_up(&mut self, number: u64) {
         self.heard.push(number);
     }

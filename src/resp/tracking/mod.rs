@@ -7,4 +7,4 @@ mod tracker;
 
 pub(crate) use barriers::Barriers;
 pub(crate) use redirect::{is_found, target_gone};
-pub(crate) use tracker::{Tracker, note_carried_out, note_write};
+pub(crate) use tracker::{Tracker, note_executed, note_write};

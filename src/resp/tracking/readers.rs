@@ -5,12 +5,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use sunstar_base::ConnectionId;
 
-/// What a key costs besides its bytes, about, and each client that has read it.
+/// Roughly the bytes that a tracked key costs besides its name; `READER_COST` is added for each of its readers.
 const KEY_OVERHEAD: usize = 96;
 
 const READER_COST: usize = size_of::<ConnectionId>();
 
-/// Who has read what since it changed last.
+/// The clients that have read each key since it last changed.
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     pub(super) by_key: BTreeMap<Vec<u8>, Vec<ConnectionId>>,
@@ -38,8 +38,7 @@ impl Readers {
         readers
     }
 
-    /// A key to forget, and who has read it, if there are more than `bytes_max`: the one behind `key`, or the
-    /// first.
+    /// Evicts a key with its readers, if the table exceeds `bytes_max`: the key behind `key`, or else the first.
     pub(super) fn take_excess(
         &mut self,
         key: &[u8],

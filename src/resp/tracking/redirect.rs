@@ -7,7 +7,7 @@ use super::tracker::Tracker;
 use crate::connection::{Stale, Tracking, TrackingOptions, write_invalidation};
 use crate::context::{Content, Context, Part};
 
-/// Whether one of the cores has the target.
+/// Whether one of the cores has found the target of a `REDIRECT`.
 pub(crate) fn is_found(parts: &[Part]) -> bool {
     parts.iter().any(|part| matches!(part, Part::Count(1..)))
 }
@@ -24,7 +24,7 @@ impl Tracker {
         self.targets.remove(&target);
     }
 
-    /// All cores have looked for the target. Without one, the client stays as it was.
+    /// Turns tracking on once all cores have looked for the target. If none has found it, the client stays as it was.
     pub(crate) fn conclude_redirection(
         &mut self,
         cx: &mut Context,
@@ -53,11 +53,11 @@ impl Tracker {
         if core == cx.settings.core {
             self.redirected(cx, (core, source), target, &owed);
         } else {
-            cx.tell(core, Content::Redirected { source, target, owed });
+            cx.send_to(core, Content::Redirected { source, target, owed });
         }
     }
 
-    /// On the core of the target.
+    /// Sends redirected invalidations to their target, which is a client of this core.
     pub(crate) fn redirected(
         &mut self,
         cx: &mut Context,
@@ -74,12 +74,12 @@ impl Tracker {
             }
             Some(_) => {}
             None if core == cx.settings.core => target_gone(cx, source, target),
-            None => cx.tell(core, Content::TargetGone { source, target }),
+            None => cx.send_to(core, Content::TargetGone { source, target }),
         }
     }
 }
 
-/// On the core of the client that redirects.
+/// Marks the redirection of this core's connection `source` as broken, because its target is gone.
 pub(crate) fn target_gone(cx: &mut Context, source: ConnectionId, target: u64) {
     let Some(state) = cx.connections.get_mut(source) else { return };
     let Some(redirection) = state.redirection_mut().filter(|it| it.target == target) else {

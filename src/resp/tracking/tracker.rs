@@ -1,4 +1,4 @@
-//! Who keeps copies of which values, and is told when they may have changed.
+//! Which clients cache which keys, and the invalidations that they get when those may have changed.
 //!
 //! ```text
 //!   reactors of all cores ──what changes──▶ each core with such clients ──▶ who has read the key, or listens
@@ -24,42 +24,42 @@ use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::Readers;
-use crate::connection::{CarriedOut, Connection, Pending, Shape, Tracking, WaitPhase};
+use crate::connection::{Connection, Executed, Pending, Shape, Tracking, WaitPhase};
 use crate::context::{Content, Context, Output};
 use crate::plan::Way;
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Args, Verdict, keys};
 use crate::stats::TrackingCounts;
 
-/// Bytes that one core spends on knowing who has read what, about.
+/// Roughly the most bytes that one core spends on remembering which client has read which key.
 const BYTES_MAX: usize = 64 << 20;
 
-/// What one core knows of its clients that keep copies, and of what changes.
+/// One core's tracking clients, the keys that they have read, and the changes that they have yet to hear of.
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
-    /// Clients that keep some.
+    /// The connections that have `CLIENT TRACKING` on.
     clients: BTreeSet<ConnectionId>,
-    /// Of those, who is told of keys whoever reads them.
-    listeners: BTreeSet<ConnectionId>,
-    /// And whose scripts read keys that are not noted yet.
+    /// The tracking clients that use `BCAST`.
+    by_prefix: BTreeSet<ConnectionId>,
+    /// The tracking clients whose scripts read keys that are not in `readers` yet.
     scripting: BTreeSet<ConnectionId>,
     readers: Readers,
-    /// Cores of the node with such clients.
+    /// The cores of the node that have tracking clients.
     cores: VecSet<u16>,
-    /// Groups whose changes are named.
+    /// The groups of which this node learns which keys change.
     groups: VecSet<GroupId>,
-    /// What was heard this turn: it waits for the answers of the same turn.
+    /// The changes that arrived in this turn. They wait for the replies of the same turn.
     heard: Vec<Change>,
-    /// What is to be looked at now.
+    /// The changes whose invalidations may be sent now.
     due: Vec<Change>,
-    /// What clients are to be told.
+    /// The keys to invalidate for each client.
     owed: BTreeMap<ConnectionId, BTreeSet<Vec<u8>>>,
     /// Connections that get the invalidations of others, by client ID.
     pub(super) targets: BTreeMap<u64, ConnectionId>,
 }
 
 impl Tracker {
-    /// A client reads a key.
+    /// Remembers that a client reads a key, and invalidates other keys if the table is full.
     fn read(&mut self, key: &[u8], reader: ConnectionId) {
         self.readers.add(key, reader);
         while let Some((other, readers)) = self.readers.take_excess(key, BYTES_MAX) {
@@ -69,17 +69,17 @@ impl Tracker {
         }
     }
 
-    /// A client is to forget a key.
+    /// Queues the invalidation of a key for a client.
     fn owe(&mut self, client: ConnectionId, key: &[u8]) {
         self.owed.entry(client).or_default().insert(key.to_vec());
     }
 
-    /// Whether changes of a group are named here.
+    /// Whether this node learns which keys change in a group.
     pub(super) fn hears(&self, group: GroupId) -> bool {
         self.groups.contains(&group)
     }
 
-    /// Whether a call is one of a caching client that may change keys.
+    /// Whether a call belongs to a tracking client, and may change keys.
     #[inline]
     pub(crate) fn is_own_write(&self, pending: &Pending) -> bool {
         !self.clients.is_empty()
@@ -88,23 +88,19 @@ impl Tracker {
             && self.clients.contains(&pending.connection)
     }
 
-    /// What the outcome of a command means; `None`: nobody keeps copies.
+    /// What tracking needs to know of a command's outcome; `None` if it was not applied, or no client tracks keys.
     #[inline]
-    pub(crate) fn carried_out(
-        &self,
-        pending: &Pending,
-        outcome: &Outcome<'_>,
-    ) -> Option<CarriedOut> {
+    pub(crate) fn executed(&self, pending: &Pending, outcome: &Outcome<'_>) -> Option<Executed> {
         if self.clients.is_empty() {
             return None;
         }
         let Outcome::Applied(applied) = outcome else { return None };
         let Place { group, index, position } = applied.place;
         let by = (pending.reach.way == Way::Write).then_some((group, index, position));
-        Some(CarriedOut { by, is_named: self.hears(group) })
+        Some(Executed { by, is_named: self.hears(group) })
     }
 
-    /// This core's reactor says what has changed.
+    /// Takes the changes that this core's reactor reports, and passes them to the other cores that have tracking clients.
     pub(crate) fn changed(&mut self, cx: &mut Context, changes: Vec<Change>) {
         if changes.is_empty() {
             return;
@@ -115,34 +111,34 @@ impl Tracker {
             if makes(Mistake::ChangesStayOnCore) {
                 changes.retain(|change| !matches!(change, Change::Key { .. }));
             }
-            cx.tell(core, Content::Changed(changes));
+            cx.send_to(core, Content::Changed(changes));
         }
         self.hear_changes(changes);
     }
 
-    /// What was heard in this turn may be told now.
+    /// Lets the invalidations of this turn's changes be sent.
     pub(crate) fn end_turn(&mut self) {
         self.due.append(&mut self.heard);
     }
 
-    /// A reactor of this node says what has changed.
+    /// Takes the changes that any reactor of this node reports.
     pub(crate) fn hear_changes(&mut self, changes: Vec<Change>) {
         if !self.clients.is_empty() {
             self.heard.extend(changes);
         }
     }
 
-    /// Counts a client among those that keep copies.
+    /// Adds a client to the tracking clients.
     pub(crate) fn enrol(&mut self, state: &Connection) {
         self.clients.insert(state.id);
-        if state.is_listener() {
-            self.listeners.insert(state.id);
+        if state.is_broadcast() {
+            self.by_prefix.insert(state.id);
         }
     }
 
-    /// A client keeps no copies any more, if it did.
+    /// Removes a client from the tracking clients, if it is one.
     pub(crate) fn end_tracking(&mut self, cx: &mut Context, connection: ConnectionId) {
-        self.listeners.remove(&connection);
+        self.by_prefix.remove(&connection);
         self.owed.remove(&connection);
         if !self.clients.remove(&connection) || !self.clients.is_empty() {
             return;
@@ -150,12 +146,12 @@ impl Tracker {
         let Self { cores, targets, .. } = std::mem::take(self);
         *self = Self { cores, targets, ..Self::default() };
         for core in cx.other_cores() {
-            cx.tell(core, Content::Tracks(false));
+            cx.send_to(core, Content::Tracks(false));
         }
         self.core_tracks(cx, cx.settings.core, false);
     }
 
-    /// Clients of a core keep copies from now on, or no longer.
+    /// Notes whether a core has tracking clients from now on.
     pub(crate) fn core_tracks(&mut self, cx: &mut Context, core: u16, tracks: bool) {
         let cores = &mut self.cores;
         let is_news = if tracks { cores.insert(core) } else { cores.remove(&core) };
@@ -164,20 +160,20 @@ impl Tracker {
         }
     }
 
-    /// Takes note of what a client that keeps copies reads.
+    /// Remembers the keys that a tracking client's command reads.
     pub(crate) fn note_reads(
         &mut self,
         state: &mut Connection,
         (called, args): (Option<&'static Command>, Args<'_>),
         verdict: Verdict,
-        scripts_tell: bool,
+        scripts_report: bool,
     ) {
         let Some(tracking) = &mut state.tracking else { return };
         self.scripting.extend(tracking.script.is_some().then_some(state.id));
-        let tells_keys = |it: &&Command| {
-            if it.runs_script() { !scripts_tell } else { it.has(Flags::READONLY) }
+        let names_keys = |it: &&Command| {
+            if it.runs_script() { !scripts_report } else { it.has(Flags::READONLY) }
         };
-        if let Some(called) = called.filter(tells_keys) {
+        if let Some(called) = called.filter(names_keys) {
             keys::of(called, args).for_each(|key| tracking.name(key));
         }
         if state.multi.queued.is_some() {
@@ -194,8 +190,8 @@ impl Tracker {
         }
     }
 
-    /// The same of a command that is polled, if a try of it has just begun. The command itself counts as waiting until
-    /// it is answered, and then it would be too late.
+    /// Remembers the keys that a blocking read's try reads, if one has just begun. The command itself counts as waiting
+    /// until it is answered, and then it would be too late.
     pub(crate) fn note_try(&mut self, state: &mut Connection, called: &Command, args: Args<'_>) {
         let phase = state.waiting.across.as_ref().filter(|_| called.reads()).map(|it| it.phase);
         let is_try = matches!(phase, Some(WaitPhase::Trying { .. } | WaitPhase::Concluding));
@@ -214,9 +210,9 @@ impl Tracker {
         tracking.reads.insert(key);
     }
 
-    /// Tells clients what changed; whether there was anything to be told.
+    /// Sends the invalidations that are due. Returns whether there were any.
     #[inline]
-    pub(crate) fn tell_changes(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn send_due(&mut self, cx: &mut Context) -> bool {
         if !self.scripting.is_empty() {
             self.note_scripts(cx);
         }
@@ -227,7 +223,7 @@ impl Tracker {
         is_due
     }
 
-    /// Notes what scripts have read that have ended.
+    /// Remembers the keys that finished scripts have read.
     #[inline(never)]
     fn note_scripts(&mut self, cx: &mut Context) {
         for client in std::mem::take(&mut self.scripting) {
@@ -260,17 +256,17 @@ impl Tracker {
         }
         for (client, keys) in owed {
             let Some(state) = cx.connections.get_mut(client) else { continue };
-            state.tell_stale((!is_any).then_some(keys));
+            state.mark_stale((!is_any).then_some(keys));
             cx.outbox.touched.push(client);
         }
     }
 
-    /// Finds out who is to be told of a key.
+    /// Queues the invalidation of a changed key for each client that tracks it.
     fn key_changed(&mut self, cx: &mut Context, key: &[u8], by: Option<(GroupId, Index, u32)>) {
         for &client in &self.scripting {
             let tracking = cx.connections.get_mut(client).and_then(|it| it.tracking.as_mut());
             if let Some(tracking) = tracking.filter(|it| !it.did(by)) {
-                tracking.script.iter_mut().for_each(|meanwhile| meanwhile.add(key));
+                tracking.script.iter_mut().for_each(|changed| changed.add(key));
             }
         }
         let tracking_of = |client: &ConnectionId| cx.connections.get(*client)?.tracking.as_deref();
@@ -281,24 +277,24 @@ impl Tracker {
                 None => {}
             }
         }
-        for listener in self.listeners.clone() {
-            let tracking = tracking_of(&listener);
+        for client in self.by_prefix.clone() {
+            let tracking = tracking_of(&client);
             if tracking.is_some_and(|tracking| tracking.wants(key) && !tracking.did(by)) {
-                self.owe(listener, key);
+                self.owe(client, key);
             }
         }
     }
 
-    /// What there is of this core's.
+    /// This core's counts of tracking clients, keys and prefixes, for `INFO`.
     pub(crate) fn counts(&self, cx: &Context) -> TrackingCounts {
         let readers = &self.readers.by_key;
-        let listeners = self.listeners.iter();
+        let by_prefix = self.by_prefix.iter();
         let state = |&client| cx.connections.get(client)?.tracking.as_deref();
         TrackingCounts {
             clients: self.clients.len(),
             keys: readers.len(),
             readers: readers.values().map(Vec::len).sum(),
-            prefixes: listeners.filter_map(state).map(Tracking::prefixes).sum(),
+            prefixes: by_prefix.filter_map(state).map(Tracking::prefixes).sum(),
         }
     }
 }
@@ -316,17 +312,13 @@ pub(crate) fn note_write(state: &mut Connection, pending: &Pending, outcome: &Ou
     if let Outcome::Applied(applied) = outcome {
         writes.groups.insert(applied.place.group);
     } else {
-        // Somebody else may finish the transaction, at any time.
+        // After a failed step, a resolver may finish the transaction at any time.
         writes.is_in_doubt |= !writes.unfinished.is_empty();
     }
 }
 
-/// Takes note of what became of a part of a client's command.
-pub(crate) fn note_carried_out(
-    cx: &mut Context,
-    client: ConnectionId,
-    outcome: Option<CarriedOut>,
-) {
+/// Notes for a tracking client that a group has executed one call of its command.
+pub(crate) fn note_executed(cx: &mut Context, client: ConnectionId, outcome: Option<Executed>) {
     if let Some(outcome) = outcome
         && let Some(state) = cx.connections.get_mut(client)
         && let Some(tracking) = &mut state.tracking

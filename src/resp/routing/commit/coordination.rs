@@ -1,4 +1,4 @@
-//! What the transactions across groups of one core have in common.
+//! The state that all coordinators of one core share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,21 +11,21 @@ use crate::stats::CrossTotals;
 
 #[derive(Debug)]
 pub(crate) struct Coordination {
-    /// How long a transaction waits for a slot.
-    pub(crate) patience: Micros,
+    /// How long a transaction waits for a locked slot.
+    pub(crate) timeout: Micros,
     random: RefCell<fastrand::Rng>,
-    /// How often each slot was found held. A home is mostly not held, so the most contested slot makes the best one.
+    /// How often each slot was found locked. A primary slot mostly stays unlocked, so the most contested one is best.
     conflicts: RefCell<BTreeMap<Slot, u64>>,
-    /// An empty part of the budget, from which rehearsals take theirs.
+    /// An empty charge on the memory budget, from which rehearsals make theirs.
     pub(crate) charge: Charge,
-    /// The last fence that each slot has told, unless that was 0.
+    /// The last fence that each slot has reported, unless that was 0.
     pub(crate) fences: RefCell<BTreeMap<Slot, u64>>,
-    /// What is added to this core's time for the date that the groups go by, in microseconds.
+    /// The microseconds from this core's monotonic time to the groups' wall time, once a group has reported that.
     date_offset: Cell<Option<u64>>,
-    /// The age of its youngest transaction.
+    /// The start time of this core's youngest transaction, in microseconds.
     last_since: Cell<u64>,
     totals: Cell<CrossTotals>,
-    /// A call `ACROSS` slots has been answered, so the cluster's version knows them.
+    /// A group has answered an `ACROSS` call, which proves that the cluster's version supports such calls.
     pub(crate) knows_across: Cell<bool>,
 }
 
@@ -34,7 +34,7 @@ impl Coordination {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
         let (conflicts, fences, date_offset, last_since, totals, knows_across) = Default::default();
         Self {
-            patience: settings.patience,
+            timeout: settings.patience,
             random,
             conflicts,
             charge,
@@ -50,12 +50,12 @@ impl Coordination {
         self.random.borrow_mut().u64(..) ^ now.0
     }
 
-    /// The date by the groups' clocks, once one has told it. This node's own may be wrong.
+    /// The wall time by the groups' clocks, once a group has reported it. This node's own clock may be wrong.
     pub(crate) fn date(&self, now: Time) -> Option<WallTime> {
         Some(WallTime(now.0 + self.date_offset.get()?))
     }
 
-    /// A group's clock showed so many milliseconds at some moment between these two.
+    /// Adjusts the date: a group's clock showed `millis` at some moment between `sent` and `answered`.
     pub(crate) fn note_date(&self, millis: u64, sent: Time, answered: Time) {
         let micros = millis.saturating_mul(1_000);
         let (least, most) =
@@ -63,11 +63,11 @@ impl Coordination {
         self.date_offset.set(Some(self.date_offset.get().unwrap_or(most).max(least).min(most)));
     }
 
-    /// The age of a new transaction or wait. By the groups' clocks, no node's are always the older ones.
+    /// The start time of a new transaction or wait. It follows the groups' clocks, so that no node's are always older.
     pub(crate) fn next_since(&self, now: Time, wall: WallTime) -> WallTime {
         let (date, last) = (self.date(now).unwrap_or(wall).0, self.last_since.get());
-        // Those of one turn differ, unless the clock was set back.
-        self.last_since.set(if (date..date + self.patience.0).contains(&last) {
+        // Start times within one turn are made distinct, unless the clock was set back.
+        self.last_since.set(if (date..date + self.timeout.0).contains(&last) {
             last + 1
         } else {
             date
@@ -75,8 +75,8 @@ impl Coordination {
         WallTime(self.last_since.get())
     }
 
-    /// Of those that were found held about as often as any, the lowest: transactions with different homes would hold each
-    /// other's. Without any conflict, the first.
+    /// Chooses a primary slot: the lowest of the most contested `slots`, so that transactions agree on it and do not lock
+    /// each other's. If none of the slots has had a conflict, the first.
     pub(crate) fn most_contested(&self, slots: &[Slot]) -> Slot {
         let conflicts = self.conflicts.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
@@ -85,7 +85,7 @@ impl Coordination {
         contested.min().or(slots.first().copied()).unwrap_or_default()
     }
 
-    /// A pause of up to `longest`, so that those who have met do not meet again.
+    /// A random pause of up to `longest`, so that transactions that have collided do not collide again.
     pub(crate) fn pause(&self, longest: Micros) -> Micros {
         Micros(self.random.borrow_mut().u64(..=longest.0))
     }

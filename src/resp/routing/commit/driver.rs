@@ -1,4 +1,4 @@
-//! Leads one transaction across groups with the client's state machine: sends its steps, and words its failures.
+//! Runs the coordinator of one transaction across groups in the gateway: sends its steps, and converts its failures.
 
 use std::rc::Rc;
 
@@ -10,22 +10,22 @@ use sunstar_txn::rehearsal::{Bodies, Cue};
 use sunstar_txn::{Answer, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::Coordination;
-use super::legacy::Probes;
+use super::legacy::SizeProbes;
 use crate::plan::{Step, Steps};
 use crate::protocol::{
     Answered, Charge, Code, Failure, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
 };
 
-/// A transaction, from its first attempt until its last slot is released.
+/// A transaction across groups, from its first attempt until its last lock is released.
 #[derive(Debug)]
 pub(crate) struct Commit {
     shared: Rc<Coordination>,
     machine: Coordinator<Rope, Failure>,
-    /// Of this attempt, with the memory that it holds.
+    /// The rehearsal of the current attempt, with the charge for its memory.
     rehearsal: Option<(Rehearsal, Charge)>,
-    /// Once it needs runs in a cluster whose commits have limits.
-    probes: Option<Probes>,
-    /// Bytes of all receipts so far.
+    /// Present once the transaction prepares runs of slots in a cluster of version 4, whose commits have limits.
+    probes: Option<SizeProbes>,
+    /// The size in bytes of all receipts that prepared slots have returned so far.
     collected: usize,
 }
 
@@ -33,21 +33,20 @@ pub(crate) struct Commit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Whose {
     One,
-    /// That of a client which has been blocked since then.
+    /// The work of one blocked client, which has waited since this time.
     Woken(WallTime),
     Several,
 }
 
-/// The gateway, as a transaction sees it during one event.
-struct Leader<'a, 'b> {
+/// The gateway, as the coordinator sees it during one event.
+struct GatewayHost<'a, 'b> {
     shared: &'a Coordination,
     steps: &'a mut Steps<'b>,
     rehearsal: &'a mut Option<(Rehearsal, Charge)>,
 }
 
 impl Commit {
-    /// `call`: with what precedes the step that brings it. `slots`: those that it is known to need, and the home that it is
-    /// bound to.
+    /// Begins a commit. `call`: the head with its sources, and the work. `slots`: the known ones, and any required primary.
     pub(crate) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
@@ -61,8 +60,8 @@ impl Commit {
         };
         let how = Start { since, method, is_woken, is_shared: whose == Whose::Several };
         let mut rehearsal = None;
-        let mut leader = Leader { shared: &shared, steps, rehearsal: &mut rehearsal };
-        let machine = Coordinator::begin(call, slots, how, &mut leader);
+        let mut host = GatewayHost { shared: &shared, steps, rehearsal: &mut rehearsal };
+        let machine = Coordinator::begin(call, slots, how, &mut host);
         Self { shared, machine, rehearsal, probes: None, collected: 0 }
     }
 
@@ -72,12 +71,12 @@ impl Commit {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut leader = Leader { shared: &shared, steps, rehearsal: &mut None };
-        let machine = Coordinator::take_over(left, &mut leader);
+        let mut host = GatewayHost { shared: &shared, steps, rehearsal: &mut None };
+        let machine = Coordinator::take_over(left, &mut host);
         Self { shared, machine, rehearsal: None, probes: None, collected: 0 }
     }
 
-    /// A step has its outcome. Returns the reply, once.
+    /// Takes the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
     pub(crate) fn take(
         &mut self,
         slot: Slot,
@@ -86,7 +85,7 @@ impl Commit {
     ) -> Option<Answered> {
         let is_receipt =
             matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
-        // A rehearsal keeps no receipt, and counts what it does keep.
+        // A rehearsal keeps no receipt, and charges the budget itself for what it does keep.
         if is_receipt && self.rehearsal.is_none() {
             outcome = outcome.and_then(|receipt| steps.collect(receipt, &mut self.collected));
         }
@@ -95,26 +94,24 @@ impl Commit {
         } else if !steps.version.commits_without_limits()
             && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
         {
-            self.probes = Some(Probes::default());
+            self.probes = Some(SizeProbes::default());
         }
-        let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
-        let told = self.machine.take(slot, outcome.map_err(cause_of), &mut leader)?;
-        let rehearsal = self.rehearsal.take().filter(|_| told.is_ok());
+        let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
+        let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host)?;
+        let rehearsal = self.rehearsal.take().filter(|_| result.is_ok());
         let own = rehearsal.and_then(|(it, _)| it.into_reply(&mut steps.script_notes));
-        Some(
-            own.map_or(told.map_err(failure_of), |own| {
-                own.map(Into::into).map_err(Failure::of_error)
-            }),
-        )
+        Some(own.map_or(result.map_err(failure_of), |own| {
+            own.map(Into::into).map_err(Failure::of_error)
+        }))
     }
 
-    /// Further groups seem down: it releases its locks if it needs one of them.
+    /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        let mut leader = Leader { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
-        self.machine.review_outages(&mut leader);
+        let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
+        self.machine.review_outages(&mut host);
     }
 
-    /// Whether it has no locks, and waits for a group that seems down.
+    /// Whether the transaction has no locks, and waits for a group that seems down.
     pub(crate) fn is_stalled(&self) -> bool {
         self.machine.is_stalled()
     }
@@ -124,22 +121,22 @@ impl Commit {
         self.machine.give_up();
     }
 
-    /// Whether further work may join it, because it has no locks and is to begin again.
+    /// Whether further work may join the transaction, because it has no locks and is about to begin again.
     pub(crate) const fn is_yielding(&self) -> bool {
         self.machine.is_yielding()
     }
 
-    /// Some has: this is the call of all.
+    /// Replaces the transaction's call after more clients have joined.
     pub(crate) fn extend(&mut self, call: (Vec<u8>, Rope)) {
         self.machine.extend(call);
     }
 
-    /// Whether it has ended, and its keys are free again.
+    /// Whether the transaction has ended, and its keys are unlocked.
     pub(crate) const fn has_released(&self) -> bool {
         self.machine.has_released()
     }
 
-    /// Whether only its decision is left to remove.
+    /// Whether only the record of the transaction's decision is left to remove.
     pub(crate) const fn is_forgetting(&self) -> bool {
         self.machine.is_forgetting()
     }
@@ -166,13 +163,13 @@ fn failure_of(cause: Cause<Failure>) -> Failure {
     }
 }
 
-impl Host<Rope> for Leader<'_, '_> {
+impl Host<Rope> for GatewayHost<'_, '_> {
     fn now(&self) -> Time {
         self.steps.now
     }
 
     fn patience(&self) -> Micros {
-        self.shared.patience
+        self.shared.timeout
     }
 
     fn nonce(&mut self) -> u64 {

@@ -1,8 +1,8 @@
 //! Keeps a cluster of version 4 from committing writes that it would then leave out.
 //!
-//! There, the writes of a held *run* of slots are tried within the usual limits, but are executed within lower ones, and an error
-//! is discarded. So the gateway adds *probes* to the requests of a run: reads that measure what a write works on. It takes their
-//! replies out of the receipt, and gives the transaction up if they are too high. The run is held, so they stay true.
+//! There, the writes of a prepared *run* of slots are tried within the usual limits, but are executed within lower ones, and an
+//! error is discarded. So the gateway adds *probes* to the requests of a run: reads that measure what a write works on. It takes
+//! their replies out of the receipt, and gives the transaction up if they are too high. The run is locked, so they stay true.
 
 use std::collections::BTreeMap;
 
@@ -16,31 +16,31 @@ use sunstar_txn::encoding::{take_argument, take_word};
 
 use crate::protocol::{Answered, Refusal, Shared};
 
-/// The lower limits.
+/// The limits within which cluster version 4 executes the committed writes of a run: elements, and bytes.
 const ELEMENTS_MAX: i64 = 500_000;
 const BYTES_MAX: i64 = 128 << 20;
 
-/// The records of sessions and watches count against a flush too, and no request tells their number.
+/// The most keys that a run may flush. Records of sessions and watches count too, and no request reports their number.
 const FLUSHED_MAX: i64 = 400_000;
 
-/// Keys of `PFMERGE`, each of which counts as 250 elements.
+/// The most keys of a `PFMERGE`. Each counts as 250 elements against [`ELEMENTS_MAX`].
 const MERGED_MAX: usize = 2_000;
 
-/// One of them tells the number of a key's elements, and the others fail.
+/// The probes for a key's number of elements. The one for the key's type answers, and the others fail.
 const LENGTHS: &[&[&str]] = &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"], &["ZCARD"]];
 
-/// The probes of one transaction: for each run, what its latest requests are.
+/// The probes of one transaction: for each run of slots, the roles of its latest requests.
 #[derive(Debug, Default)]
-pub(super) struct Probes(BTreeMap<Slot, Vec<Role>>);
+pub(super) struct SizeProbes(BTreeMap<Slot, Vec<Role>>);
 
 #[derive(Clone, Copy, Debug)]
 enum Role {
-    /// The transaction has made it.
+    /// The request is the transaction's own.
     Own,
-    /// The same of one whose arguments alone exceed the limits.
+    /// The request is the transaction's own, and its arguments alone exceed the limits.
     TooLarge,
     Probe,
-    /// The last of some probes, whose replies may add up to so much.
+    /// The last of some probes, whose replies may add up to at most this number.
     LastProbe(i64),
 }
 
@@ -51,7 +51,7 @@ struct Requests {
     roles: Vec<Role>,
 }
 
-impl Probes {
+impl SizeProbes {
     /// Turns the answer to a step into the one that the transaction is to see.
     pub(super) fn take(&mut self, slot: Slot, answer: Shared) -> Answered {
         match (Answer::read(&answer), self.0.get(&slot)) {
@@ -106,7 +106,7 @@ impl Requests {
             _ => {}
         }
         self.push(request, Role::Own);
-        // It is how `RENAME`, `COPY` and others bring a value to another slot.
+        // `RESTORE` is how `RENAME`, `COPY` and others bring a value to another slot.
         if command.id == Id::RESTORE {
             self.measure(&of_keys(LENGTHS), ELEMENTS_MAX);
         }

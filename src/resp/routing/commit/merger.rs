@@ -1,4 +1,4 @@
-//! Transactions across groups that need the same keys, or are pipelined by one client, share one.
+//! Transactions across groups that need the same keys, or are pipelined by one client, share one commit.
 //!
 //! Left to themselves they would wait for each other's locks. So one core has at most one transaction in
 //! flight for a key. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
@@ -30,54 +30,54 @@ use crate::plan::{Merged, Request, Sources, Step};
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
 
-/// Bytes of all calls that go together, at most.
+/// The most bytes that the calls of one batch may have together.
 const CALLS_MAX: usize = 512 << 10;
 
-/// The weight of all that go together, at most. A script weighs more, because a conflict runs all of them again.
+/// The largest weight of a batch: one for each key. A script weighs more, because a conflict runs all scripts again.
 const WEIGHT_MAX: usize = 1_024;
 const SCRIPT_WEIGHT: usize = 4;
 
-/// Batches that are rehearsed at a time, at most. Each has a stack, and may have an interpreter.
+/// The most batches that are rehearsed at a time. Each has a stack, and may have an interpreter.
 const REHEARSED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Merger {
-    /// Oldest first.
+    /// The work that is in no batch yet, oldest first.
     waiting: Vec<Member>,
-    /// What those in flight need.
+    /// The keys and pipelines that batches in flight use, each with its batch.
     taken: Map<Need, SharedBatch>,
-    /// What those that are decided have needed, and how many of them still have their locks.
+    /// The keys and pipelines of decided batches that still have their locks, each with the number of such batches.
     releasing: Map<Need, usize>,
     /// The connections whose work is set aside, each with the number of such batches.
     aside: Map<ConnectionId, usize>,
-    /// How many of those in flight are rehearsed, and not set aside.
+    /// How many batches in flight are rehearsed, not counting those that are set aside.
     rehearsed: usize,
-    /// Some of those that wait may be able to go.
+    /// Work has been added since `take_batches` last looked at `waiting`.
     has_changed: bool,
-    pub(crate) news: Rc<News>,
+    pub(crate) events: Rc<BatchEvents>,
 }
 
-/// What one transaction of a core has at a time.
+/// A key or a pipeline, which only one of a core's batches may use at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Need {
     Key(KeyLock),
-    /// The next place in a client's pipeline.
+    /// A client's pipeline, whose commands must commit in order.
     Pipeline(ConnectionId),
 }
 
-/// What batches in flight leave for the merger.
+/// The events of batches in flight that the merger has not handled yet.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct BatchEvents {
     pub(crate) decided: RefCell<Vec<(Batch, Answered)>>,
-    /// Those that have a single member, and wait for a group that seems down.
+    /// The batches that have a single member, and wait for a group that seems down.
     pub(crate) stalled: RefCell<Vec<SharedBatch>>,
-    /// What one of them has needed until its last lock went.
+    /// The keys and pipelines of decided batches that have released their last lock.
     pub(crate) released: RefCell<Vec<Need>>,
-    /// One of them takes members again.
+    /// A batch in flight accepts new members again.
     pub(crate) has_opened: Cell<bool>,
 }
 
-/// One client's work: the step of a multi-step command.
+/// One client's work in a batch. It is a step of a multi-step command.
 #[derive(Debug)]
 pub(crate) struct Member {
     since: Time,
@@ -87,7 +87,7 @@ pub(crate) struct Member {
     call: Rope,
     work: Box<Merged>,
     needs: Vec<Need>,
-    /// The size of its batch, at most. It is low if one was refused, and later commands of its pipeline wait for it.
+    /// The most members that this member's batch may have. Low after a failed batch, if later commands wait for this one.
     members_max: usize,
 }
 
@@ -96,27 +96,27 @@ pub(crate) struct Batch {
     members: Vec<Member>,
     bytes: usize,
     weight: usize,
-    /// The one that suits all of them.
+    /// The method of committing that suits all members.
     pub(crate) method: Method,
     has_records: bool,
-    /// The one that some of them are bound to.
-    pub(crate) home: Option<Slot>,
+    /// The primary slot that some members require, if any does.
+    pub(crate) primary: Option<Slot>,
     pub(crate) entry: Entry,
-    /// Members have been added since its call was made.
+    /// Members have been added since the batch's call was last built.
     has_grown: bool,
-    /// It has been set aside, and needs no keys any more.
+    /// The batch is set aside while its group seems down, and no longer keeps other work off its keys.
     pub(crate) is_aside: bool,
 }
 
-/// The merger adds members, and the transaction in flight takes them up before it goes on.
+/// A batch to which the merger adds members. Its commit in flight takes them up before its next step.
 pub(crate) type SharedBatch = Rc<RefCell<Batch>>;
 
-/// Who may be added to a batch.
+/// Which work may still join a batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Entry {
-    /// It has not begun.
+    /// Any work may join, because the batch has not begun.
     Anybody,
-    /// It has chosen its primary.
+    /// Only work that needs no other primary slot or method may join, because the batch has chosen both.
     Unbound,
     #[default]
     Nobody,
@@ -127,7 +127,7 @@ impl Merger {
         let Request { step, call, merged, .. } = request;
         let work = merged.expect("the caller has looked");
         let mut keys = Vec::with_capacity(work.slots.len());
-        // Scripts that name other keys of one slot mostly use the same ones too.
+        // A script counts as using its whole slots: scripts that name different keys of a slot mostly share others.
         if !call.with_flat(|call| named_keys(call, &mut keys)) {
             keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
         }
@@ -157,8 +157,8 @@ impl Merger {
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.has_changed
-            || !(self.taken.is_empty() && self.aside.is_empty()) && self.news.concerns_batches()
-            || !self.releasing.is_empty() && !self.news.released.borrow().is_empty()
+            || !(self.taken.is_empty() && self.aside.is_empty()) && self.events.concerns_batches()
+            || !self.releasing.is_empty() && !self.events.released.borrow().is_empty()
     }
 
     /// Lets other connections use the keys of a batch of one member, unless it has ended meanwhile.
@@ -172,14 +172,14 @@ impl Merger {
         batch.is_aside = true;
     }
 
-    /// Frees the keys of a batch that is decided, and returns its members with their outcomes. Its `RUN`s have been sent,
-    /// and the next holds follow them on the same channels. Reads do not, so a rehearsal waits until they are answered.
+    /// Frees the keys of a decided batch, and returns its members with their outcomes. Its `RUN`s have been sent, and the next
+    /// batch's prepares follow them on the same channels. Reads do not, so a rehearsal waits until they are answered.
     ///
-    /// If it has waited in vain, so would those behind it. They fail too, unless they came after `late`.
+    /// If the batch has timed out, so would the work that waits behind it. That fails too, unless it came after `late`.
     pub(crate) fn end(
         &mut self,
         batch: Batch,
-        told: Answered,
+        outcome: Answered,
         late: Time,
     ) -> Vec<(Member, Answered)> {
         let aside = batch.is_aside.then(|| batch.members[0].pending.connection);
@@ -194,7 +194,7 @@ impl Merger {
             *self.releasing.entry(need).or_default() += 1;
         }
         let mut doomed = Vec::new();
-        if told.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED) {
+        if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED) {
             let stuck: Set<_> = batch.needs().collect();
             let is_doomed = |it: &mut Member| {
                 let is_behind = aside == Some(it.pending.connection)
@@ -205,7 +205,7 @@ impl Merger {
                 self.waiting.extract_if(.., is_doomed).map(|it| (it, Err(Refusal::Late.into()))),
             );
         }
-        let mut outcomes = batch.outcomes(told);
+        let mut outcomes = batch.outcomes(outcome);
         outcomes.rotate_left(usize::from(makes(Mistake::MergedRepliesSwapped)));
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
         if matches!(members[0].1, Err(Failure::Refused(Refusal::Unshared))) {
@@ -215,8 +215,8 @@ impl Merger {
         members
     }
 
-    /// Those that are to try again stay here if they have an order to keep. They go in batches of 1, 1, 2, 4 and so on, so
-    /// one that must be alone does not cost each of the others a transaction.
+    /// Puts the members of a failed batch back into `waiting` if their pipelines have an order to keep. They go in
+    /// batches of 1, 1, 2, 4 and so on, so one that must be alone does not cost each of the others a commit.
     fn take_back_pipelines(&mut self, members: &mut Vec<(Member, Answered)>) {
         let mut counts = Map::<_, usize>::default();
         for member in members.iter().map(|it| &it.0).chain(&self.waiting) {
@@ -228,12 +228,11 @@ impl Merger {
         self.waiting.splice(..0, ordered);
     }
 
-    /// Takes out all that can go, and returns the new batches. One that stays keeps later ones off its keys, so it cannot
-    /// starve.
+    /// Batches the waiting work that can go, and returns the new batches. Later work cannot overtake work that stays.
     pub(crate) fn take_batches(&mut self) -> Vec<SharedBatch> {
         self.has_changed = false;
-        self.news.has_opened.set(false);
-        for need in self.news.released.take() {
+        self.events.has_opened.set(false);
+        for need in self.events.released.take() {
             let count = self.releasing.remove(&need).expect("its batch has ended");
             self.releasing.extend((count > 1).then_some((need, count - 1)));
         }
@@ -276,7 +275,7 @@ impl Merger {
     }
 }
 
-impl News {
+impl BatchEvents {
     fn concerns_batches(&self) -> bool {
         self.has_opened.get()
             || !self.decided.borrow().is_empty()
@@ -296,7 +295,7 @@ impl Batch {
         let is_open = match self.entry {
             Entry::Anybody => true,
             Entry::Unbound => {
-                (member.work.primary.is_none() || self.home.is_some()) && method == self.method
+                (member.work.primary.is_none() || self.primary.is_some()) && method == self.method
             }
             Entry::Nobody => false,
         };
@@ -305,13 +304,13 @@ impl Batch {
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
-            && self.home.zip(member.work.primary).is_none_or(|(own, other)| own == other)
+            && self.primary.zip(member.work.primary).is_none_or(|(own, other)| own == other)
     }
 
     fn add(&mut self, member: Member) {
         self.bytes += member.call.len();
         self.weight += member.weight();
-        self.home = self.home.or(member.work.primary);
+        self.primary = self.primary.or(member.work.primary);
         self.method = self.method.max(member.work.method);
         self.has_records |= member.work.has_records;
         self.members.push(member);
@@ -330,12 +329,12 @@ impl Batch {
         self.members.iter().flat_map(|member| member.needs.iter().copied())
     }
 
-    /// Its call, if that has changed since this was last asked.
+    /// The batch's call, if members have joined since it was last taken.
     pub(crate) fn take_call(&mut self) -> Option<(Vec<u8>, Rope)> {
         std::mem::take(&mut self.has_grown).then(|| self.call())
     }
 
-    /// What precedes its call, and the call.
+    /// The head with the batch's sources, and the batch's call.
     fn call(&self) -> (Vec<u8>, Rope) {
         if let [member] = &self.members[..] {
             return (member.work.sources.head(), member.call.clone());
@@ -349,11 +348,11 @@ impl Batch {
         (sources.head(), call)
     }
 
-    /// The outcome of each member.
-    fn outcomes(&self, told: Answered) -> Vec<Answered> {
+    /// Divides the outcome of the batch's commit into one for each member.
+    fn outcomes(&self, outcome: Answered) -> Vec<Answered> {
         let count = self.members.len();
-        let error = match told {
-            told if count == 1 => return vec![told],
+        let error = match outcome {
+            outcome if count == 1 => return vec![outcome],
             Ok(bytes) => match elements_of(&bytes).filter(|replies| replies.len() == count) {
                 Some(replies) => return replies.iter().map(|it| Ok(bytes.share(it))).collect(),
                 None => UNANSWERED,

@@ -1,4 +1,4 @@
-//! Transactions across groups. `sunstar_txn` has the protocol; here are its host, and the sharing of one commit among clients.
+//! Transactions across groups. `sunstar_txn` has the protocol; this folder runs it, and lets clients share a commit.
 
 mod coordination;
 mod driver;
@@ -7,4 +7,4 @@ mod merger;
 
 pub(super) use coordination::Coordination;
 pub(super) use driver::{Commit, Whose};
-pub(super) use merger::{Entry, Merger, Need, News, SharedBatch};
+pub(super) use merger::{BatchEvents, Entry, Merger, Need, SharedBatch};

@@ -4,8 +4,8 @@
 //! (AWAIT ─▶) TAKE ─▶ the commands, with RELEASE behind them in the same frames
 //! ```
 //!
-//! Once it has a key it waits for nobody. What a group refuses, or does not grant in time, ends a pipeline's commands there.
-//! Pipelines that got nowhere in this way first wait in the groups' queues, which they do without any keys.
+//! Once the lock has a key, it waits for no other lock. What a group refuses, or does not grant in time, ends a pipeline's
+//! commands there. Pipelines that got nowhere in this way first wait in the groups' queues, which they do without any keys.
 
 use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
 use sunstar_client::{self as client, Outcome};
@@ -20,28 +20,28 @@ use crate::node::View;
 use crate::plan::Way;
 use crate::planted::{Mistake, makes};
 
-/// Bytes of the calls under one lock, about. They have to be logged before it lapses.
+/// Roughly the most bytes of calls under one lock. They have to be logged before the lock lapses.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Once one group has answered, its keys are locked. The others then have so long, and some times as long as that one took.
+/// Once one group has locked its keys, the others have this long, plus `GRACE_FACTOR` times what that group took.
 const GRACE: Micros = Micros::from_millis(100);
 const GRACE_FACTOR: u64 = 4;
 
-/// No group has longer, or the commands might come after the lock has lapsed.
-const PATIENCE: Micros = Micros::from_secs(1);
+/// The longest wait for any group's answer. After a longer one, the commands might arrive when the lock has lapsed.
+const GRANT_TIMEOUT: Micros = Micros::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct PipelineLock {
     nonce: u64,
-    /// Its name in the queues, if it waits there.
+    /// The lock's ticket in the groups' queues, if it waits its turn there.
     pub(super) ticket: Option<u64>,
     phase: Phase,
-    /// Of the phase, and how many of its calls have no outcome.
+    /// When the current phase began; `awaited` is how many of its calls have no outcome.
     began: Time,
     awaited: usize,
-    /// When it goes on with what it has.
+    /// When the current phase ends, with the answers that have come by then.
     deadline: Time,
-    /// The pipelines, each with the parts of its commands.
+    /// The pipelines that share the lock, each with the index in `parts` for each of its commands.
     pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
     keys: usize,
     bytes: usize,
@@ -57,18 +57,18 @@ enum Phase {
 
 #[derive(Debug)]
 struct Part {
-    /// By the map, and then the one that has answered.
+    /// The part's group: at first by the map, then the group that has answered.
     group: GroupId,
-    /// The slot that keeps its record.
+    /// The slot that keeps the record of this part of the lock.
     keeper: Slot,
     keys: Vec<KeyLock>,
-    /// Those that a command may fill; from its first call on, only those of them that recur.
+    /// The keys that a command may fill for a blocked client; from the first call on, only those that are used again.
     filled: Vec<KeyLock>,
-    /// Those that the group has not granted, once it has said so.
+    /// The keys that the group has not granted, once it has answered.
     refused: Option<Vec<KeyLock>>,
-    /// Its commands that have no outcome.
+    /// How many commands under this part have no outcome.
     in_flight: usize,
-    /// One of them takes another way than the release would, so that has to wait for their outcomes.
+    /// A command takes another path than the release would, so the release has to wait for the commands' outcomes.
     is_scattered: bool,
     is_released: bool,
 }
@@ -122,12 +122,13 @@ impl PipelineLock {
         true
     }
 
-    /// Sends the calls of its phase.
+    /// Sends the calls of the current phase, one to each group.
     pub(super) fn ask(&mut self, cx: &mut Context) {
-        (self.began, self.deadline, self.awaited) = (cx.now, cx.now + PATIENCE, self.parts.len());
+        (self.began, self.deadline, self.awaited) =
+            (cx.now, cx.now + GRANT_TIMEOUT, self.parts.len());
         let ticket = self.ticket.unwrap_or(u64::MAX - 1).to_le_bytes();
         for (part, at) in self.parts.iter_mut().zip(0..) {
-            // A lock that has queued asks twice, and its keys have lost their repeats by then.
+            // A lock that has queued asks twice, and its keys are deduplicated already the second time.
             if self.phase == Phase::Queued || self.ticket.is_none() {
                 part.filled = recurring(&mut part.keys, std::mem::take(&mut part.filled));
                 KeyLock::normalize(&mut part.keys);
@@ -154,7 +155,7 @@ impl PipelineLock {
         }
     }
 
-    /// One of those calls has its outcome. It is of no use if the phase has ended without it.
+    /// Takes the outcome of a call that `ask` has sent. It is ignored if its phase has ended meanwhile.
     pub(super) fn take(&mut self, call: Sequenced, outcome: &Outcome<'_>, now: Time) {
         self.awaited -= usize::from(matches!(
             (self.phase, call),
@@ -171,7 +172,7 @@ impl PipelineLock {
         }
     }
 
-    /// Begins the next phase if it is time. Returns whether its commands are to be sent now.
+    /// Begins the next phase if it is time. Returns whether the members' commands are to be sent now.
     pub(super) fn advance(&mut self, cx: &mut Context) -> bool {
         if self.phase == Phase::Running || self.awaited > 0 && cx.now < self.deadline {
             return false;
@@ -189,13 +190,13 @@ impl PipelineLock {
         (self.phase != Phase::Running).then_some(self.deadline)
     }
 
-    /// Until when the core's next lock waits for this one. It then follows the release in the same frames, and meets none of
-    /// these keys. A group that takes longer must not stop the pipelines that do not need it.
+    /// Until when the core's next lock waits for this one. The next then follows this one's release in the same frames,
+    /// and finds its keys free. The limit keeps a slow group from stopping pipelines that do not need it.
     pub(super) fn goes_first_until(&self) -> Option<Time> {
         (self.phase != Phase::Running).then_some(self.began + GRACE)
     }
 
-    /// Cuts a member's parts off at its first command that is not granted, and counts the others as in flight.
+    /// Cuts a pipeline's `parts` off at its first command whose keys were not granted, and counts the rest as in flight.
     pub(super) fn admit(
         &mut self,
         cx: &Context,
@@ -224,14 +225,14 @@ impl PipelineLock {
         parts.truncate(count);
     }
 
-    /// A command has its outcome. Returns whether its part is to be released now.
+    /// Counts the outcome of a command under `part`. Returns whether that part is to be released now.
     pub(super) fn end_command(&mut self, part: usize) -> bool {
         let part = &mut self.parts[part];
         part.in_flight -= 1;
         part.in_flight == 0 && !part.is_released
     }
 
-    /// Releases the parts whose commands will not come after that. Returns whether it has none left.
+    /// Releases each part whose commands cannot be overtaken by the release. Returns whether all parts are released.
     pub(super) fn release(&mut self, cx: &mut Context) -> bool {
         for part in self.parts.iter_mut().filter(|_| self.phase == Phase::Running) {
             if (!part.is_scattered || part.in_flight == 0)

@@ -12,20 +12,20 @@ use crate::plan::Way;
 use crate::planted::{Mistake, makes};
 use crate::protocol::{Answered, Failure};
 
-/// The most runs of one slot that go one after another, which takes hardly more rounds than a lock.
+/// Up to this many runs of commands on one slot each are sent in turn, which takes hardly more rounds than a lock.
 const SERIAL_MAX: usize = 3;
 
 /// Commands with their outcomes.
 pub(super) type Replies = Vec<(Pending, Answered)>;
 
-/// How the next commands go, and how many of them.
+/// How a pipeline's next commands are sent, and how many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Course {
-    /// They have one slot, and all read or all write.
+    /// The commands have one slot, and all read or all write, so they need no lock.
     Plain(usize),
-    /// They only read, and their replies count as far as the keys are old enough.
+    /// The commands only read, and their replies are accepted as far as their keys have not changed lately.
     Aged(usize),
-    /// Their keys are locked first.
+    /// The commands' keys are locked first.
     Locked(usize),
 }
 
@@ -34,31 +34,31 @@ pub(super) enum Course {
 pub(super) struct Pipeline {
     /// How many calls of this round have no outcome.
     pub(super) in_flight: usize,
-    /// Whether a round has ended.
+    /// Whether an earlier round has got a command through.
     has_begun: bool,
-    /// The last lock was refused early, so the next one waits for its turn.
+    /// The last lock let few commands through, so the next one waits its turn in the groups' queues.
     pub(super) is_starved: bool,
     /// Runs of one slot to send without locks, after two refused locks.
     unlocked_runs: usize,
-    /// A group does not know ages. It takes up a cluster version a moment after a gateway hears of it.
+    /// A group does not support aged reads yet. It takes up a cluster version a moment after the gateway hears of it.
     is_early: bool,
     /// The commands that this round has taken from the queue, as they were admitted.
     sent: Vec<Pending>,
-    /// The nonce of this round's lock, with the part of it that each of those commands is in.
+    /// The nonce of this round's lock, and for each command in `sent` the part of the lock that covers it.
     locked: Option<(u64, Vec<usize>)>,
-    /// How many aged reads this round has sent, and how many of them have counted. The others are still in the queue.
+    /// How many aged reads this round has sent, and how many of them were accepted. The others are still in the queue.
     aged: usize,
     counted: usize,
-    /// The aged reads that may still count.
+    /// The aged reads that may still be accepted.
     ages: VecDeque<Age>,
 }
 
-/// What is known of an aged read.
+/// The state of an aged read: a read whose reply also says in which entry its keys last changed.
 #[derive(Debug)]
 struct Age {
-    /// An entry of its group that was committed before any of the round's reads was sent.
+    /// An entry of the read's group that was committed before any of the round's reads was sent.
     known: (GroupId, Index),
-    /// The hits and misses that its outcome has told.
+    /// The hits and misses that the read's outcome has reported.
     lookups: i64,
     reply: Option<Answered>,
 }
@@ -69,7 +69,7 @@ impl Pipeline {
         (self.sent[at], self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
     }
 
-    /// There is a command in the queue, and none in flight.
+    /// Chooses how the next round is sent. The queue must have a command, and none may be in flight.
     pub(super) fn choose(&mut self, cx: &Context, queue: &mut Queue) -> Course {
         let window = before_outage(cx, queue.window());
         let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
@@ -98,7 +98,7 @@ impl Pipeline {
         cx.calls.core.share_stream(false);
     }
 
-    /// `known`: the last entry that the gateway has seen of a group.
+    /// Sends the first `count` commands as aged reads. `known`: the last entry that the gateway has seen of a group.
     pub(super) fn send_aged(
         &mut self,
         cx: &mut Context,
@@ -116,8 +116,8 @@ impl Pipeline {
         }
     }
 
-    /// Sends the first of `asked` commands: one for each of `parts`. A read of a slot that `is_written` under the same lock
-    /// goes through the log, where it keeps its place among those writes.
+    /// Sends the commands that were granted, of the `asked` ones: one for each of `parts`. A read of a slot that
+    /// `is_written` under the same lock goes through the log, where it keeps its place among those writes.
     pub(super) fn send_locked(
         &mut self,
         (cx, queue): (&mut Context, &mut Queue),
@@ -153,7 +153,7 @@ impl Pipeline {
         }
     }
 
-    /// An aged read was applied. What the gateway knew of another group says nothing about the one that has answered.
+    /// Notes where an aged read was applied. If another group has answered than expected, no known entry helps.
     pub(super) fn note_applied(&mut self, at: usize, applied: &Applied<'_>) {
         let Some(age) = self.ages.get_mut(at - self.counted) else { return };
         age.lookups = applied.number;
@@ -162,11 +162,11 @@ impl Pipeline {
         }
     }
 
-    /// Takes the reply to an aged read, and gives out those that count by now, so that long ones do not pile up. Returns their
-    /// lookups.
+    /// Takes the reply to an aged read, and gives out the accepted ones at once, so that they do not pile up. Returns
+    /// their lookups.
     ///
-    /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it counts
-    /// too. Those behind it are read again.
+    /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it is
+    /// accepted too. Later reads are repeated.
     pub(super) fn keep(
         &mut self,
         queue: &mut Queue,
@@ -202,7 +202,7 @@ impl Pipeline {
         all_lookups
     }
 
-    /// Nothing is in flight. Learns from the last round, and answers the commands that an outage would stop.
+    /// Ends a round that has nothing in flight: adapts the window, and fails the commands that an outage would stop.
     pub(super) fn end_round(&mut self, cx: &Context, queue: &mut Queue, replies: &mut Replies) {
         // The first reads may have failed only because the gateway had not heard of their groups for a while.
         if self.aged > 0 && self.has_begun {

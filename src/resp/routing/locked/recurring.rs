@@ -13,7 +13,7 @@ pub(super) fn may_fill(command: &Command) -> bool {
     }
 }
 
-/// Those of the keys `filled` that come more than once among `all`, each of which is exclusive.
+/// Returns the keys of `filled` that occur more than once in `all`. All locks in `all` must be exclusive.
 pub(super) fn recurring(all: &mut [KeyLock], mut filled: Vec<KeyLock>) -> Vec<KeyLock> {
     if !filled.is_empty() {
         all.sort_unstable();

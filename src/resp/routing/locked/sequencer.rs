@@ -17,15 +17,15 @@ use crate::routing::commit::Coordination;
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
     pipelines: BTreeMap<ConnectionId, Pipeline>,
-    /// Those that have nothing in flight, and are yet to be looked at.
+    /// The connections that have nothing in flight, and whose next round is yet to be chosen.
     ready: Vec<ConnectionId>,
-    /// Those that want a lock, oldest first, each with the number of its commands.
+    /// The connections that wait for a lock, oldest first, each with the number of commands that it is to cover.
     waiting: Vec<(ConnectionId, usize)>,
-    /// By nonce.
+    /// The locks that are not released yet, by nonce.
     locks: BTreeMap<u64, PipelineLock>,
     /// The last entry that a reply has come from, by group.
     seen: BTreeMap<GroupId, Index>,
-    /// Not given out yet.
+    /// The replies that `advance` has not returned yet.
     replies: Replies,
     is_due: bool,
     deadline: Option<Time>,
@@ -56,7 +56,7 @@ impl Sequencer {
         self.is_due |= self.deadline.is_some_and(|at| at <= now);
     }
 
-    /// One of its calls has an outcome. Returns who is to get that, unless it is used up here.
+    /// Takes the outcome of a call that the sequencer has sent. Returns the command to answer with it, if any.
     pub(crate) fn take(
         &mut self,
         connections: &mut Connections,
@@ -94,7 +94,7 @@ impl Sequencer {
             Outcome::Rejected(rejection) => Some(*rejection),
             Outcome::Unknown(_) => Some(Rejection::TimedOut),
         };
-        // What has befallen the writes that a read went with is not its client's concern.
+        // A logged read that failed with its frame is worth retrying: the writes' error would mislead its client.
         if let Some(rejection) = failure.filter(|_| sent.reach.way == Way::LoggedRead) {
             let rejection = if is_outage(rejection) { rejection } else { Rejection::Overloaded };
             self.replies.push((own, Err(Failure::Rejected(rejection))));
@@ -104,7 +104,7 @@ impl Sequencer {
         Some(own)
     }
 
-    /// The reply to an aged read. Returns the lookups of the replies that count by now.
+    /// Takes the reply to an aged read. Returns the hits and misses of the replies that are accepted by now.
     pub(crate) fn keep(
         &mut self,
         connections: &mut Connections,
@@ -130,7 +130,7 @@ impl Sequencer {
             return;
         }
         if connections.queue_of(connection).is_empty() {
-            // At once, because this outcome lets the connection begin its next burst.
+            // The pipeline is removed at once, because this outcome lets the connection begin its next burst.
             self.pipelines.remove(&connection);
         } else {
             self.ready.push(connection);
@@ -138,7 +138,7 @@ impl Sequencer {
         }
     }
 
-    /// Sends all that can go. Returns the replies that are due.
+    /// Sends all locks and commands that can go now. Returns the replies that are due.
     pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Replies {
         let mut locks = std::mem::take(&mut self.locks);
         locks.retain(|&nonce, lock| {
@@ -178,7 +178,7 @@ impl Sequencer {
         });
     }
 
-    /// Asks for a lock for those that wait for one of this kind, unless an earlier one goes first.
+    /// Asks for one lock for the waiting pipelines that queue, or that do not, unless an earlier such lock goes first.
     fn maybe_lock(&mut self, cx: &mut Context, shared: &Coordination, is_queued: bool) {
         let goes_first = |it: &PipelineLock| {
             it.ticket.is_some() == is_queued && it.goes_first_until().is_some_and(|at| cx.now < at)
@@ -199,7 +199,7 @@ impl Sequencer {
         self.locks.insert(nonce, lock);
     }
 
-    /// All groups get the commands of the members in the same order, one member after another.
+    /// Sends the commands under a granted lock. All groups get them in the same order, one pipeline after another.
     fn send_locked(
         &mut self,
         cx: &mut Context,
@@ -224,8 +224,8 @@ impl Sequencer {
         }
     }
 
-    /// # Panics
-    /// If a locked batch is not waiting for exactly one thing: its calls, its turn, a lock, or the groups' answers to that.
+    /// Panics unless each locked batch waits for exactly one thing: the outcomes of its calls, the choice of its next round,
+    /// a place in the next lock, or the groups' answers to its lock.
     pub(crate) fn check_invariants(&self, connections: &Connections) {
         for state in connections.iter() {
             let is_queued = state.burst.queue.as_ref().is_some_and(|queue| !queue.is_empty());

@@ -10,29 +10,28 @@ use crate::connection::{Connection, NOTHING};
 use crate::plan::{Traits, Work, block_timeout};
 use crate::protocol::{Args, INNER, keys};
 
-/// A timeout, in seconds.
+/// The shortest timeout of a blocking command, in seconds.
 const SHORTEST: &[u8] = b"0.001";
 
-/// So many seconds from now overflow a date in milliseconds.
+/// The timeout in seconds from which on the deadline would overflow a date in milliseconds.
 const ENDLESS: f64 = 9.223_37e15;
 
 type Ids = Vec<Vec<u8>>;
 
-/// A command that may wait.
+/// A blocking command, such as `BLPOP` or `XREAD BLOCK`, with its parsed arguments.
 pub(crate) struct BlockingCommand<'a> {
     pub(super) command: &'static Command,
     pub(super) args: Args<'a>,
     pub(super) keys: Vec<&'a [u8]>,
-    /// The key, token and sequence of the `ONCE` around it.
+    /// The key, token and sequence of the `ONCE` that wraps the command.
     pub(super) once: Option<[&'a [u8]; 3]>,
-    /// Zero is for ever.
+    /// The command's timeout, where zero means for ever, or the error for a malformed one.
     pub(super) timeout: Result<Micros, &'static str>,
     scope: Scope,
 }
 
 impl<'a> BlockingCommand<'a> {
-    /// # Panics
-    /// If the command does not [block](Traits::BLOCKS).
+    /// Parses a blocking command. Panics if it is an `XREAD` or `XREADGROUP` that does not [block](Traits::BLOCKS).
     pub(crate) fn of(state: &Connection, command: &'static Command, args: Args<'a>) -> Self {
         let timeout = match command.id {
             Id::Stream(_) => Ok(block_timeout(args).expect("it blocks")),
@@ -49,7 +48,7 @@ impl<'a> BlockingCommand<'a> {
         Self { once, ..Self::of(state, inner, args.within(INNER)) }
     }
 
-    /// Whether it has nothing but keys and a timeout, which the gateway can check by itself.
+    /// Whether the command has nothing but keys and a timeout, which the gateway can check by itself.
     pub(super) const fn is_plain(&self) -> bool {
         self.once.is_none() && self.command.has(Flags::PLAIN_POP)
     }
@@ -62,17 +61,17 @@ impl<'a> BlockingCommand<'a> {
         matches!(self.command.id, Id::Stream(_))
     }
 
-    /// Whether it needs no key behind the first that has an element.
+    /// Whether the command pops from the first key that has an element, and needs none of the later keys.
     pub(super) const fn pops(&self) -> bool {
         !self.moves() && !self.reads_streams()
     }
 
-    /// The keys that it waits for.
+    /// The keys that the command waits for: all but the destination of a move.
     pub(super) fn sources(&self) -> &[&'a [u8]] {
         if self.moves() { &self.keys[..1] } else { &self.keys }
     }
 
-    /// Its call as the client has sent it, with each `$` resolved.
+    /// The command's call as the client has sent it, with each `$` resolved.
     pub(super) fn whole(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
         if self.reads_streams() && !last_ids.is_empty() {
             return self.on_streams(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
@@ -89,8 +88,8 @@ impl<'a> BlockingCommand<'a> {
         self.call([&[SHORTEST, keys.len().to_string().as_bytes()], keys, &options].concat())
     }
 
-    /// What a watcher of the keys at these positions waits for. Without any, that is a copy of the command which `ONCE` has
-    /// answered meanwhile.
+    /// The call that a watcher of the keys at these positions waits with. Without any positions, the watcher waits until
+    /// `ONCE` has answered another copy of the command.
     pub(super) fn watched(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
         match self.once {
             Some([_, token, sequence]) if positions.is_empty() => {
@@ -130,7 +129,7 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// From the reply to [`Self::last_entries`]: the IDs, and the command's own reply if it has found something. A wrong type is
-    /// left to a try, which may have another error to tell first.
+    /// left to a try, which may have another error to report first.
     pub(super) fn read_last_entries<'r>(&self, reply: &'r [u8]) -> Option<(Ids, Option<&'r [u8]>)> {
         let id_in = |entries: &[u8]| {
             let line = entries.split(|&byte| byte == b'\n').nth(3);
@@ -141,7 +140,7 @@ impl<'a> BlockingCommand<'a> {
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 
-    /// If it pops from one of several lists: a read that tells how many of them are there.
+    /// For a pop from lists: a read that counts how many of the lists exist.
     pub(super) fn count_of_lists(&self) -> Option<Work> {
         (self.pops() && matches!(self.command.id, Id::List(_))).then(|| {
             let call = self.scope.around(&call_of([&b"EXISTS"[..]].iter().chain(&self.keys)));
@@ -157,7 +156,7 @@ impl<'a> BlockingCommand<'a> {
         self.ids().any(|id| id != b"$")
     }
 
-    /// For each key that it waits for, a read that shows whether something is there.
+    /// For each key that the command waits for, a read that shows whether something is there.
     pub(super) fn looks(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !self.reads_streams() {
             return self
@@ -180,7 +179,7 @@ impl<'a> BlockingCommand<'a> {
         self.call(words)
     }
 
-    /// Those before `STREAMS`.
+    /// The command's arguments before `STREAMS`.
     fn options(&self) -> Vec<&[u8]> {
         self.args.from(1).take(self.args.len() - 2 - 2 * self.keys.len()).collect()
     }

@@ -4,7 +4,7 @@ use sunstar_base::{Micros, Slot, Time};
 
 use super::command::BlockingCommand;
 use super::tries::wait_in;
-use super::watchers::{self, News};
+use super::watchers::{self, Wakeup};
 use crate::blocking::new_name;
 use crate::connection::{
     Connection, Ending, NOTHING, OUTAGE_MAX, SHORT_MAX, WaitAcross, WaitPhase,
@@ -14,7 +14,7 @@ use crate::protocol::{NO_MAJORITY, UNANSWERED, UNREADABLE, Verdict, write_encode
 use crate::routing::state::Router;
 
 impl Router {
-    /// Takes an admitted command one step further.
+    /// Takes a blocking command that waits at the gateway one step further.
     pub(crate) fn advance_wait(
         &mut self,
         cx: &mut Context,
@@ -22,7 +22,7 @@ impl Router {
         command: &BlockingCommand<'_>,
     ) -> Verdict {
         match command.timeout {
-            // The first try of the others says what is wrong, in the order in which Redis looks.
+            // Any other command gets its error from its first try, which checks the arguments in Redis' order.
             Err(error) if command.is_plain() => return state.fail(error),
             _ if command.args.size() > SHORT_MAX => {
                 return cx.reject(
@@ -50,7 +50,7 @@ impl Router {
                 let Some((ids, found)) = command.read_last_entries(&reply) else {
                     return state.fail(&UNREADABLE.to_string());
                 };
-                // Only a try is remembered, or tracked.
+                // This reply will not do under `ONCE` or for a caching client: only a try is remembered, or tracked.
                 if let Some(found) =
                     found.filter(|_| command.once.is_none() && state.tracking.is_none())
                 {
@@ -90,21 +90,21 @@ impl Router {
         if command.command.reads() && command.once.is_none() {
             return self.look(cx, state, command);
         }
-        // Only running it shows whether it is malformed, or has been answered before.
+        // Only running the command shows whether it is malformed, or whether `ONCE` has answered it before.
         if !command.is_plain() && wait.phase == WaitPhase::New
             || command.reads_streams()
             || command.once.is_some()
         {
             return self.try_whole(cx, state, command);
         }
-        // Busy workers share their rounds in this way. A look would wait for the locks of the last pop.
+        // Trying at once lets busy workers share their commits. A look would wait for the locks of the last pop.
         match command.keys.iter().position(|key| Some(Slot::of_key(key)) == last) {
             Some(position @ 1..) => self.try_up_to(cx, state, command, position),
             _ => self.look(cx, state, command),
         }
     }
 
-    /// The command has found nothing, or its watchers have something to tell.
+    /// Sets up the command's watchers after it has found nothing, and acts on what they report.
     fn watch(
         &mut self,
         cx: &mut Context,
@@ -129,24 +129,24 @@ impl Router {
         if wait.last_ids.is_none()
             && let Some(work) = command.last_entries()
         {
-            // They go first, so that the first entry behind those which it reads finds them in line.
+            // The watchers go first, so that any entry added after this read finds them waiting.
             watchers::renew(cx, connection, wait);
             return self.run_try(cx, state, WaitPhase::Resolving, work);
         }
         (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
-        match (watchers::take_news(cx, wait, command), left) {
-            (News::Ready(position), _) => self.try_up_to(cx, state, command, position),
-            (News::Failed(error), _) => state.fail(&error.to_string()),
-            // Only a try is remembered, or tracked for a client that keeps copies.
+        match (watchers::take_wakeup(cx, wait, command), left) {
+            (Wakeup::Ready(position), _) => self.try_up_to(cx, state, command, position),
+            (Wakeup::Failed(error), _) => state.fail(&error.to_string()),
+            // A last try gives the reply, because only a try is remembered by `ONCE`, or tracked for a caching client.
             (_, None) if command.once.is_some() || is_tracked => self.conclude(cx, state, command),
-            (News::Nothing, _)
+            (Wakeup::Nothing, _)
                 if wait.watchers.iter().any(|it| !it.is_last || it.ticket.is_some()) =>
             {
                 watchers::renew(cx, connection, wait);
                 Verdict::Wait
             }
-            // Its watchers have looked at different moments, between which another client's `BLMOVE` may have been served.
-            (News::Nothing, None)
+            // The watchers have looked at different moments, between which another client's `BLMOVE` may have been served.
+            (Wakeup::Nothing, None)
                 if wait.unwatched == 0
                     && is_atomic
                     && let Some(work) = command.count_of_lists() =>
@@ -160,7 +160,7 @@ impl Router {
     }
 }
 
-/// Workers exit on errors that they do not know, so a wait outlasts an outage. Its keys are released meanwhile.
+/// Lets a wait outlast an outage, because workers exit on errors that they do not know. Frees its reserved keys.
 fn outwait(cx: &mut Context, state: &mut Connection, command: &BlockingCommand<'_>) -> Verdict {
     watchers::dismiss_all(cx, wait_in(state));
     state.is_closing |= state.input.has_ended;
@@ -183,7 +183,7 @@ fn end(state: &mut Connection, ending: Ending) -> Verdict {
     }
 }
 
-/// Until so long after its timeout; `None` if that has passed.
+/// The time left until `grace` after the command's timeout; `None` if that has passed.
 fn time_left(
     cx: &Context,
     wait: &WaitAcross,

@@ -11,11 +11,11 @@ use crate::plan::{Step, Steps, Traits, Way, Work};
 use crate::protocol::{Answered, Code, Failure, Verdict};
 use crate::routing::state::{EncodedMultiStep, Router};
 
-/// One look at all keys.
+/// A read of each key of a blocking command, to see whether any has an element.
 #[derive(Debug, Default)]
 struct Look {
     has_waited: bool,
-    /// The position of the first key that has something, or an error for a try to tell.
+    /// The position of the first key that has an element, or has an error that a try will report.
     present: Option<u32>,
     /// Why a key could not be looked at.
     error: Option<Failure>,
@@ -56,7 +56,7 @@ impl Router {
         self.try_work(cx, state, (command, WaitPhase::Trying { is_whole: true }), work)
     }
 
-    /// The last try, whose outcome is the reply.
+    /// Runs the command a last time, at its timeout. The outcome is the reply.
     pub(super) fn conclude(
         &mut self,
         cx: &mut Context,
@@ -67,7 +67,7 @@ impl Router {
         self.try_work(cx, state, (command, WaitPhase::Concluding), work)
     }
 
-    /// The key at `position` has something. A pop takes that, unless an earlier key has been filled too.
+    /// Tries the command because the key at `position` has an element. A pop takes from an earlier key if that has one too.
     pub(super) fn try_up_to(
         &mut self,
         cx: &mut Context,
@@ -86,7 +86,7 @@ impl Router {
             wait_in(state).phase = phase;
             return looks_again(block(cx, state, command.command, (*slot, false), &call));
         }
-        // With the element at the primary, every guess is right, and the pops of many workers share their rounds.
+        // With the element in the primary slot, the draft is always right, and the pops of many workers share a commit.
         let primary = slots.last().copied();
         self.try_work(
             cx,
@@ -157,7 +157,7 @@ fn whole(wait: &WaitAcross, command: &BlockingCommand<'_>) -> Work {
     )
 }
 
-/// A command whose try has begun is looked at again when that has ended.
+/// Keeps a command waiting unless it was rejected, so that it is executed again when its try has ended.
 const fn looks_again(verdict: Verdict) -> Verdict {
     match verdict {
         Verdict::Rejected => Verdict::Rejected,

@@ -1,4 +1,4 @@
-//! Keeps a blocked client in the lines of its keys, by one watcher in each group.
+//! Keeps a blocked client in the waiting lines of its keys, by one watcher in each group.
 //!
 //! The client core holds a watcher's answer back until a key is reserved or it is time to renew, so no timer is needed here.
 
@@ -14,10 +14,10 @@ use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Code, Failure};
 
-/// What the watchers have told.
-pub(super) enum News {
+/// What a blocked client's watchers have reported.
+pub(super) enum Wakeup {
     Nothing,
-    /// The key at this position is reserved.
+    /// The key at this position has an element, which is reserved for the client.
     Ready(usize),
     /// A group cannot take a watcher just now.
     Refused,
@@ -47,18 +47,18 @@ pub(super) fn arrange(cx: &mut Context, wait: &mut WaitAcross, command: &Blockin
     }
 }
 
-pub(super) fn take_news(
+pub(super) fn take_wakeup(
     cx: &mut Context,
     wait: &mut WaitAcross,
     command: &BlockingCommand<'_>,
-) -> News {
-    let (mut news, mut ready) = (News::Nothing, None);
+) -> Wakeup {
+    let (mut wakeup, mut ready) = (Wakeup::Nothing, None);
     for mut watcher in std::mem::take(&mut wait.watchers) {
         match watcher.outcome.take() {
             Some(Ok(answer)) => {
                 ready = ready.into_iter().chain(position_in(&answer, &watcher)).min();
             }
-            // Its slots are moving, and each finds its own way.
+            // The watcher's slots are moving apart, so each slot gets a watcher of its own.
             Some(Err(Failure::Foreign)) => {
                 dismiss(cx, &watcher);
                 add_by(wait, command, watcher.positions, |slot| slot.number().into());
@@ -68,17 +68,17 @@ pub(super) fn take_news(
                 if matches!(error.code(), Code::Invalid | Code::Malformed)
                     && !error.is_unknown_call() =>
             {
-                news = News::Failed(error);
+                wakeup = Wakeup::Failed(error);
             }
-            Some(Err(_)) => news = News::Refused,
+            Some(Err(_)) => wakeup = Wakeup::Refused,
             None => {}
         }
         wait.watchers.push(watcher);
     }
-    ready.map_or(news, News::Ready)
+    ready.map_or(wakeup, Wakeup::Ready)
 }
 
-/// Sends the calls of those that have none in flight, unless they have had their last.
+/// Sends a call for each watcher that has none in flight, unless it has made its last one.
 pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitAcross) {
     let since = wait.name.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
     let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000);
@@ -100,7 +100,7 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitA
     }
 }
 
-/// A watcher's call has its outcome. If nothing has happened, it is renewed without a look at the command.
+/// Takes the outcome of a watcher's call. If nothing has happened, renews the watcher without executing the command.
 pub(crate) fn note_watcher(
     cx: &mut Context,
     (connection, ticket): (ConnectionId, usize),
@@ -133,7 +133,7 @@ fn has_failures(cx: &Context) -> bool {
     cx.view.nodes.values().any(|node| !node.is_up)
 }
 
-/// The command has its reply, or its client has left.
+/// Removes a wait's watchers, when its command has its reply or its client has left.
 pub(crate) fn end_wait_across(cx: &mut Context, wait: Option<Box<WaitAcross>>) {
     if let Some(mut wait) = wait {
         dismiss_all(cx, &mut wait);
@@ -151,7 +151,7 @@ fn dismiss(cx: &mut Context, watcher: &Watcher) {
     cx.send_unawaited(watcher.slot, &Verb::Unwatch.call(&[watcher.id.as_bytes()]));
 }
 
-/// Adds one watcher for all these keys whose slots have the same `part`.
+/// Adds one watcher for each set of these keys whose slots have the same `part`.
 fn add_by(
     wait: &mut WaitAcross,
     command: &BlockingCommand<'_>,
@@ -183,7 +183,7 @@ fn add(wait: &mut WaitAcross, command: &BlockingCommand<'_>, slot: Slot, positio
     });
 }
 
-/// Among the command's keys.
+/// The position among the command's keys of the key that a watcher's answer reports as ready.
 fn position_in(answer: &[u8], watcher: &Watcher) -> Option<usize> {
     let own = usize::try_from(decimal::read(answer.strip_prefix(READY)?.trim_ascii_end())?).ok()?;
     Some(watcher.positions.get(own).copied().unwrap_or(0))
