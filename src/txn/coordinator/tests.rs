@@ -81,7 +81,7 @@ fn after_steps(count: usize) -> Tested {
 #[test]
 fn the_invariants_hold_to_the_end_and_catch_each_breach() {
     type Breach = fn(&mut Tested);
-    assert!(after_steps(5).is_forgetting());
+    assert!(after_steps(4).is_forgetting() && after_steps(5).has_released());
     let breaches: [(usize, Breach, &str); 9] = [
         (2, |it| it.participants.clear(), "would not release"),
         (1, |it| it.ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
