@@ -204,6 +204,12 @@ rules! {
             serves_waiters_between_calls,
             /// Whether a call can ask which keys its scripts have read: `READS`.
             reports_read_keys,
+            /// Whether a read can say that it is no use of its keys: `UNTOUCHED`.
+            has_untouched_reads,
+            /// Whether a gateway can keep a blocked client's place in a group's lines: `LOCKS WATCH`.
+            has_watchers,
+            /// Whether a pipeline can lock its keys for a locked batch: `LOCKS TAKE`.
+            has_locked_batches,
             /// Whether a leader may log the keys that it evicts.
             evicts_keys,
         }

@@ -24,6 +24,9 @@ pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wron
 /// The error for a staged call that its user may not run.
 pub const DENIED: &str = "NOPERM No permissions to run this command, or to access one of its keys";
 
+/// The error for a call that a group cannot parse. Cluster version 4 says this of a transaction's later steps.
+pub const MALFORMED_CALL: &str = "ERR Protocol error: malformed call";
+
 const UNKNOWN_COMMAND: &str = "ERR unknown command";
 const NO_GROUP: &str = "NOGROUP";
 
@@ -43,6 +46,8 @@ pub enum Signal<'a> {
         /// The command's name, cut to about 128 bytes.
         name: &'a [u8],
     },
+    /// See [`MALFORMED_CALL`].
+    MalformedCall,
     /// See [`WAIT_FORGOTTEN`].
     WaitForgotten,
     /// `ONCE` may have executed the command earlier, and no longer has its reply.
@@ -88,6 +93,8 @@ impl<'a> Signal<'a> {
                 position: position.parse().ok()?,
                 status: status.parse().ok()?,
             })
+        } else if error == MALFORMED_CALL.as_bytes() {
+            Some(Self::MalformedCall)
         } else if after(WAIT_FORGOTTEN).is_some() {
             Some(Self::WaitForgotten)
         } else if after(SCRIPT_EXCEEDED).is_some() {
@@ -158,6 +165,7 @@ mod tests {
             assert_eq!(Signal::in_reply(format!("-{made}\r\n").as_bytes()), Some(signal));
         }
         let fixed = [
+            ("ERR Protocol error: malformed call", Signal::MalformedCall),
             (WAIT_FORGOTTEN, Signal::WaitForgotten),
             (SEQUENCE_FORGOTTEN, Signal::ResultForgotten),
             (WRONG_TYPE, Signal::WrongType),

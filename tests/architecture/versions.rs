@@ -15,9 +15,6 @@ const EXEMPT: &[(&str, &str)] = &[
     ),
 ];
 
-/// The gateway and the client, until they ask `Rules` too.
-const UNCONVERTED: &[&str] = &["src/resp/", "src/client/"];
-
 /// The constants of `ClusterVersion` that stand for one number for ever.
 const NUMBERED: &[&str] = &["FIRST", "SECOND", "THIRD", "FOURTH", "FIFTH", "SIXTH", "SEVENTH"];
 
@@ -31,7 +28,7 @@ pub(crate) fn released_rules() -> BTreeSet<String> {
 
 /// Where `file` looks at a cluster version in another way, one line each.
 pub(crate) fn violations(file: &SourceFile, rules: &BTreeSet<String>) -> Vec<String> {
-    let mut exempt = EXEMPT.iter().map(|it| &it.0).chain(UNCONVERTED);
+    let mut exempt = EXEMPT.iter().map(|it| &it.0);
     if exempt.any(|it| file.path.starts_with(it)) || file.module().contains(&"tests".to_owned()) {
         return Vec::new();
     }
@@ -63,8 +60,11 @@ fn is_asked_of_version(before: &[&str], after: &[&str]) -> bool {
 fn is_numbered_comparison(before: &[&str], word: &str, after: &[&str]) -> bool {
     let is_number = |word: &str| word.starts_with(|it: char| it.is_ascii_digit());
     match (before, word, after) {
-        (_, "version", [".", "0", "<" | ">" | "=" | "!", "=", next, ..]) => is_number(next),
-        (_, "version", [".", "0", "<" | ">", next, ..]) => is_number(next),
+        (
+            _,
+            "version",
+            [".", "0", "<" | ">" | "=" | "!", "=", next, ..] | [".", "0", "<" | ">", next, ..],
+        ) => is_number(next),
         (_, "ClusterVersion", ["::", name, rest @ ..]) if NUMBERED.contains(name) => {
             is_operand(before, rest.strip_prefix(&[".", "0"]).unwrap_or(rest))
         }

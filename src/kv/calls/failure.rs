@@ -35,7 +35,7 @@ pub(crate) const NOT_A_FLOAT: Failure = fixed("ERR value is not a valid float");
 pub(crate) const WRONG_TYPE: Failure = fixed(signal::WRONG_TYPE);
 pub(crate) const CROSS_SLOT: Failure =
     fixed("CROSSSLOT Keys in request don't hash to the same slot");
-pub(crate) const MALFORMED: Failure = fixed("ERR Protocol error: malformed call");
+pub(crate) const MALFORMED: Failure = fixed(signal::MALFORMED_CALL);
 pub(crate) const TOO_LARGE_TEXT: &str =
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
 

@@ -39,7 +39,7 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if is_wide
         && state.mode().forwards()
         && cx.view.map.nodes.len() > 1
-        && cx.version.lists_all_clients()
+        && cx.rules.lists_all_clients()
     {
         let batch = Request::Clients(state.client.id, &args.to_request()).into();
         return gateway.pubsub.query(&mut gateway.cx, state, batch, format);

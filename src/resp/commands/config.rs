@@ -64,7 +64,7 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 
 /// Whether the cluster stores settings. A node may have stored ones before it has learnt the cluster's version.
 fn can_store(gateway: &Gateway) -> bool {
-    gateway.cx.version.has_settings() || !gateway.cx.stored.is_empty()
+    gateway.cx.rules.has_settings() || !gateway.cx.stored.is_empty()
 }
 
 /// Has the cluster store an edit, and then this node's cores take `question`.

@@ -293,7 +293,7 @@ impl Changes {
                 if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
             // Older programs would ignore these two settings.
             _ if (*name == PUBSUB_DEFAULT || matches!(kind, MinReplicas))
-                && !gateway.cx.version.rules().has_provisioning_settings() =>
+                && !gateway.cx.rules.has_provisioning_settings() =>
             {
                 if kind.read(text)? != value_of(gateway, listener, setting) {
                     return Err(

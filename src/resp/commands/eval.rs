@@ -75,7 +75,7 @@ pub(super) fn write_script_call(
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
     let reads = command.reads() || flags.no_writes;
-    let is_named = source.text.len() > INLINE_MAX && gateway.cx.version.keeps_scripts();
+    let is_named = source.text.len() > INLINE_MAX && gateway.cx.rules.keeps_scripts();
     let words = flags_of(gateway, state, flags.allow_oom);
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
@@ -96,7 +96,7 @@ pub(super) fn write_script_call(
 /// The flags of a script's call. Only a user who lacks some right can be denied one, and so needs its client named.
 fn flags_of(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> {
     let mut words = Vec::from_iter(allows_oom.then(|| ALLOW_OOM.to_vec()));
-    if gateway.cx.version.observes_scripts() {
+    if gateway.cx.rules.observes_scripts() {
         let is_restricted = state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_rights());
         words.extend(
             is_restricted.then(|| [CLIENT, state.client.id.to_string().as_bytes()].concat()),

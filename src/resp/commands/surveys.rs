@@ -48,7 +48,7 @@ impl Responder<'_> {
 
 /// Sends names of masters to all gateways, because a client asks one Sentinel for its master, and may listen to any other.
 pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
-    if names.is_empty() || !gateway.cx.version.lists_all_clients() {
+    if names.is_empty() || !gateway.cx.rules.lists_all_clients() {
         return;
     }
     let mut batch = Batch::default();
@@ -68,7 +68,7 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
         view.leader(group) == Some(view.node) && view.map.lanes_of(group).all(|it| it == group)
     };
     if view.map.nodes.len() > 1
-        && cx.version.lists_all_clients()
+        && cx.rules.lists_all_clients()
         && cx.has_majority()
         && cx.service.loading.is_none()
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))

@@ -1,7 +1,8 @@
 //! A connection's command that waits for an element.
 
 use sunstar_base::call::{arguments_of, call_of};
-use sunstar_base::scope::{SLOT_ELSEWHERE, unscoped};
+use sunstar_base::scope::unscoped;
+use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
@@ -81,7 +82,7 @@ impl Progress {
         match *outcome {
             Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
             Outcome::Applied(it) if it.value.starts_with(b"+CANCELLED") => Self::Cancelled,
-            Outcome::Applied(it) if it.value.starts_with(b"-UNCERTAIN the wait ") => {
+            Outcome::Applied(it) if Signal::in_reply(it.value) == Some(Signal::WaitForgotten) => {
                 Self::Forgotten
             }
             Outcome::Applied(it) => Self::Replied {
@@ -121,9 +122,10 @@ impl Wait {
 impl Blocked {
     /// If the wait is to be taken over after this reply: its command as a client would send it, with each `$` resolved.
     pub(crate) fn request_across(&self, reply: &[u8]) -> Option<Vec<u8>> {
-        let error = reply.strip_prefix(b"-").filter(|_| self.may_cross && self.ending.is_none())?;
-        let ids = error.strip_prefix(SLOT_ELSEWHERE.as_bytes())?.trim_ascii_end();
-        let ids: Vec<_> = ids.split(|&byte| byte == b' ').skip(1).collect();
+        let signal = Signal::in_reply(reply).filter(|_| self.may_cross && self.ending.is_none());
+        let Signal::SlotElsewhere { stream_ids } = signal? else { return None };
+        let ids: Vec<_> =
+            stream_ids.split(|&byte| byte == b' ').filter(|id| !id.is_empty()).collect();
         let call = arguments_of(&self.wait.command)?;
         let (args, mut request) = (unscoped(&call), Vec::new());
         let mut writer = Writer::new(&mut request, Protocol::Resp2);

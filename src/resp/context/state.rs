@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::eviction::maxmemory;
 use sunstar_base::settings::ClusterSettings;
-use sunstar_base::{ClusterVersion, ConnectionId, Slot, Time, WallTime};
+use sunstar_base::{ConnectionId, Rules, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
 use super::calls::Submitter;
@@ -29,8 +29,8 @@ pub(crate) struct Context {
     pub(crate) outages: Outages,
     /// The map in `view` gives all slots to one group.
     pub(crate) has_one_owner: bool,
-    /// The newest cluster version that the node knows to be in force, or expects in a moment.
-    pub(crate) version: ClusterVersion,
+    /// The rules of the newest cluster version that the node knows to be in force, or expects in a moment.
+    pub(crate) rules: Rules,
     /// What the cluster has stored of `CONFIG SET`, without the values that cannot be used.
     pub(crate) stored: ClusterSettings,
     /// What the scripts that were rehearsed here have done, until the statistics and `MONITOR` take it.
@@ -96,7 +96,7 @@ impl Context {
             has_one_owner: view.has_one_owner(),
             view,
             outages: Outages::default(),
-            version: ClusterVersion::NEWEST,
+            rules: Rules::NEWEST,
             stored: ClusterSettings::default(),
             script_notes: Vec::new(),
             now: Time(0),
@@ -211,7 +211,7 @@ impl Context {
     /// An empty list of steps, for a multi-step command to fill.
     pub(crate) fn steps(&self, mode: Mode, database: u8) -> Steps<'_> {
         let (when, rules) =
-            ((self.now, self.wall_time()), (self.version, self.calls.core.call_max()));
+            ((self.now, self.wall_time()), (self.rules, self.calls.core.call_max()));
         let mut steps = Steps::new((&self.view, &self.outages), mode, database, when, rules);
         steps.room = self.budget.room();
         steps.string_max = self.stats.parameters.size(Parameter::ArgumentMax);

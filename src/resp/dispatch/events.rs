@@ -33,8 +33,8 @@ impl Gateway {
 
     /// Sets the cluster version that is in force, or will be in a moment. Until then the gateway assumes the newest.
     pub const fn see_version(&mut self, version: ClusterVersion) {
-        self.cx.version = version;
-        self.cx.calls.core.mark_chains(version.stops_chains());
+        self.cx.rules = version.rules();
+        self.cx.calls.core.mark_chains(self.cx.rules.stops_chains());
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.

@@ -70,7 +70,7 @@ impl Gateway {
 
     fn bounds(&self) -> Bounds<'_> {
         let parameters = &self.cx.stats.parameters;
-        let has_long_values = self.cx.version.has_long_values();
+        let has_long_values = self.cx.rules.has_long_values();
         Bounds {
             argument_max: if has_long_values {
                 parameters.size(Parameter::ArgumentMax)

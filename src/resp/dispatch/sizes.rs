@@ -28,7 +28,7 @@ pub(super) fn check_sizes(
     called: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    if args.is_long() || !cx.version.has_long_values() {
+    if args.is_long() || !cx.rules.has_long_values() {
         check(cx, state, called, args)
     } else {
         Ok(())
@@ -44,7 +44,7 @@ fn check(
 ) -> Result<(), Cow<'static, str>> {
     // Earlier releases pass an empty key on only within a transaction, and their tools do not expect one.
     let takes_empty =
-        cx.version.has_long_values() || called.runs_script() || state.multi.queued.is_some();
+        cx.rules.has_long_values() || called.runs_script() || state.multi.queued.is_some();
     for key in keys::of(called, args) {
         match key.len() {
             0 if !takes_empty => return Err(EMPTY_KEY.into()),

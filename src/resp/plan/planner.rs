@@ -4,7 +4,7 @@
 //!
 #![doc = include_str!("routes.md")]
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 
 use super::outline::{Outline, Traits};
 use super::policy::{CrossGroup, Order, Policy};
@@ -32,7 +32,7 @@ pub(crate) struct Situation<'a> {
     /// The map gives all slots to one group. It may have further, empty groups.
     pub(crate) has_one_owner: bool,
     pub(crate) outages: &'a Outages,
-    pub(crate) version: ClusterVersion,
+    pub(crate) rules: Rules,
     pub(crate) policy: Policy,
     pub(crate) mode: Mode,
     /// The longest call that fits a frame. A longer one is staged: sent in pieces, in no order with other calls.
@@ -125,7 +125,7 @@ fn wait(work: Outline<'_>, at: Situation<'_>) -> Route {
     } else if !at.mode.forwards() {
         Route::CrossSlot
     } else if !work.has(Traits::RESUMED | Traits::ONCE) && at.view.is_one_group(work.slots) {
-        Route::Wait(Line::OneGroup { may_part: at.is_atomic() && at.version.hands_back_waits() })
+        Route::Wait(Line::OneGroup { may_part: at.is_atomic() && at.rules.hands_back_waits() })
     } else if at.is_atomic() || may_split {
         Route::Wait(Line::Gateway)
     } else {
@@ -142,7 +142,7 @@ fn atomic(work: Outline<'_>, at: Situation<'_>) -> Plan {
     let is_chained = is_local && at.order() == Order::Group && !work.has(Traits::TRY);
     let needs_commit = Traits::ANY_KEYS | Traits::DEPENDENT | Traits::KEYSPACE;
     let route = if is_local && !work.has(Traits::WOKEN) {
-        Route::OneGroup(Call::Tentative { stops_chain: is_chained && at.version.stops_chains() })
+        Route::OneGroup(Call::Tentative { stops_chain: is_chained && at.rules.stops_chains() })
     } else if work.has(Traits::READS) && !work.has(needs_commit) {
         Route::ValidatedRead(Validation::Stamps)
     } else {
@@ -171,7 +171,7 @@ fn seems_local(work: Outline<'_>, at: Situation<'_>) -> bool {
     }
     // At cluster version 4 only a commit finds out whether a flush is too large (`routing/commit/legacy.rs`).
     let is_harmless = work.has(Traits::TRANSACTION | Traits::READS) && !at.has_groups();
-    at.has_one_owner && (is_harmless || at.version.commits_without_limits())
+    at.has_one_owner && (is_harmless || at.rules.commits_without_limits())
 }
 
 /// Plans work to share one commit, of two rounds, with the rest of its burst; `None` if it does not share one.
@@ -192,7 +192,7 @@ fn with_burst(work: Outline<'_>, at: Situation<'_>, is_local: bool) -> Option<Pl
         && !at.has_one_owner
         && may_share(work, at)
         && !work.has(Traits::TRY | Traits::ONCE | Traits::WATCHES | Traits::DIRECT)
-        && (at.version.has_rehearsals() || !work.has(Traits::ANY_KEYS | Traits::DEPENDENT))
+        && (at.rules.has_rehearsals() || !work.has(Traits::ANY_KEYS | Traits::DEPENDENT))
         && !work.slots.iter().any(|&slot| at.outages.has_slot(at.view, slot));
     may_join.then(|| Plan { sharing, ..Plan::of(Route::Commit, work.way().into()) })
 }
@@ -236,7 +236,7 @@ impl Situation<'_> {
 
     #[inline]
     fn order(self) -> Order {
-        self.policy.order(self.mode, self.version, self.view.map.groups.len())
+        self.policy.order(self.mode, self.rules, self.view.map.groups.len())
     }
 
     #[inline]
@@ -253,7 +253,7 @@ impl Situation<'_> {
     /// Whether groups report which keys the client's scripts have read. Otherwise the declared keys stand for those.
     #[inline]
     pub(crate) const fn reports_reads(self) -> bool {
-        self.wants_reads && self.is_atomic() && self.version.has_rehearsals()
+        self.wants_reads && self.is_atomic() && self.rules.reports_read_keys()
     }
 
     /// Whether a script or a `SORT` needs more than a plain call, even if the keys that it names share a slot.

@@ -1,6 +1,6 @@
 //! What the operator has chosen for work on keys of several groups, and the order of pipelines that follows from it.
 
-use sunstar_base::ClusterVersion;
+use sunstar_base::Rules;
 
 use crate::node::Mode;
 
@@ -42,10 +42,10 @@ impl Policy {
 
     /// How bursts keep their order on a listener in this `mode`, in a map with this number of groups.
     #[inline]
-    pub(crate) const fn order(self, mode: Mode, version: ClusterVersion, groups: usize) -> Order {
+    pub(crate) const fn order(self, mode: Mode, rules: Rules, groups: usize) -> Order {
         if !(self.orders_pipelines && self.is_atomic(mode)) {
             Order::None
-        } else if version.stops_chains() || groups == 1 {
+        } else if rules.stops_chains() || groups == 1 {
             Order::Group
         } else {
             Order::Slot

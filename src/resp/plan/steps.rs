@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_base::{ClusterVersion, Micros, Slot, Time, WallTime};
+use sunstar_base::{Micros, Rules, Slot, Time, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::sources::{Source, Sources};
@@ -41,7 +41,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) is_followed: bool,
     /// No later command of the connection may begin before this one ends.
     pub(crate) is_exclusive: bool,
-    pub(crate) version: ClusterVersion,
+    pub(crate) rules: Rules,
     /// The longest call that fits a frame. A longer one is staged, and so runs in the log even if it only reads.
     pub(crate) call_max: usize,
     /// How many earlier steps of the command have no outcome yet.
@@ -82,7 +82,7 @@ impl<'a> Steps<'a> {
         mode: Mode,
         database: u8,
         (now, wall): (Time, WallTime),
-        (version, call_max): (ClusterVersion, usize),
+        (rules, call_max): (Rules, usize),
     ) -> Self {
         let (is_followed, is_exclusive) = (false, false);
         Self {
@@ -96,7 +96,7 @@ impl<'a> Steps<'a> {
             string_max: usize::MAX,
             is_followed,
             is_exclusive,
-            version,
+            rules,
             call_max,
             in_flight: 0,
             script_notes: Vec::new(),

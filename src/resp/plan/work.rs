@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use sunstar_base::scope::Scope;
-use sunstar_base::{ClusterVersion, Slot, WallTime};
+use sunstar_base::{Rules, Slot, WallTime};
 use sunstar_txn::coordinator::Method;
 
 use super::outline::{Outline, Traits, is_one_slot};
@@ -65,10 +65,10 @@ impl Work {
     }
 
     /// How a commit finds out what the work needs. Only a primary slot knows for whom a key is reserved.
-    pub(crate) const fn method(&self, version: ClusterVersion) -> Method {
+    pub(crate) const fn method(&self, rules: Rules) -> Method {
         if self.has(Traits::TRY) || !self.has(Traits::ANY_KEYS.union(Traits::DEPENDENT)) {
             Method::Drafted
-        } else if version.has_rehearsals() {
+        } else if rules.has_rehearsals() {
             Method::Rehearsed
         } else {
             Method::Tried

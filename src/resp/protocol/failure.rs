@@ -3,12 +3,14 @@
 //! A failure stays an enum from the client core to the socket, where [`Display`] words it. Clients act on the first word: they
 //! send a command again after `CLUSTERDOWN` and `TRYAGAIN`, so those are only for commands that did not and will not run.
 //!
-//! Groups store and hash their replies, so their errors arrive as text. [`Failure::of_error`] alone reads that text.
+//! Groups store and hash their replies, so their errors arrive as text. [`Failure::of_error`] decodes it, by its
+//! [`Signal`] and by the code that is its first word.
 
 use std::fmt::{self, Display};
 
 use sunstar_base::Slot;
 use sunstar_base::scope::SLOT_ELSEWHERE;
+use sunstar_base::signal::{Signal, WRONG_TYPE};
 use sunstar_client::{CommandError, Outcome, Rejection};
 
 use super::errors::{NO_ROOM, NOT_AN_INTEGER, VALUE_TOO_LARGE};
@@ -98,14 +100,14 @@ pub(crate) enum Code {
 impl Failure {
     /// Decodes a group's error reply, without its `-` and its line end.
     pub(crate) fn of_error(text: String) -> Self {
-        let code = match text.split(' ').next() {
-            _ if text == SLOT_ELSEWHERE => return Self::Foreign,
-            _ if text.starts_with("ERR unknown command") => return Self::TooOld(text),
-            _ if text == "ERR Protocol error: malformed call" => Code::Malformed,
-            Some("ERR") => Code::Invalid,
-            Some("TRYAGAIN" | "CLUSTERDOWN") => Code::Outage,
-            Some("UNCERTAIN") => Code::Uncertain,
-            Some("WRONGTYPE") => Code::WrongType,
+        let code = match (Signal::read(text.as_bytes()), text.split(' ').next()) {
+            (Some(Signal::SlotElsewhere { .. }), _) => return Self::Foreign,
+            (Some(Signal::UnknownCommand { .. }), _) => return Self::TooOld(text),
+            (Some(Signal::WrongType), _) => Code::WrongType,
+            (Some(Signal::MalformedCall), _) => Code::Malformed,
+            (_, Some("ERR")) => Code::Invalid,
+            (_, Some("TRYAGAIN" | "CLUSTERDOWN")) => Code::Outage,
+            (_, Some("UNCERTAIN")) => Code::Uncertain,
             _ => Code::Other,
         };
         Self::Redis(code, text)
@@ -197,9 +199,7 @@ impl Display for Failure {
 fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(match rejection {
         // Every release knows the gateway's operations, so the cause is the key's type.
-        Rejection::UnknownCommand => {
-            "WRONGTYPE Operation against a key holding the wrong kind of value"
-        }
+        Rejection::UnknownCommand => WRONG_TYPE,
         Rejection::NotANumber => NOT_AN_INTEGER,
         Rejection::Overflow => "ERR increment or decrement would overflow",
         Rejection::ValueTooLarge => VALUE_TOO_LARGE,

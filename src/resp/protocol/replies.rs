@@ -1,6 +1,7 @@
 //! Converts a group's reply into what a client is sent.
 
 use sunstar_base::ClusterVersion;
+use sunstar_base::signal::Signal;
 use sunstar_client::Reply;
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Writer, elements_of};
@@ -16,8 +17,8 @@ pub(crate) fn elements_in(reply: &Shared) -> Option<Vec<Rope>> {
 /// Writes the reply to a call in the connection's protocol.
 #[inline]
 pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
-    if let [b'-', error @ ..] = reply
-        && let Some(error) = awaits_upgrade(error)
+    if reply.starts_with(b"-")
+        && let Some(error) = awaits_upgrade(reply)
     {
         writer.error(&error);
     } else if writer.resp3(reply).is_err() {
@@ -33,14 +34,13 @@ pub(crate) fn write_failure(failure: &Failure, writer: &mut Writer<'_>) {
 /// Explains an error, if it says that a command is unknown which only needs the upgrade to be finished. Groups cannot:
 /// until then they reply exactly as older nodes do.
 #[cold]
-fn awaits_upgrade(error: &[u8]) -> Option<String> {
-    let Failure::TooOld(text) = Failure::of_error(String::from_utf8_lossy(error).into_owned())
-    else {
+fn awaits_upgrade(reply: &[u8]) -> Option<String> {
+    let Signal::UnknownCommand { name } = Signal::in_reply(reply)? else { return None };
+    // Commands up to cluster version 3 keep the error that releases have given for them.
+    let version = Command::of_call(name)?.version;
+    if ClusterVersion::THIRD.rules().knows_commands_of(version) {
         return None;
-    };
-    let name = text.split('\'').nth(1)?.as_bytes();
-    // Commands of released versions keep the error that they have had.
-    let version = Some(Command::of_call(name)?.version).filter(|it| *it > ClusterVersion::THIRD)?;
+    }
     Some(format!(
         "ERR unknown command '{}': it needs cluster version {version}: finish the upgrade of all nodes",
         name.escape_ascii()

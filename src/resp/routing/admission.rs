@@ -56,7 +56,7 @@ impl Router {
             view: &cx.view,
             has_one_owner: cx.has_one_owner,
             outages: &cx.outages,
-            version: cx.version,
+            rules: cx.rules,
             policy: self.policy,
             mode: state.mode(),
             call_max: cx.calls.core.call_max(),

@@ -101,7 +101,7 @@ impl Atomic {
 
     fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
         let (call, work) = (self.work.behind(self.head()), &mut self.work);
-        let (method, primary) = (work.method(steps.version), work.primary);
+        let (method, primary) = (work.method(steps.rules), work.primary);
         if sharing != Sharing::Nobody {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
             let has_records = primary.is_some() || !work.watched.is_empty();

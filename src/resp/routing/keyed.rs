@@ -39,7 +39,7 @@ impl Router {
         };
         let (mut size, mut is_untouched) = (args.size(), false);
         if called.reads() {
-            is_untouched = state.modes.no_touch && cx.version.has_settings();
+            is_untouched = state.modes.no_touch && cx.rules.has_untouched_reads();
             size += usize::from(is_untouched) * UNTOUCHED_BYTES;
             traits |= Traits::DIRECT.when(is_untouched)
                 | Traits::UNLOGGED.when(is_untouched || !may_log(cx, state, args));

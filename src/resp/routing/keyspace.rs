@@ -54,7 +54,7 @@ impl Router {
                 let census = Census::begin(shared, survey, repeat, is_one_step, &mut steps);
                 self.send_requests(cx, state, own, census, steps.into_requests())
             }
-            _ if command.has(Flags::PER_KEY) && !cx.version.commits_without_limits() => {
+            _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.steps(state.mode(), database);
                 ask(&mut later);
                 let atomic = Atomic::begin(shared, (plan, Shape::Reply), work, &mut steps);

@@ -82,7 +82,7 @@ impl Router {
     /// How the next burst keeps its order.
     #[inline]
     pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
-        self.policy.order(mode, cx.version, cx.view.map.groups.len())
+        self.policy.order(mode, cx.rules, cx.view.map.groups.len())
     }
 }
 

@@ -91,7 +91,7 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     if let Some(handler) = apart {
         // Only the commands that move an element have a push or `SADD` among their parts.
         with_rehearsal(space, |RunState { run, .. }, _| {
-            run.is_carrying = run.groups.setting.version.rules().carries_elements();
+            run.is_carrying = run.groups.setting.rules.carries_elements();
         });
         let outcome = handler(space, args, reply);
         with_rehearsal(space, |state, _| state.run.is_carrying = false);

@@ -3,7 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-use sunstar_base::{ClusterVersion, Slot, Time};
+use sunstar_base::{Rules, Slot, Time};
 use sunstar_meter as meter;
 use sunstar_txn::SlotRanges;
 use sunstar_txn::rehearsal::{Bodies, Cue};
@@ -27,8 +27,8 @@ pub struct Setting {
     pub string_max: usize,
     /// The most bytes of one read.
     pub call_max: usize,
-    /// The cluster version in force. Groups may not know the requests of a later one.
-    pub version: ClusterVersion,
+    /// The rules of the cluster version in force. Groups may not know the requests of a later one.
+    pub rules: Rules,
 }
 
 /// What a gateway tells its rehearsal each time that it resumes it.

@@ -108,7 +108,7 @@ pub(super) fn carrying<T>(work: impl FnOnce() -> T) -> T {
 impl Run {
     pub(super) fn new(groups: Groups) -> Self {
         let (keys, key_bytes, databases, growth, reads) = Default::default();
-        let copies = empty_state(groups.setting.version.rules(), 0);
+        let copies = empty_state(groups.setting.rules, 0);
         Self { groups, keys, key_bytes, copies, databases, growth, reads, is_carrying: false }
     }
 
@@ -160,7 +160,7 @@ impl Run {
     pub(super) fn forget_keys(&mut self, unless_fewer: usize) {
         if self.keys.len() >= unless_fewer {
             (self.keys, self.key_bytes, self.copies) =
-                (BTreeMap::new(), 0, empty_state(self.groups.setting.version.rules(), 0));
+                (BTreeMap::new(), 0, empty_state(self.groups.setting.rules, 0));
         }
     }
 

@@ -58,7 +58,7 @@ pub(super) fn ship(run: &mut Run, source: &Source<'_>, target: &[u8]) -> Result<
             return Ok(Parcel { form: vec![flags], value: bytes, ..parcel });
         }
         let mut head = number.to_le_bytes().to_vec();
-        if is_first && run.groups.setting.version.rules().announces_staged_cost() {
+        if is_first && run.groups.setting.rules.announces_staged_cost() {
             head.extend(cost.to_le_bytes());
         }
         let body = call_of([PUT, &head, &[flags], &bytes]);

@@ -91,7 +91,7 @@ impl Commit {
         }
         if let Some(probes) = &mut self.probes {
             outcome = outcome.and_then(|answer| probes.take(slot, answer));
-        } else if !steps.version.commits_without_limits()
+        } else if !steps.rules.commits_without_limits()
             && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
         {
             self.probes = Some(SizeProbes::default());
@@ -202,14 +202,14 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_max, version, .. } = self.steps;
+        let &mut Steps { string_max, call_max, rules, .. } = self.steps;
         let setting = Setting {
             nonce: it.nonce,
             home: it.home,
             ranges: ranges.cloned(),
             string_max,
             call_max,
-            version,
+            rules,
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
         *self.rehearsal = Some((rehearsal, Charge::default()));

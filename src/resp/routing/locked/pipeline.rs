@@ -82,7 +82,7 @@ impl Pipeline {
         } else if reads > first && is_worth_round {
             Course::Aged(reads)
         } else if self.unlocked_runs == 0
-            && cx.version.locks_keys()
+            && cx.rules.has_locked_batches()
             && runs.nth(SERIAL_MAX - 1).is_some()
         {
             Course::Locked(window.len())

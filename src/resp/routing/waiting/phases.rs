@@ -72,7 +72,7 @@ impl Router {
             (WaitPhase::Looking | WaitPhase::Trying { is_whole: true }, _) => {
                 self.watch(cx, state, command)
             }
-            _ if wait.has_waited && cx.version.locks_keys() => self.watch(cx, state, command),
+            _ if wait.has_waited && cx.rules.has_watchers() => self.watch(cx, state, command),
             _ => self.begin_wait(cx, state, command),
         }
     }

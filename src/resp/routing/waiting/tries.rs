@@ -134,7 +134,7 @@ impl Router {
     ) -> Verdict {
         let wait = wait_in(state);
         wait.phase = phase;
-        let woken = wait.name.as_ref().filter(|_| cx.version.locks_keys()).map(|&(_, since)| since);
+        let woken = wait.name.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
         looks_again(self.execute(
             cx,
             state,

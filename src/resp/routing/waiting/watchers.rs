@@ -30,7 +30,7 @@ pub(super) fn arrange(cx: &mut Context, wait: &mut WaitAcross, command: &Blockin
     let has_failures = has_failures(cx);
     let is_down = |key: &[u8]| has_failures && cx.view.seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
-        _ if !cx.version.locks_keys() || command.once.is_some_and(|[key, ..]| is_down(key)) => 0,
+        _ if !cx.rules.has_watchers() || command.once.is_some_and(|[key, ..]| is_down(key)) => 0,
         Some(position) if command.pops() => position,
         Some(_) => 0,
         None => command.sources().len(),

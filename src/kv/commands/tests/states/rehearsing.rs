@@ -77,7 +77,7 @@ impl Host<Vec<u8>> for Gateway {
             ranges,
             string_max: usize::MAX,
             call_max: CALL_MAX,
-            version: sunstar_base::ClusterVersion::NEWEST,
+            rules: sunstar_base::Rules::NEWEST,
         };
         self.rehearsal = Some(Rehearsal::new(call.clone(), setting));
     }
