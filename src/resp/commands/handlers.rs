@@ -215,5 +215,5 @@ fn by_subcommand(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdic
 }
 
 fn keyed_subcommand(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    gateway.router.keyed(&mut gateway.cx, state, state.called(), args)
+    gateway.router.keyed_subcommand(&mut gateway.cx, state, args)
 }

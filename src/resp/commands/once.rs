@@ -14,7 +14,7 @@ use super::eval::write_script_call;
 use crate::connection::{Connection, Shape};
 use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
-use crate::plan::{Call, Line, Route, Traits, Way, Work};
+use crate::plan::{Line, Route, Traits, Way, Work};
 use crate::protocol::{
     Args, INNER, NOT_AN_INTEGER, Unresolved, Verdict, keys, unknown, wrong_arity,
 };
@@ -43,6 +43,10 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     if let Err(unfit) = keys::list_slots(std::iter::once(args.at(1)).chain(keys), &mut slots) {
         return gateway.cx.reject(state, command, &unfit.text());
     }
+    // A sequence that ends in `?` would look to groups like the mark of a blocking command's try.
+    if args.at(3).ends_with(b"?") {
+        return gateway.cx.reject(state, command, NOT_AN_INTEGER);
+    }
     let work = match work_of(gateway, state, (inner, args), slots) {
         Ok(work) => work,
         Err(unresolved) => return state.give_up(unresolved),
@@ -55,10 +59,6 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     match plan.route {
         Route::Wait(Line::Gateway) => {
             router.advance_wait(cx, state, &BlockingCommand::once(state, inner, args))
-        }
-        // A sequence that ends in `?` would look to groups like the mark of a blocking command's try.
-        Route::OneGroup(Call::Tentative { .. }) | Route::Commit if args.at(3).ends_with(b"?") => {
-            cx.reject(state, command, NOT_AN_INTEGER)
         }
         _ => router.begin(cx, state, (command, Shape::Reply), plan, work),
     }

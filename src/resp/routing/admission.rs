@@ -33,7 +33,7 @@ impl Router {
         }
         let plan = self.plan(cx, state, work);
         if plan.route == Route::CrossSlot {
-            return Err(self.refuse(cx, state, command));
+            return Err(self.refuse(cx, state, command, work));
         }
         let plan = state.admit(plan, work.traits).ok_or(Verdict::Wait)?;
         if plan.reports_reads
@@ -74,10 +74,11 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
+        work: Outline<'_>,
     ) -> Verdict {
         // Libraries hide the reply, and expect Redis' words, so the remedy goes to the log.
         if state.mode().forwards()
-            && !self.policy.is_atomic(state.mode())
+            && !cx.view.is_one_group(work.slots)
             && !self.has_warned.replace(true)
         {
             tracing::warn!(

@@ -54,16 +54,34 @@ impl Router {
                 read_untouched(cx, state, (called, args), (plan, slot), scope)
             }
             Route::OneGroup(Call::Plain) => {
-                match cx.submit_keyed(called, (plan.reach, scope), (key, slot), args) {
-                    Ok((ticket, shape)) => cx.begin_plain(state, called, (plan, shape), Ok(ticket)),
-                    Err(error) => cx.reject(state, called, &error),
-                }
+                send(cx, state, (called, args), (plan, scope), (key, slot))
             }
             Route::LockedBatch => {
                 write_head(scope, called, &mut cx.calls.buffer);
                 enqueue(cx, state, (called, args), (plan, traits), (slot, key))
             }
             _ => self.keyed_work(cx, state, (called, args), Some(plan)),
+        }
+    }
+
+    /// Begins a subcommand such as `OBJECT ENCODING`, whose key follows both names. Statistics count it for its container.
+    pub(crate) fn keyed_subcommand(
+        &self,
+        cx: &mut Context,
+        state: &mut Connection,
+        args: Args<'_>,
+    ) -> Verdict {
+        let (called, command) = (state.called(), state.called().container());
+        let (key, slot) = match keys::slot_of(std::iter::once(args.at(2))) {
+            Ok(found) => found.expect("there is one"),
+            Err(unfit) => return cx.reject(state, command, &unfit.text()),
+        };
+        let traits = Traits::of(called, args) | Traits::DIRECT | Traits::UNLOGGED;
+        let scope = Scope::of(state.modes.database);
+        match self.admit(cx, state, command, Outline { slots: &[slot], traits, size: args.size() })
+        {
+            Ok(plan) => send(cx, state, (command, args), (plan, scope), (key, slot)),
+            Err(verdict) => verdict,
         }
     }
 
@@ -90,6 +108,21 @@ impl Router {
             Ok(plan) => self.begin(cx, state, (called, Shape::Reply), plan, work),
             Err(verdict) => verdict,
         }
+    }
+}
+
+/// Puts a command in flight as a plain call, or as the native operation that does the same.
+#[inline]
+fn send(
+    cx: &mut Context,
+    state: &mut Connection,
+    (command, args): (&'static Command, Args<'_>),
+    (plan, scope): (Plan, Scope),
+    key: (&[u8], Slot),
+) -> Verdict {
+    match cx.submit_keyed(command, (plan.reach, scope), key, args) {
+        Ok((ticket, shape)) => cx.begin_plain(state, command, (plan, shape), Ok(ticket)),
+        Err(error) => cx.reject(state, command, &error),
     }
 }
 

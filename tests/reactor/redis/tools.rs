@@ -186,3 +186,12 @@ fn what_only_reads_needs_no_right_to_write_and_passes_a_pause() {
         assert_eq!(door.await_replies(reader, 1), ":8");
     }
 }
+
+#[test]
+fn a_keyed_subcommand_counts_for_its_container() {
+    let mut door = Door::atomic(1);
+    let client = door.connect(1);
+    door.say(client, "SET a 1\r\nOBJECT ENCODING a\r\nOBJECT REFCOUNT a");
+    let counts = door.say(client, "INFO commandstats");
+    assert!(counts.contains("cmdstat_object:calls=2,"), "{counts}");
+}
