@@ -196,6 +196,12 @@ impl EncodedMultiStep for Atomic {
         }
     }
 
+    fn check_invariants(&self) {
+        if let Phase::Committing(commit) = &self.phase {
+            commit.check_invariants();
+        }
+    }
+
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         if let Phase::Committing(commit) = &mut self.phase {
             commit.review_outages(steps);

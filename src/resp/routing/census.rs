@@ -121,6 +121,12 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
         }
     }
 
+    fn check_invariants(&self) {
+        if let Phase::Repeating(atomic) = &self.phase {
+            atomic.check_invariants();
+        }
+    }
+
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         if let Phase::Repeating(atomic) = &mut self.phase {
             atomic.review_outages(steps);

@@ -38,6 +38,10 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Flushing<J> {
         }
     }
 
+    fn check_invariants(&self) {
+        self.atomic.iter().for_each(Atomic::check_invariants);
+    }
+
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         if let Some(atomic) = &mut self.atomic {
             atomic.review_outages(steps);

@@ -117,6 +117,10 @@ impl EncodedMultiStep for BatchCommit {
         self.update_merger();
     }
 
+    fn check_invariants(&self) {
+        self.commit.check_invariants();
+    }
+
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
         self.take_members();
         self.commit.review_outages(steps);

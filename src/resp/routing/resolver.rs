@@ -61,5 +61,9 @@ impl EncodedMultiStep for Resolution {
         self.0.take(step.slot, outcome, steps);
     }
 
+    fn check_invariants(&self) {
+        self.0.check_invariants();
+    }
+
     fn finish(&mut self, _: &mut Connection) {}
 }

@@ -105,6 +105,10 @@ impl Commit {
         }))
     }
 
+    pub(crate) fn check_invariants(&self) {
+        self.machine.check_invariants();
+    }
+
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
         let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
