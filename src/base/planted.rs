@@ -32,7 +32,7 @@ pub const fn chosen() -> Option<&'static str> {
     None
 }
 
-/// Declares a crate's planted bugs: the enum `Mistake`, `makes`, and their names as `PLANTED_BUGS`.
+/// Declares a crate's planted bugs: the enum `PlantedBug`, `is_planted`, and their names as `PLANTED_BUGS`.
 ///
 /// A bug that spans two crates is declared in both, under one name.
 #[doc(hidden)]
@@ -40,7 +40,7 @@ pub const fn chosen() -> Option<&'static str> {
 macro_rules! planted_bugs {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
         #[derive(Clone, Copy)]
-        pub(crate) enum Mistake {
+        pub(crate) enum PlantedBug {
             $($(#[$doc])+ $name,)+
         }
 
@@ -49,8 +49,8 @@ macro_rules! planted_bugs {
 
         /// Whether this process has that bug.
         #[inline]
-        pub(crate) fn makes(mistake: Mistake) -> bool {
-            matches!($crate::planted::chosen(), Some(name) if name == PLANTED_BUGS[mistake as usize])
+        pub(crate) fn is_planted(bug: PlantedBug) -> bool {
+            matches!($crate::planted::chosen(), Some(name) if name == PLANTED_BUGS[bug as usize])
         }
     };
 }

@@ -4,7 +4,7 @@ use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::Merge;
 use super::lane::Lane;
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 
 /// Why a lane takes no commands, or answers no read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +66,7 @@ impl Merge {
         let Some(own) = self.lanes.get(&lane).filter(|lane| lane.takes_part) else {
             return Index::ZERO;
         };
-        if makes(Mistake::AnsweredWhenCommitted) {
+        if is_planted(PlantedBug::AnsweredWhenCommitted) {
             return own.last_index();
         }
         let horizon = self.taking_part().map(|(_, lane)| lane.frontier()).min();
@@ -90,7 +90,7 @@ impl Merge {
     pub fn read_index(&self, lane: GroupId, index: Index) -> Result<Option<Index>, Refusal> {
         let own = self.lanes.get(&lane).filter(|lane| lane.takes_part);
         let own = own.ok_or(Refusal::NoPart(lane))?;
-        if makes(Mistake::ReadOfOneLane) {
+        if is_planted(PlantedBug::ReadOfOneLane) {
             return Ok((index <= own.point.index).then_some(self.index));
         }
         let Some(timestamp) = own.timestamp_at(index) else { return Ok(None) };

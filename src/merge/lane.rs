@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Index, WallTime};
 
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::{Content, Entry, Point};
 
 /// What is known here of one lane.
@@ -50,10 +50,10 @@ impl Lane {
     /// Only what is committed says so. A leader that fails may take the end of its log with it, and what it
     /// promised: the next one goes on from what is left, and stamps that lower.
     pub(super) fn frontier(&self) -> WallTime {
-        if makes(Mistake::FrontierFromUncommitted) {
+        if is_planted(PlantedBug::FrontierFromUncommitted) {
             return self.committed.max(self.appended);
         }
-        if makes(Mistake::FrontierFromPromise) {
+        if is_planted(PlantedBug::FrontierFromPromise) {
             return self.committed.max(self.heard.map_or(WallTime(0), |(theirs, _)| theirs));
         }
         self.committed

@@ -6,7 +6,7 @@ use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::clock::HybridClock;
 use super::lane::{Lane, Waiting};
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::{Content, Cut, Entry, Merged, Point};
 
 /// What a merge goes by.
@@ -111,7 +111,7 @@ impl Merge {
             Content::RemoveLane(lane) => self.remove(lane),
             _ => {}
         }
-        let index = if makes(Mistake::OncePerLane) { entry.index } else { self.index };
+        let index = if is_planted(PlantedBug::OncePerLane) { entry.index } else { self.index };
         let waited = Micros(now.0.saturating_sub(since.0));
         Some(Merged { index, lane: id, entry, waited })
     }
@@ -167,7 +167,7 @@ impl Merge {
     pub fn cut(&self) -> Cut {
         let point = |(id, lane): (GroupId, &Lane)| {
             let mut point = lane.point.clone();
-            if id == self.newest && makes(Mistake::CutOfSeveralMoments) {
+            if id == self.newest && is_planted(PlantedBug::CutOfSeveralMoments) {
                 point.index = lane.last_index();
             }
             (id, point)
@@ -215,7 +215,11 @@ impl Merge {
     fn first(&self) -> Option<(GroupId, &Waiting)> {
         let heads = self.taking_part().filter_map(|(id, lane)| Some((id, lane.next()?)));
         heads.min_by_key(|(id, waiting)| {
-            let came = if makes(Mistake::TieBrokenByArrival) { waiting.since } else { WallTime(0) };
+            let came = if is_planted(PlantedBug::TieBrokenByArrival) {
+                waiting.since
+            } else {
+                WallTime(0)
+            };
             (waiting.entry.timestamp, came, *id)
         })
     }
@@ -228,7 +232,7 @@ impl Merge {
         let Content::AddLane(lane) = entry.content else { return None };
         let frontier = self.lanes.get(&lane).map_or(WallTime(0), Lane::frontier);
         let waits = lane > self.newest && frontier < entry.timestamp;
-        (waits && !makes(Mistake::LaneNotAwaited)).then_some((lane, entry.timestamp))
+        (waits && !is_planted(PlantedBug::LaneNotAwaited)).then_some((lane, entry.timestamp))
     }
 
     fn add(&mut self, id: GroupId, since: WallTime) {

@@ -23,7 +23,7 @@ use crate::backups::Backups;
 use crate::host::Host;
 use crate::movement::Movement;
 use crate::movement::turn::drop_export;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::snapshots::transfer::drop_sending;
 use crate::state::memory::cost::{Cost, Holder};
 
@@ -167,7 +167,7 @@ fn cut_back(
 ) -> VecSet<GroupId> {
     let (core, room) = (host.core.memory.image_bytes, host.core.image_room());
     let mut excess = core.saturating_sub(room);
-    if excess == 0 || makes(Mistake::ImagesOutgrowRoom) {
+    if excess == 0 || is_planted(PlantedBug::ImagesOutgrowRoom) {
         return VecSet::new();
     }
     for cost in &mut costs {

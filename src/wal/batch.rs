@@ -8,7 +8,7 @@ use sunstar_base::checksum::crc32c;
 
 use super::damage::differs_by_one_byte;
 use super::field::{put, u32_at, u64_at};
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::record::{DESCRIPTOR_BYTES, Descriptor, GroupRecord};
 use super::{BLOCK, BatchNumber};
 
@@ -92,7 +92,7 @@ impl<'a> Batch<'a> {
     pub(super) fn parse(bytes: &'a [u8], salt: u64) -> Option<Self> {
         if bytes.len() < HEADER_BYTES
             || u32_at(bytes, AT_MAGIC) != MAGIC
-            || u64_at(bytes, AT_SALT) != salt && !makes(Mistake::SaltUnchecked)
+            || u64_at(bytes, AT_SALT) != salt && !is_planted(PlantedBug::SaltUnchecked)
         {
             return None;
         }
@@ -102,7 +102,7 @@ impl<'a> Batch<'a> {
         let checked = bytes.get(CHECKED_FROM..table_end)?;
         let payload = bytes.get(table_end..payload_end)?;
         let crc = u32_at(bytes, AT_CRC);
-        let whole = crc32c(checked) == crc || makes(Mistake::HeaderUnchecked);
+        let whole = crc32c(checked) == crc || is_planted(PlantedBug::HeaderUnchecked);
         whole.then(|| Self {
             header: BatchHeader {
                 salt,
@@ -121,7 +121,7 @@ impl<'a> Batch<'a> {
 
     /// Whether the payload section is what was written.
     pub(super) fn payload_is_whole(&self) -> bool {
-        crc32c(self.payload) == self.payload_crc || makes(Mistake::PayloadUnchecked)
+        crc32c(self.payload) == self.payload_crc || is_planted(PlantedBug::PayloadUnchecked)
     }
 
     /// Whether it would be, but for one byte.

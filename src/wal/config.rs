@@ -1,6 +1,6 @@
 //! A log's settings, and the salts that follow from them.
 
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::{Identity, segment};
 
 /// The settings of a log.
@@ -18,7 +18,7 @@ pub struct LogConfig {
 impl LogConfig {
     /// The salt of the segment of this order, begun in this life of the process.
     pub(super) fn salt(&self, order: u64, run: u32) -> u64 {
-        let (order, run) = if makes(Mistake::SaltReused) { (0, 0) } else { (order, run) };
+        let (order, run) = if is_planted(PlantedBug::SaltReused) { (0, 0) } else { (order, run) };
         segment::salt(self.seed_of_core(), order, run)
     }
 

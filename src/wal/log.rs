@@ -7,7 +7,7 @@ use sunstar_base::{GroupId, Index};
 use super::batch::{self, BatchHeader};
 use super::damage::Loss;
 use super::ledger::{Holder, Ledger};
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::pool::{Pool, Position};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
@@ -97,7 +97,7 @@ impl Log {
         assert!(config.segment_bytes.is_multiple_of(BLOCK as u64), "{config:?}");
         let mut log = Self {
             config,
-            run: recovered.run + u32::from(!makes(Mistake::RunReused)),
+            run: recovered.run + u32::from(!is_planted(PlantedBug::RunReused)),
             losses: recovered.losses,
             ledger: recovered.ledger,
             staged: Vec::new(),
@@ -246,7 +246,7 @@ impl Log {
     pub fn needs_idle_seal(&self) -> bool {
         self.window.durable() == self.window.issued()
             && self.told < self.last_filled
-            && !makes(Mistake::NoClosingBatch)
+            && !is_planted(PlantedBug::NoClosingBatch)
     }
 
     /// A write completed; they may do so in any order. Returns what [`Self::durable`] does.
@@ -256,7 +256,7 @@ impl Log {
     pub fn written(&mut self, write: WriteId) -> BatchNumber {
         let durable = self.window.complete(BatchNumber(write.0));
         self.release();
-        if makes(Mistake::AcksOutOfOrder) {
+        if is_planted(PlantedBug::AcksOutOfOrder) {
             return durable.max(BatchNumber(write.0));
         }
         durable
@@ -328,7 +328,7 @@ impl Log {
     /// Entries of `group` up to `index` are covered by a durable snapshot. Segments that no group
     /// needs any longer are used again.
     pub fn trim(&mut self, group: GroupId, index: Index) {
-        let index = if makes(Mistake::TrimsTooFar) { index.next() } else { index };
+        let index = if is_planted(PlantedBug::TrimsTooFar) { index.next() } else { index };
         self.ledger.trim(group, index);
         self.release();
     }
@@ -452,7 +452,7 @@ impl Log {
         records: &[GroupRecord],
         writes: &mut Vec<Write>,
     ) -> BatchNumber {
-        let early = makes(Mistake::DurableUptoOfIssued);
+        let early = is_planted(PlantedBug::DurableUptoOfIssued);
         let durable_upto = if early { self.window.issued() } else { self.window.durable() };
         let number = self.window.issue();
         let start = self.ledger.start();

@@ -18,7 +18,7 @@
 
 use std::collections::VecDeque;
 
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::{BatchNumber, SegmentId};
 
 /// How far the log has come.
@@ -97,7 +97,7 @@ impl Pool {
 
     /// Everything up to `durable` is: what these batches gave up can be written over.
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
-        let told = |by: BatchNumber| by <= durable || makes(Mistake::RecycledTooSoon);
+        let told = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
         while let Some((segment, _)) = self.released.pop_front_if(|(_, by)| told(*by)) {
             self.spares.push_back(segment);
         }

@@ -4,7 +4,7 @@ use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use super::damage::Loss;
 use super::field::{put, u32_at, u64_at};
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 
 /// One entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl DoubtRecord {
     /// What a group is in doubt about that left, `before` being what it was in doubt about then.
     pub fn of_retired(before: Option<Self>) -> Option<Self> {
         let entries = Self { kind: Self::ENTRIES, resume_after: Index(u64::MAX) };
-        before.or(Some(entries).filter(|_| !makes(Mistake::LeavesWithoutDoubt)))
+        before.or(Some(entries).filter(|_| !is_planted(PlantedBug::LeavesWithoutDoubt)))
     }
 }
 

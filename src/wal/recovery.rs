@@ -9,7 +9,7 @@ use super::batch::{self, Batch};
 use super::damage::{Damage, Loss};
 use super::ledger::Ledger;
 use super::log::Head;
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
 use super::strand::{Bounds, Strand};
 use super::{
@@ -187,7 +187,7 @@ impl Recovery {
         let strand = self.strands.iter().find(|strand| strand.holds(first))?;
         let damaged = strand.fault.is_none()
             && strand.end < self.told.durable_upto
-            && !makes(Mistake::DamageCutOff);
+            && !is_planted(PlantedBug::DamageCutOff);
         damaged.then(|| Self {
             damaged: Some(self.told),
             told: self.told,
@@ -373,7 +373,7 @@ impl Recovery {
     /// What is damaged at the end of the log. Nothing is written over it: the log goes on in another
     /// segment, and shows the damage until it says itself who is in doubt.
     fn lose_the_end(&self, strand: &mut Strand) {
-        let head = strand.head.filter(|_| !makes(Mistake::DamageCutOff));
+        let head = strand.head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
         let Some(Head { segment, offset, .. }) = head else { return };
         let upto = self.told.durable_upto;
         if strand.end < upto {
@@ -418,7 +418,7 @@ impl Recovery {
         if let Some(fault) = strand.fault {
             return Err(fault);
         }
-        let short = strand.end < self.told.durable_upto && !makes(Mistake::DamageCutOff);
+        let short = strand.end < self.told.durable_upto && !is_planted(PlantedBug::DamageCutOff);
         if short && self.damaged.is_none() {
             return Err(self.corruption(strand));
         }

@@ -14,7 +14,7 @@ use sunstar_base::checksum::{crc32c, crc32c_append};
 
 use self::header::{AT_CRC, CHECKED_FROM, decode_header, encode_header};
 use super::field::{put, u32_at, u64_at};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Why bytes are not a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -256,7 +256,7 @@ impl Parts {
             && u64_at(footer, AT_FOOTER_CHUNKS) == self.chunks
             && u64_at(footer, AT_FOOTER_TOTAL) == self.total
             && u32_at(footer, AT_FOOTER_PARTS_CRC) == self.crc;
-        if !right && !makes(Mistake::FooterUnchecked) {
+        if !right && !is_planted(PlantedBug::FooterUnchecked) {
             return Err(SnapshotError::Damaged { offset });
         }
         self.offset += FOOTER_BYTES;
@@ -266,7 +266,7 @@ impl Parts {
     /// Whether a snapshot of `length` bytes ends behind the footer just read.
     fn end(&self, length: usize) -> Result<(), SnapshotError> {
         let offset = self.offset - FOOTER_BYTES;
-        if self.offset == length || makes(Mistake::FooterUnchecked) {
+        if self.offset == length || is_planted(PlantedBug::FooterUnchecked) {
             Ok(())
         } else {
             Err(SnapshotError::Damaged { offset })

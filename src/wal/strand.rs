@@ -14,7 +14,7 @@ use super::copies::Copies;
 use super::damage::{self, Damage, Loss};
 use super::ledger::Ledger;
 use super::log::Head;
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;
@@ -92,7 +92,7 @@ impl Strand {
     /// Whether a batch with this header comes next.
     pub(super) fn is_followed_by(&self, header: &BatchHeader) -> bool {
         header.number == self.end.next()
-            && (header.chain == self.chain || makes(Mistake::ChainUnchecked))
+            && (header.chain == self.chain || is_planted(PlantedBug::ChainUnchecked))
             && header.run >= self.run
     }
 
@@ -321,7 +321,7 @@ impl Strand {
     /// Whether a record counts in spite of what is lost before it; and closes the hole, if it does.
     fn counts(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
-        let hole = self.holes.get(&group).filter(|_| !makes(Mistake::HolesIgnored));
+        let hole = self.holes.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
         let Some(&hole) = hole else { return true };
         let closes = match (&written.record, hole) {
             (Record::Entry(entry), Hole::At(index)) if entry.index <= index => true,
@@ -363,7 +363,7 @@ impl Strand {
                 copies.cut_from(entry.index);
                 append(&mut group.entries, entry);
             }
-            Record::Copy(entry) if makes(Mistake::CopyReplaces) => {
+            Record::Copy(entry) if is_planted(PlantedBug::CopyReplaces) => {
                 append(&mut group.entries, entry);
             }
             Record::Copy(entry) => copies.add(entry),
@@ -375,7 +375,7 @@ impl Strand {
             Record::Standing(mark) | Record::Reset(mark) => {
                 group.reset = Some(mark);
                 group.retired = false;
-                if !makes(Mistake::ResetForgotten) {
+                if !is_planted(PlantedBug::ResetForgotten) {
                     group.entries.clear();
                 }
                 *copies = Copies::default();
@@ -408,7 +408,7 @@ impl Strand {
     /// What its records add up to.
     pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
         let copies = std::mem::take(&mut self.copies).into_iter();
-        for (group, copies) in copies.filter(|_| !makes(Mistake::CopiesForgotten)) {
+        for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
             let recovered = self.groups.entry(group).or_default();
             recovered.entries_lost |= copies.join(&mut recovered.entries);
         }

@@ -9,7 +9,7 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::scan_trusted;
 
 use super::fields::Fields;
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::stray::{Caller, Stray};
 use crate::api::{Evidence, Options, Place};
 
@@ -122,7 +122,7 @@ impl Batch {
     /// The reply will not come: it may have happened.
     pub(super) fn lose(&mut self) {
         self.state = BatchState::Waiting;
-        self.in_doubt = !makes(Mistake::DoubtForgotten);
+        self.in_doubt = !is_planted(PlantedBug::DoubtForgotten);
     }
 }
 

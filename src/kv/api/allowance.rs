@@ -11,7 +11,7 @@ use sunstar_store::allocation::STEP_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
 use super::limits::Limits;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// A reply of up to this many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
 const SMALL_REPLY_MAX: usize = 1 << 10;
@@ -133,7 +133,7 @@ impl Room {
     /// The room under an allowance. `before`: the size of the tables. `others`: the size of sessions and metadata.
     pub(crate) fn new(allowance: Allowance, limits: &Limits, (before, others): (u64, u64)) -> Self {
         let bytes_max =
-            if makes(Mistake::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
+            if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
         let reserve = bytes_max / 16 + limits.reserve_min;
         Self {
             before,

@@ -32,7 +32,7 @@ use crate::api::allowance::Room;
 use crate::api::command::Place;
 use crate::api::limits::Limits;
 use crate::locks::conflicts::Conflict;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::{CallSavepoint, State};
 
 /// Instructions to find a key.
@@ -247,7 +247,7 @@ impl<'a> Keyspace<'a> {
                 Err(Failure::Locked)
             }
             tables if tables.serves(slot) => Ok(()),
-            tables if tables.owns(slot) && makes(Mistake::HeldNeighbourUsed) => Ok(()),
+            tables if tables.owns(slot) && is_planted(PlantedBug::HeldNeighbourUsed) => Ok(()),
             tables if tables.owns(slot) => Err(self.meet(Conflict::with_locked_slot(slot))),
             _ => Err(Failure::Elsewhere),
         }

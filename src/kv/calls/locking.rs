@@ -10,7 +10,7 @@ use super::keyspace::Keyspace;
 use super::usage::{Role, Usage};
 use crate::locks::conflicts::{Conflict, Locker, needed};
 use crate::locks::queue::WantedKeys;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 impl Keyspace<'_> {
     #[inline]
@@ -54,9 +54,9 @@ impl Keyspace<'_> {
             return Ok(());
         }
         let (tables, slot, name) = (self.tables(), self.slot_of(key), Name::of_key(key));
-        if makes(Mistake::HeldNeighbourUsed) && slot != self.slot
-            || makes(Mistake::HeldSlotRead) && !self.is_in_entry()
-            || makes(Mistake::AbsentKeyUnlocked) && !self.has(key)
+        if is_planted(PlantedBug::HeldNeighbourUsed) && slot != self.slot
+            || is_planted(PlantedBug::HeldSlotRead) && !self.is_in_entry()
+            || is_planted(PlantedBug::AbsentKeyUnlocked) && !self.has(key)
         {
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl Keyspace<'_> {
             return Err(Failure::Elsewhere);
         }
         match tables.has_locked_slots() {
-            _ if makes(Mistake::KeyspaceIgnoresHolds) => Ok(()),
+            _ if is_planted(PlantedBug::KeyspaceIgnoresHolds) => Ok(()),
             true => Err(self.meet(Conflict { key, owner: 0, since: 0 })),
             false => self.use_all(key),
         }

@@ -7,7 +7,7 @@ use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Located, Name};
 
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// The command or transaction that uses keys. The default is a command that has no locks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -116,7 +116,7 @@ pub(crate) fn is_open(tables: &SlotTables, at: Located, key: &[u8], mode: LockMo
 fn is_locked(tables: &SlotTables, at: Located, key: &[u8], mode: LockMode) -> bool {
     let name = Name::of_key(key);
     Locker::default().blocker(tables, needed(tables, at, name, mode)).is_some()
-        && !(makes(Mistake::AbsentKeyUnlocked) && tables.live_at(at, name).is_none())
+        && !(is_planted(PlantedBug::AbsentKeyUnlocked) && tables.live_at(at, name).is_none())
 }
 
 /// Whether a transaction may be about to create or remove a key of the slot.

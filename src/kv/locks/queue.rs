@@ -14,7 +14,7 @@ use sunstar_txn::locks::{FREE, Notice, OVERDUE, WAITING};
 
 use super::conflicts::{Conflict, find, needed};
 use super::leases;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::transactions::is_overdue;
 
 /// How often a place in the queue must be renewed, and how long it lasts, in milliseconds.
@@ -76,7 +76,7 @@ impl QueuePosition {
     /// Whether `place` is a place in the queue that goes before this position.
     pub(crate) fn follows(self, place: &Lock) -> bool {
         match place.kind {
-            _ if makes(Mistake::LockPassesQueue) => false,
+            _ if is_planted(PlantedBug::LockPassesQueue) => false,
             LockKind::QueuedCommand => self.arrival.is_none_or(|own| place.rank <= own),
             LockKind::QueuedLock => place.owner < self.ticket,
             _ => false,
@@ -146,7 +146,7 @@ pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
 
 /// Keeps new locks off a slot that cannot leave yet. Locks that overlap for ever would never let it go.
 pub(crate) fn announce_leaving(tables: &mut SlotTables, slot: Slot) {
-    if tables.moment().rules.locks_keys() && !makes(Mistake::MoveStarves) {
+    if tables.moment().rules.locks_keys() && !is_planted(PlantedBug::MoveStarves) {
         let name = LockKind::QueuedCommand.name(
             LEAVING,
             0,

@@ -23,7 +23,7 @@ use super::batch::{Batch, LOCKED};
 use crate::api::command::{Answer, Command, Operation, Place, Status};
 use crate::commands::native::execute::{Outcome, execute};
 use crate::locks::conflicts::is_open;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::session::{Recall, Remembered};
 
 impl Batch<'_> {
@@ -78,7 +78,7 @@ impl Batch<'_> {
         for command in commands {
             let (status, number) = execute(&mut self.state.tables, &command.operation);
             if !status.is_done() {
-                if makes(Mistake::HalfBatch) {
+                if is_planted(PlantedBug::HalfBatch) {
                     self.state.tables.commit();
                 } else {
                     self.state.tables.undo();

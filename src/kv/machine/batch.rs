@@ -21,7 +21,7 @@ use crate::commands::entry;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
 use crate::commands::native::lifetimes;
 use crate::locks::queue::WantedKeys;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::applied::Applied;
 use crate::state::session::{Recall, Remembered, Session, Sums};
@@ -124,7 +124,7 @@ impl Machine {
 impl<'a> Batch<'a> {
     /// From cluster version 5 on, a command that `follows` another is put off if that one cannot run here and now.
     pub fn set_chains(&mut self, follows: &'a dyn Fn(Place) -> bool) {
-        if self.rules.stops_chains() && !makes(Mistake::ChainGoesOn) {
+        if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
             self.follows = follows;
         }
     }
@@ -224,8 +224,8 @@ impl<'a> Batch<'a> {
         };
         match self.session.recall(command.sequence) {
             Recall::New => self.execute(place, &command, at),
-            Recall::Known(_) if makes(Mistake::RetryExecuted) => execute_again(),
-            Recall::Known(result) if makes(Mistake::RepeatedElsewhere) => {
+            Recall::Known(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
+            Recall::Known(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
                 Answer { place, ..result.answer(true) }
             }
             Recall::Known(result) => {
@@ -233,7 +233,7 @@ impl<'a> Batch<'a> {
                 self.replied += reply.as_ref().map_or(0, |reply| reply.len());
                 Answer { reply, ..result.answer(true) }
             }
-            Recall::Forgotten if makes(Mistake::ForgottenExecuted) => execute_again(),
+            Recall::Forgotten if is_planted(PlantedBug::ForgottenExecuted) => execute_again(),
             Recall::Forgotten => refused(Status::Forgotten),
             Recall::WindowExceeded => refused(Status::WindowExceeded),
         }
@@ -284,7 +284,7 @@ impl<'a> Batch<'a> {
         if let Some(changes) = self.state.tables.changes_mut() {
             changes.made_by((self.group, index, position), noted);
         }
-        if self.rules.removes_due_keys_per_command() && !makes(Mistake::DueKeysPileUp) {
+        if self.rules.removes_due_keys_per_command() && !is_planted(PlantedBug::DueKeysPileUp) {
             self.state.tables.remove_due(DUE_PER_COMMAND);
         }
         let result = Remembered { number, index, position, status };

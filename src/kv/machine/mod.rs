@@ -33,7 +33,7 @@ use crate::commands::entry;
 use crate::locks::conflicts::is_open;
 use crate::locks::invariants;
 use crate::locks::queue::WantedKeys;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{SessionView, Sessions};
@@ -333,8 +333,8 @@ impl Machine {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
         let read = self.tables().serves(at.slot)
             && is_open(self.tables(), at, key, LockMode::Shared)
-            || makes(Mistake::FrozenRead) && frozen()
-            || makes(Mistake::HeldSlotRead) && self.tables().owns(at.slot);
+            || is_planted(PlantedBug::FrozenRead) && frozen()
+            || is_planted(PlantedBug::HeldSlotRead) && self.tables().owns(at.slot);
         let value = || {
             self.tables().touch(at, Name::of_key(key));
             self.tables().live_at(at, Name::of_key(key))

@@ -12,7 +12,7 @@ use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_
 
 use super::Machine;
 use crate::locks::{leases, queue};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Slots that come and go.
 impl Machine {
@@ -43,7 +43,7 @@ impl Machine {
     /// [`SlotError::WrongState`] unless the slot is served or frozen.
     pub fn export(&self, slot: Slot) -> Result<SlotExport, SlotError> {
         let is_final = match self.slot_state(slot) {
-            SlotState::Served => makes(Mistake::FinalBeforeFrozen),
+            SlotState::Served => is_planted(PlantedBug::FinalBeforeFrozen),
             SlotState::Frozen { .. } => true,
             state => return Err(SlotError::WrongState { slot, state }),
         };
@@ -96,7 +96,7 @@ impl Machine {
     /// [`SlotError::WrongState`] if none is.
     pub fn restart_arrival(&mut self, slot: Slot, arrival: Index) -> Result<Index, SlotError> {
         self.arrival(slot, arrival)?;
-        if !makes(Mistake::RestartKeepsContent) {
+        if !is_planted(PlantedBug::RestartKeepsContent) {
             self.tables_mut().clear(slot);
         }
         Ok(self.arrive_anew(slot))
@@ -151,7 +151,7 @@ impl Machine {
             return Err(SlotError::NotArrived { slot });
         }
         self.check_content(slot, arrival.target)?;
-        if makes(Mistake::OnceLeftBehind) {
+        if is_planted(PlantedBug::OnceLeftBehind) {
             self.tables_mut().forget_records(slot);
         }
         self.set_slot(slot, SlotState::Served);
@@ -167,7 +167,7 @@ impl Machine {
         match self.slot_state(slot) {
             // The locks of pipelines and of ranges are records of another slot, and would stay behind.
             state @ SlotState::Served
-                if is_in_range && !makes(Mistake::HeldRunFrozen)
+                if is_in_range && !is_planted(PlantedBug::HeldRunFrozen)
                     || self.tables().is_bound_by_slot_lock(slot)
                     || leases::binds(self.tables(), slot) =>
             {
@@ -275,7 +275,7 @@ impl Machine {
 
     /// Advances the time of a piece's slot to at least the piece's stamp, so that keys which had expired stay expired.
     fn take_time(&mut self, &Header { slot, number, time, .. }: &Header) {
-        if !self.rules().has_slot_times() || makes(Mistake::SlotSetsClock) {
+        if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
             return self.advance_clock(time);
         }
         let offset = Offsets::between(time.0 / 1_000, self.clock().0 / 1_000);

@@ -17,7 +17,7 @@ use sunstar_store::effects::Changes;
 
 use super::Machine;
 use super::summary::{PendingEffects, Summary};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::Applied;
 
 /// Work on a machine that has used up a slice. The machine is [suspended](Machine::is_suspended) until it ends.
@@ -29,7 +29,7 @@ pub type Sliced<T> = Progress<T, Suspended<T>>;
 impl Machine {
     /// Begins a slice: work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
     pub fn begin_slice(&self) {
-        let is_endless = makes(Mistake::LongCallHoldsCore);
+        let is_endless = is_planted(PlantedBug::LongCallHoldsCore);
         meter::begin_slice(if is_endless { u64::MAX } else { self.limits.slice_work });
     }
 

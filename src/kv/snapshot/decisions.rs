@@ -19,7 +19,7 @@ use crate::api::limits::Limits;
 use crate::calls::keyspace::{Keyspace, Origin};
 use crate::commands::cross::participant::commit_prepared;
 use crate::commands::dispatch::run_command;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::transactions::transaction_of;
 
@@ -68,7 +68,7 @@ impl Decisions {
     /// Executes the slot's prepared requests whose transactions have committed.
     pub fn complete(&self, content: &mut SlotContent) {
         let (slot, decided) = (content.slot(), self.decided(content));
-        if decided.is_empty() || makes(Mistake::BackupIgnoresDecisions) {
+        if decided.is_empty() || is_planted(PlantedBug::BackupIgnoresDecisions) {
             return;
         }
         let mut state = State::new(&SlotSet::full());

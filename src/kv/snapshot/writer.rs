@@ -17,7 +17,7 @@ use sunstar_store::slots::{
 use sunstar_store::table::{Entry, Meta};
 
 use crate::machine::Machine;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{Remembered, SessionList};
@@ -237,7 +237,7 @@ impl Snapshot {
         for word in [id.0, session.last_use().0, session.lowest().0] {
             out.extend_from_slice(&word.to_le_bytes());
         }
-        if makes(Mistake::SnapshotWithoutResults) {
+        if is_planted(PlantedBug::SnapshotWithoutResults) {
             Next::Session(at + 1)
         } else {
             Next::Results(at, 0)

@@ -4,7 +4,7 @@ use sunstar_base::{ClusterVersion, GroupId, Index, Term, WallTime};
 use sunstar_store::slots::Moment;
 use sunstar_store::table::VERSION_END;
 
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// The last entry that is part of a state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,8 @@ impl Applied {
     /// version, so a key that still has it has not changed, wherever its slot has been.
     pub(crate) fn moment(self, group: GroupId) -> Moment {
         let rules = self.version.rules();
-        let is_named = rules.names_groups_in_key_versions() && !makes(Mistake::VersionsOfOneLog);
+        let is_named =
+            rules.names_groups_in_key_versions() && !is_planted(PlantedBug::VersionsOfOneLog);
         let group = if is_named { (u64::from(group.0) + 1) << INDEX_BITS } else { 0 };
         let version = group.wrapping_add(self.index.0) & (VERSION_END - 1);
         let date_ahead_ms = self.date_ahead / 1_000;

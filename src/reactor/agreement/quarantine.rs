@@ -32,7 +32,7 @@ use sunstar_wire::peer::{PeerBody, StateMessage};
 use super::Comparisons;
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::agreement::Quarantine;
 use crate::state::agreement::hashes::Judgement;
@@ -279,7 +279,7 @@ impl Replica {
         if is_led {
             quarantine.led_at = now;
         } else if now.since(quarantine.led_at) >= timeout
-            && !makes(Mistake::QuarantinedWithholdsLog)
+            && !is_planted(PlantedBug::QuarantinedWithholdsLog)
         {
             self.raft.stand_in(now, &mut self.output);
         }

@@ -12,7 +12,7 @@ use sunstar_wire::map::SlotRun;
 
 use crate::core::Core;
 use crate::messages::requests::Waiting;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::movement::state::{NOBODY, runs_of};
 
@@ -68,7 +68,7 @@ impl Replica {
     /// The slots of a frame that are not served here, and whom to ask for them.
     fn elsewhere(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
         // Lanes have no state.
-        if self.lanes.is_stateless() || makes(Mistake::FullOwnerHidesSlots) {
+        if self.lanes.is_stateless() || is_planted(PlantedBug::FullOwnerHidesSlots) {
             return Vec::new();
         }
         let wanted: SlotSet = match parse_request(frame) {

@@ -5,7 +5,7 @@ use sunstar_raft::ProposeError;
 use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 impl Replica {
@@ -17,7 +17,8 @@ impl Replica {
         if self.awaits_leader() || unborn {
             return;
         }
-        if core.persistence.is_full() && self.is_leader() && !makes(Mistake::WritesWhenFull) {
+        if core.persistence.is_full() && self.is_leader() && !is_planted(PlantedBug::WritesWhenFull)
+        {
             return self.refuse_for_want_of_room(core);
         }
         let waits = if self.is_leader() {

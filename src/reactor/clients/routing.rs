@@ -20,7 +20,7 @@ use crate::host::Host;
 use crate::merging::turn::{admit, lane_for};
 use crate::messages::requests::{Origin, Waiting};
 use crate::messages::whereabouts::Whereabouts;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::Outbox;
 use crate::state::clients::answers::Context;
@@ -100,7 +100,8 @@ fn is_too_much(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
 /// accepted or refused when it is applied.
 fn admits_by_memory(host: &Host, group: GroupId) -> bool {
     let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
-    !host.position(group).is_some_and(has_allowances) || makes(Mistake::FullMemoryRefusesFrames)
+    !host.position(group).is_some_and(has_allowances)
+        || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 
 /// Queues a frame for its group's log, or refuses or forwards it. `too_much`: there is no memory
@@ -187,7 +188,7 @@ fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'
     let behind = host.core.persistence.is_reserve_low();
     let crowded = host.is_crowded(frame.bytes.len());
     let replica = host.touch(i);
-    let wrong = replica.is_quarantined() && !makes(Mistake::QuarantinedServes);
+    let wrong = replica.is_quarantined() && !is_planted(PlantedBug::QuarantinedServes);
     // With a full disk a follower takes no entries, so it may never see what the leader has
     // committed.
     let stands = behind && !replica.is_leader() && !replica.awaits_leader();

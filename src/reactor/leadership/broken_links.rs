@@ -15,7 +15,7 @@ use sunstar_wire::movement::Message;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 impl Replica {
@@ -46,7 +46,7 @@ pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
     // Programs that know only the first version say nothing, and would pass for well connected.
     let all_tell = host.core.cluster_version().rules().reports_broken_links();
     let watches_lanes =
-        !host.core.map.lanes.is_empty() && all_tell && !makes(Mistake::LanesStayApart);
+        !host.core.map.lanes.is_empty() && all_tell && !is_planted(PlantedBug::LanesStayApart);
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_here()) {

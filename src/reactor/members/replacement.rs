@@ -15,14 +15,14 @@ use sunstar_raft::{Configuration, Message};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, not_changed, refusal};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Whether a Raft message is to reach the replica at `i`. Votes and acknowledgements count only
 /// from the expected incarnation.
 pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted()
-        || makes(Mistake::AnyIncarnationCounts)
+        || is_planted(PlantedBug::AnyIncarnationCounts)
         || host.core.peers.counts(configuration, message.from)
 }
 

@@ -4,7 +4,7 @@ use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
 use crate::messages::memory::{Body, MemoryMessage, Portion, Tally, Usage};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::bank::divide;
 use crate::state::memory::share::BANK;
 
@@ -21,7 +21,7 @@ const SPARED_STANDS: Micros = Micros::from_millis(200);
 impl Core {
     fn usage(&self) -> Usage {
         let (held, replicas) = (&self.held, self.memory.replicas);
-        let reserved = if makes(Mistake::RoomPromisedTwice) { 0 } else { held.reserved };
+        let reserved = if is_planted(PlantedBug::RoomPromisedTwice) { 0 } else { held.reserved };
         let (state, received, images) = (held.state, held.received, self.memory.image_bytes);
         let (data, evictable, leaving) = (held.data, held.evictable, held.leaving);
         Usage {

@@ -10,7 +10,7 @@ use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
 use crate::messages::lanes::{Body, FromLane, Handed, LaneMessage, Role, ToLane};
 use crate::messages::requests::Waiting;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::Context;
 use crate::state::merging::ends::{Inlet, Inlets, Wanted};
 use crate::state::merging::{Merging, entry_of, meta_of};
@@ -145,7 +145,7 @@ pub(super) fn tell_lanes(host: &mut Host, merging: &mut Merging, inlets: &mut In
             tell_lane(host, lane, ToLane::Wants { asked, next });
         }
         let point = match &merging.durable {
-            _ if makes(Mistake::LaneForgetsTooSoon) => merging.merge.point(lane),
+            _ if is_planted(PlantedBug::LaneForgetsTooSoon) => merging.merge.point(lane),
             durable => durable.as_ref().and_then(|cut| cut.lanes.get(&lane)),
         };
         if let Some(point) = point.filter(|point| point.index > inlet.covered)

@@ -11,7 +11,7 @@ use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
 use crate::peers::Peers;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// The most hops of a message: from its sender, and from two relays.
 const SENT_MAX: u8 = 3;
@@ -47,7 +47,8 @@ impl Movement {
         let node = host.core.config.node;
         let leader =
             leader_known(host, group).filter(|leader| ![node, origin.node].contains(leader));
-        let Some(leader) = leader.filter(|_| sent < SENT_MAX && !makes(Mistake::NothingPassedOn))
+        let Some(leader) =
+            leader.filter(|_| sent < SENT_MAX && !is_planted(PlantedBug::NothingPassedOn))
         else {
             return;
         };

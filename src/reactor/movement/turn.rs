@@ -10,7 +10,7 @@ use super::paths::{By, Origin};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::cost::Cost;
 use crate::state::movement::effects::{LeaderMessage, MoveEffects};
 use crate::state::movement::report::{REPORT_REPEATS, Report};
@@ -201,7 +201,7 @@ impl Movement {
     fn resources(&self, host: &Host, now: Time, i: usize) -> Resources {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full = persistence.is_full() || host.replicas[i].has_full_majority(Micros(0), now);
-        let disk_full = disk_full && !makes(Mistake::FreezesForFullDisk);
+        let disk_full = disk_full && !is_planted(PlantedBug::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let mut room = Room::new(host.replicas[i].room_on_loan(&host.core.map), segment);
         let promised = self.promising.iter().flat_map(|&i| host.replicas[i].promised());

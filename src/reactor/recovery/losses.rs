@@ -10,7 +10,7 @@ use sunstar_base::Index;
 use sunstar_raft::Doubt;
 use sunstar_wal::{DoubtRecord, RecoveredGroup};
 
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// What a disk has lost of one group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,7 +27,7 @@ impl Losses {
     /// The losses of a disk that knows nothing of a group. Only for groups with other founders, who
     /// can tell what this replica has said: a sole voter has all there is.
     pub(super) fn of_a_blank_disk() -> Self {
-        let log = Some(Doubt::Blank).filter(|_| !makes(Mistake::BlankDiskVotes));
+        let log = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
         Self { log, found: log.is_some(), snapshot: false }
     }
 
@@ -35,7 +35,7 @@ impl Losses {
     pub(super) fn of(log: &RecoveredGroup, snapshot: bool) -> Self {
         // A group that left this node keeps its votes only.
         let snapshot = snapshot && !log.retired && !is_complete(log);
-        let snapshot = snapshot && !makes(Mistake::LostSnapshotIgnored);
+        let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
         let found = log.entries_lost || log.votes_lost || snapshot;
         Self { log: log.doubt_kind().map(doubt_of), found, snapshot }
     }

@@ -7,7 +7,7 @@ use sunstar_raft::{self as raft, EntryKind};
 
 use super::Replica;
 use crate::core::Core;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::current_entry::apply_empty;
 use crate::state::movement::state::GroupState;
 
@@ -52,7 +52,7 @@ impl Replica {
                 }
             }
             EntryKind::Noop | EntryKind::Configuration => {
-                let own = makes(Mistake::OwnTime);
+                let own = is_planted(PlantedBug::OwnTime);
                 let timestamp = if own { core.config.wall(now) } else { entry.timestamp };
                 apply_empty(&mut self.machine, entry.index, entry.term, timestamp);
             }

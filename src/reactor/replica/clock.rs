@@ -8,7 +8,7 @@ use sunstar_wire::peer::PeerClock;
 
 use super::Replica;
 use crate::core::Core;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 impl Replica {
     /// The group's log time, as far as it is known here: what the next entry is stamped with if this replica leads.
@@ -21,14 +21,14 @@ impl Replica {
             let (raft, machine) = (&self.raft, &self.machine);
             let walls = || {
                 let ahead = logged_date_ahead(raft, machine);
-                let ahead = if makes(Mistake::OutageSetsClock) { 0 } else { ahead };
+                let ahead = if is_planted(PlantedBug::OutageSetsClock) { 0 } else { ahead };
                 let voters = configuration.voters.iter().chain(&configuration.outgoing);
                 let walls = voters.filter_map(|&voter| core.wall_of(voter, now));
                 let walls = walls.map(|wall| WallTime(wall.0.saturating_sub_signed(ahead)));
                 if has_state { walls.collect() } else { Vec::new() }
             };
             self.time.log_clock.lead(now, term, walls);
-            if makes(Mistake::StampsWallClock) {
+            if is_planted(PlantedBug::StampsWallClock) {
                 self.time.log_clock.observe(now, core.config.wall(now));
             }
             // The log's last timestamp may be later still.

@@ -7,7 +7,7 @@ use sunstar_wire::client::Outcome;
 use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiting;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::Context;
 use crate::state::clients::answers::rounds::{Answered, ReadRest};
 use crate::state::clients::reads::Round;
@@ -27,7 +27,7 @@ impl Replica {
     pub(crate) fn settle(&mut self, core: &mut Core, (term, index): (Term, Index)) -> Vec<Waiting> {
         let mut waiting = Vec::new();
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
-            let same_term = awaited.term == term || makes(Mistake::SettledByIndex);
+            let same_term = awaited.term == term || is_planted(PlantedBug::SettledByIndex);
             if awaited.index == index && same_term {
                 waiting = awaited.by;
             } else {
@@ -42,7 +42,7 @@ impl Replica {
         // A round confirmed just now makes room for the next.
         self.confirm_reads(core);
         let Some(context) = self.requests.reads.wants_round() else { return };
-        if makes(Mistake::ReadsUnasked) {
+        if is_planted(PlantedBug::ReadsUnasked) {
             self.requests.reads.begun(context, None);
             return self.requests.reads.confirmed(context, self.applied_index());
         }
@@ -80,7 +80,7 @@ impl Replica {
         if self.is_merged() {
             return;
         }
-        let early = makes(Mistake::ReadBeforeApplied);
+        let early = is_planted(PlantedBug::ReadBeforeApplied);
         let applied = if early { Index(u64::MAX) } else { self.applied_index() };
         let time = self.log_time(core, now);
         self.answer_confirmed(core, time, |_, index| index <= applied);

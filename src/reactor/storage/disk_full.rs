@@ -32,7 +32,7 @@ use sunstar_wal::SegmentId;
 use crate::core::Core;
 use crate::host::Host;
 use crate::leadership::Handovers;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Handles a segment that could not be made. If it was to be the only spare, the groups led here
 /// hand over at once, so that clients wait for the successor instead of being refused.
@@ -70,7 +70,7 @@ pub(crate) fn is_declined(core: &Core, message: &Message) -> bool {
         MessageBody::TimeoutNow => core.persistence.is_full(),
         MessageBody::Append { entries, .. } => {
             let low = core.persistence.is_reserve_low();
-            !entries.is_empty() && low && !makes(Mistake::ReserveUsedUp)
+            !entries.is_empty() && low && !is_planted(PlantedBug::ReserveUsedUp)
         }
         _ => false,
     }

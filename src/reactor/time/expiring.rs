@@ -21,7 +21,7 @@ use sunstar_wire::movement::Order;
 use super::Alarms;
 use crate::core::Core;
 use crate::host::Host;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::time::{ClientPause, Expiring};
 
@@ -43,7 +43,7 @@ impl Alarms {
     /// Sets the timer that gives the core a turn when a replica's first key is due.
     pub(crate) fn note_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        if makes(Mistake::ExpiresByOwnClock) {
+        if is_planted(PlantedBug::ExpiresByOwnClock) {
             replica.machine.expire_by_own_clock(host.core.config.wall(now));
         }
         let wanted = replica.next_expiry(&host.core, now);
@@ -87,7 +87,7 @@ impl Replica {
         let Expiring { proposed_at, failed_at, is_awaited, .. } = self.time.expiring;
         let is_left = due <= self.machine.clock()
             && !self.keeps_due_keys(now)
-            && !makes(Mistake::DueKeysPileUp);
+            && !is_planted(PlantedBug::DueKeysPileUp);
         let paused_until = proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + PAUSE);
         let at = at.max(paused_until.unwrap_or_default());
         Some(at.max(failed_at.map(|at| at + RETRY_AFTER).unwrap_or_default()))

@@ -35,7 +35,7 @@ use crate::memory::turn::{note_memory, review_memory, settle_memory};
 use crate::merging::turn::{merge_lanes, next_stamp, note_merging, pass_commands_on};
 use crate::messages::master::MasterRequest;
 use crate::movement::Movement;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::recovery::first_start::FirstStart;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_failed, snapshot_written};
@@ -181,7 +181,7 @@ impl Reactor {
         settle_memory(&mut self.host.core, now);
         let_go_of_entries(&mut self.host, now);
         read_old_entries(&mut self.host, now, effects);
-        if makes(Mistake::MapUnkept)
+        if is_planted(PlantedBug::MapUnkept)
             && let Some(epoch) = self.placement.unkept_epoch()
         {
             self.map_written(now, epoch);

@@ -5,7 +5,7 @@ use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::storage::persistence::Stager;
 
@@ -14,7 +14,7 @@ impl Replica {
     pub(crate) fn perform(&mut self, core: &mut Core, now: Time) {
         self.note_log_time(now);
         self.accept_forwarded(core, now);
-        if makes(Mistake::StepDownSettles) && !self.is_leader() {
+        if is_planted(PlantedBug::StepDownSettles) && !self.is_leader() {
             self.refuse_proposed(core, Outcome::NotLeader);
         }
         self.tell_certainty();

@@ -12,7 +12,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
 use crate::messages::master::PlacementView;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::proposed::Awaited;
 use crate::state::master::Decision;
 
@@ -100,7 +100,7 @@ impl Users {
         now: Time,
     ) {
         for change in std::mem::take(&mut self.spreading) {
-            if self.has_spread(core, &change, now) || makes(Mistake::UsersAnsweredEarly) {
+            if self.has_spread(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
                 administration.answer_placement(core, change.asker, Ok(PlacementView::default()));
             } else if now < change.since + ANSWER_TIME {
                 self.spreading.push(change);

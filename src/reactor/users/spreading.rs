@@ -13,7 +13,7 @@ use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::host::Host;
 use crate::messages::users::UsersUpdate;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 const ASK_EVERY: Micros = Micros::from_millis(200);
 
@@ -126,7 +126,7 @@ impl Users {
         let is_heard = |node| self.progress(&host.core, node).is_some();
         let has_quorum = witnesses(&host.core).any(|it| is_majority(it, is_heard))
             && !self.replays_users(host)
-            || makes(Mistake::UsersTrustedAlone);
+            || is_planted(PlantedBug::UsersTrustedAlone);
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum
             || self.heard > self.table.version
         {

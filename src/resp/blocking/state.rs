@@ -6,7 +6,7 @@ use sunstar_base::{Slot, Time};
 use sunstar_client::Rejection;
 
 use crate::connection::{Pending, Popped, Progress};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::Rope;
 
 /// Popped elements that are on their way to a client, or back to their group.
@@ -79,7 +79,7 @@ impl Return {
 
     /// Chooses the first step, and returns whether there is one.
     pub(super) fn begin(&mut self) -> bool {
-        if makes(Mistake::PoppedForNobody) {
+        if is_planted(PlantedBug::PoppedForNobody) {
             self.step = ReturnStep::Cancel;
         } else if self.popped.is_kept {
             self.step = ReturnStep::Return;

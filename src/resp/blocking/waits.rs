@@ -28,12 +28,12 @@ use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
 use crate::tracking::Tracker;
 
 /// Puts a blocking command in flight that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
-/// `may_cross`: the gateway takes the wait over if its keys move to different groups.
+/// `may_part`: the gateway takes the wait over if its keys move to different groups.
 pub(crate) fn block(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    (slot, may_cross): (Slot, bool),
+    (slot, may_part): (Slot, bool),
     call: &Rope,
 ) -> Verdict {
     // The command's group would answer with the same error.
@@ -42,8 +42,7 @@ pub(crate) fn block(
     }
     let ending = cx.is_stopping.then_some(Ending::Stopping);
     let wait = wait_of(cx, state, slot, call);
-    let mut blocked =
-        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_cross };
+    let mut blocked = Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_part };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }

@@ -9,7 +9,7 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{CrossGroup, Step, Steps};
-use crate::protocol::{Args, Failure, Progress, UNREADABLE, Verdict, write_failure};
+use crate::protocol::{Args, Extent, Failure, UNREADABLE, Verdict, write_failure};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -52,7 +52,7 @@ impl MultiStep for Swap {
             Ok(_) => self.error = Some(UNREADABLE),
             Err(error) if step.slot == Slot::default() => self.error = Some(error),
             Err(error) => {
-                self.error = Some(Failure::in_part(Progress::SwappedBelow(step.slot), error));
+                self.error = Some(Failure::in_part(Extent::SwappedBelow(step.slot), error));
             }
         }
     }

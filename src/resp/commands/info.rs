@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use super::surveys::{count_all_keys, sum_of_keys};
+use super::queries::{count_all_keys, sum_of_keys};
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question, sum_of};
 use crate::gateway::Gateway;

@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Way};
 use crate::protocol::{
-    Answered, Args, Failure, NOT_AN_INTEGER, Progress, Refusal, Rope, Shared, UNREADABLE, Verdict,
+    Answered, Args, Extent, Failure, NOT_AN_INTEGER, Refusal, Rope, Shared, UNREADABLE, Verdict,
     write_array, write_failure, write_reply,
 };
 use crate::routing::{self, MultiStep};
@@ -341,7 +341,7 @@ impl MultiStep for Flush {
         match &self.error {
             None => writer.ok(),
             Some(error) if self.is_begun => {
-                write_failure(&Failure::in_part(Progress::SomeFlushed, error.clone()), writer);
+                write_failure(&Failure::in_part(Extent::SomeFlushed, error.clone()), writer);
             }
             Some(error) => write_failure(error, writer),
         }

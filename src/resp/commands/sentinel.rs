@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
-use super::surveys::share_master_names;
+use super::queries::share_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;

@@ -37,7 +37,7 @@ pub(crate) struct Blocked {
     pub(crate) refusals: u32,
     pub(crate) ending: Option<Ending>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
-    pub(crate) may_cross: bool,
+    pub(crate) may_part: bool,
 }
 
 /// Why a wait is cancelled.
@@ -122,7 +122,7 @@ impl Wait {
 impl Blocked {
     /// If the wait is to be taken over after this reply: its command as a client would send it, with each `$` resolved.
     pub(crate) fn request_across(&self, reply: &[u8]) -> Option<Vec<u8>> {
-        let signal = Signal::in_reply(reply).filter(|_| self.may_cross && self.ending.is_none());
+        let signal = Signal::in_reply(reply).filter(|_| self.may_part && self.ending.is_none());
         let Signal::SlotElsewhere { stream_ids } = signal? else { return None };
         let ids: Vec<_> =
             stream_ids.split(|&byte| byte == b' ').filter(|id| !id.is_empty()).collect();

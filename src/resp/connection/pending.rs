@@ -7,7 +7,7 @@ use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::Writer;
 
 use crate::plan::{Reach, Step, Way};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Failure, UNANSWERED, write_encoded, write_failure};
 
 /// A command in flight.
@@ -93,7 +93,7 @@ impl Pending {
         match outcome {
             Outcome::Applied(applied) => self.success(applied, writer),
             Outcome::Rejected(rejection) => write_failure(&Failure::Rejected(*rejection), writer),
-            Outcome::Unknown(_) if makes(Mistake::UncertainInvitesRetry) => {
+            Outcome::Unknown(_) if is_planted(PlantedBug::UncertainInvitesRetry) => {
                 write_failure(&Failure::Rejected(Rejection::TimedOut), writer);
             }
             Outcome::Unknown(_) => write_failure(&UNANSWERED, writer),

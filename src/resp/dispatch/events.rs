@@ -15,7 +15,7 @@ use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, Mode, NodeFigures, Parameter, Stamp, View};
 use crate::plan::{CrossGroup, Order};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_wait_across;
 use crate::stats::{CrossTotals, Totals};
 
@@ -135,7 +135,7 @@ impl Gateway {
         self.cx.advance(now);
         let Some(state) = self.cx.connections.get_mut(connection) else { return };
         state.input.has_ended = true;
-        if makes(Mistake::HalfCloseDropsCommands) {
+        if is_planted(PlantedBug::HalfCloseDropsCommands) {
             return self.cx.outbox.emit(Output::Cut { connection, reason: "it has left" });
         }
         self.blocking.end_wait(&mut self.cx, connection);

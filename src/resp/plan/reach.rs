@@ -7,7 +7,7 @@
 
 use sunstar_base::Slot;
 
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Which slot a command uses, and whether it reads or writes there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl Reached {
     pub(crate) fn takes(&self, Reach { way, slot, .. }: Reach) -> bool {
         !self.is_exclusive
             && match way {
-                Way::Read if makes(Mistake::ReadOvertakesWrite) => true,
+                Way::Read if is_planted(PlantedBug::ReadOvertakesWrite) => true,
                 Way::Read => !self.written.meets(slot) && !self.logged.meets(slot),
                 // A write of unnamed slots may take several steps, and has no single place in a log.
                 Way::LoggedRead => !self.read.meets(slot) && !self.written.any,

@@ -18,7 +18,7 @@ use super::sources::Sources;
 use super::steps::{Step, Steps};
 use super::watch::exec_call;
 use super::work::Work;
-use crate::protocol::{Answered, Code, Failure, Progress, Refusal, Rope, Shared, UNREADABLE};
+use crate::protocol::{Answered, Code, Extent, Failure, Refusal, Rope, Shared, UNREADABLE};
 
 /// The most arguments that precede a command's first one in a call: its scope and its name.
 const HEAD_MAX: usize = 4;
@@ -240,7 +240,7 @@ impl Split {
     pub(crate) fn join(self) -> Result<Vec<Rope>, Failure> {
         match self.error {
             Some(error) if self.is_begun && !self.reads => {
-                Err(Failure::in_part(Progress::SomeKeys, error))
+                Err(Failure::in_part(Extent::SomeKeys, error))
             }
             Some(error) => Err(error),
             None => Ok(self.sums.into_iter().map(Sum::into_reply).collect()),

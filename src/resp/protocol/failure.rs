@@ -72,12 +72,12 @@ pub(crate) enum Doubt {
     Unanswered,
     Unreadable,
     /// A command that was split has run in some slots, and has failed like this in another.
-    InPart(Progress, Box<Failure>),
+    InPart(Extent, Box<Failure>),
 }
 
 /// How far a command has come that was split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum Extent {
     SomeKeys,
     SomeFlushed,
     SwappedBelow(Slot),
@@ -113,8 +113,8 @@ impl Failure {
         Self::Redis(code, text)
     }
 
-    pub(crate) fn in_part(progress: Progress, cause: Self) -> Self {
-        Self::Unknown(Doubt::InPart(progress, Box::new(cause)))
+    pub(crate) fn in_part(extent: Extent, cause: Self) -> Self {
+        Self::Unknown(Doubt::InPart(extent, Box::new(cause)))
     }
 
     pub(crate) const fn code(&self) -> Code {
@@ -183,13 +183,13 @@ impl Display for Failure {
             Self::Unknown(Doubt::Unreadable) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
             ),
-            Self::Unknown(Doubt::InPart(Progress::SomeKeys, cause)) => {
+            Self::Unknown(Doubt::InPart(Extent::SomeKeys, cause)) => {
                 write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
             }
-            Self::Unknown(Doubt::InPart(Progress::SomeFlushed, cause)) => {
+            Self::Unknown(Doubt::InPart(Extent::SomeFlushed, cause)) => {
                 write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
             }
-            Self::Unknown(Doubt::InPart(Progress::SwappedBelow(slot), cause)) => {
+            Self::Unknown(Doubt::InPart(Extent::SwappedBelow(slot), cause)) => {
                 write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
             }
         }
@@ -264,7 +264,7 @@ mod tests {
         let refusals = [NoRoom, Overtaken, Late, Locked, Endless, Unshared, Paused, NoScript]
             .into_iter()
             .chain([NoRegistry, NoCommit, TooLargeToCommit]);
-        let in_part = Failure::in_part(Progress::SomeKeys, Failure::Rejected(TimedOut));
+        let in_part = Failure::in_part(Extent::SomeKeys, Failure::Rejected(TimedOut));
         let others = [UNANSWERED, UNREADABLE, in_part, Failure::Foreign];
         for failure in
             rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)

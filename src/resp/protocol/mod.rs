@@ -17,7 +17,7 @@ pub(crate) use errors::{
     arity_of, echoed, too_many, unknown, wrong_arity,
 };
 pub(crate) use failure::{
-    Answered, Code, Failure, Progress, Refusal, UNANSWERED, UNREADABLE, reply_of,
+    Answered, Code, Extent, Failure, Refusal, UNANSWERED, UNREADABLE, reply_of,
 };
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
 pub(crate) use replies::{

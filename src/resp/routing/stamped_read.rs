@@ -10,7 +10,7 @@ use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::{Answer, Step as Kind};
 
 use crate::plan::{Split, Step, Steps, Traits, Work};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Answered, Failure, Rope, Shared, UNREADABLE};
 
 /// How often both rounds are tried before a commit locks the keys.
@@ -136,7 +136,7 @@ impl StampedRead {
         match Answer::read(&bytes) {
             Some(Answer::Stamped(stamp, mut rest)) if self.is_second_round => {
                 self.validity = self.validity.and(Validity::take(&mut rest).unwrap_or_default());
-                self.has_changed |= stamp != *known && !makes(Mistake::ReadsNotCompared);
+                self.has_changed |= stamp != *known && !is_planted(PlantedBug::ReadsNotCompared);
             }
             Some(Answer::Stamped(stamp, reply)) => {
                 *known = stamp;

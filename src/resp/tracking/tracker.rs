@@ -27,7 +27,7 @@ use super::readers::Readers;
 use crate::connection::{Connection, Executed, Pending, Shape, Tracking, WaitPhase};
 use crate::context::{Content, Context, Output};
 use crate::plan::Way;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Args, Verdict, keys};
 use crate::stats::TrackingCounts;
 
@@ -108,7 +108,7 @@ impl Tracker {
         let own = cx.settings.core;
         for core in self.cores.clone().into_iter().filter(|&core| core != own) {
             let mut changes = changes.clone();
-            if makes(Mistake::ChangesStayOnCore) {
+            if is_planted(PlantedBug::ChangesStayOnCore) {
                 changes.retain(|change| !matches!(change, Change::Key { .. }));
             }
             cx.send_to(core, Content::Changed(changes));

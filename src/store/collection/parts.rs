@@ -13,7 +13,7 @@ use super::packed::{self, Run};
 use super::validation::is_valid_packed;
 use super::{score, stream};
 use crate::encoding::{Reader, content_hash};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StringPart};
 use crate::tree::{Chunk, Item, Leaf, Outline, Unfinished};
 
@@ -316,7 +316,7 @@ impl Large {
                 (Some(item), None) if name_of(item).is_long() => {
                     at.chunks = Some((Source::Earlier, 0));
                 }
-                (Some(item), None) if !makes(Mistake::RoundMissesElements) => {
+                (Some(item), None) if !is_planted(PlantedBug::RoundMissesElements) => {
                     push_change(self.kind, REMOVE, name_of(item), part);
                 }
                 _ => {}

@@ -15,7 +15,7 @@ use crate::allocation::Bytes;
 use crate::collection::{Collection, Form, Kind};
 use crate::effects::{DEL, Label, Touch};
 use crate::encoding::content_hash::{of_value_end, of_value_range};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, Text};
 use crate::table::{Deadlines, Entry, Located, Meta, Name, cost_of, nominal_cost_of};
 
@@ -176,7 +176,7 @@ impl KeyCursor<'_> {
     pub fn edit<T>(&mut self, kind: Kind, edit: impl FnOnce(&mut Collection<'_>) -> T) -> T {
         let held = self.entry().filter(|entry| entry.kind() == Some(kind));
         let mut meta = held.map(Entry::meta).unwrap_or_default();
-        if held.is_none() || !makes(Mistake::EditKeepsVersion) {
+        if held.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
             meta.version = self.tables.moment.version;
         }
         if held.and_then(Entry::large).is_some() {

@@ -5,7 +5,7 @@ use sunstar_base::Slot;
 use super::tables::SlotTables;
 use crate::collection::Collection;
 use crate::indexes::{KeyLock, LockKind, LockMode};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Due, Entry, Located, Name};
 
 /// So many fields of one hash count as one key where the work of freeing is bounded.
@@ -27,7 +27,7 @@ impl SlotTables {
         if due <= self.moment.now_ms {
             return true;
         }
-        let is_met = due <= self.reading.now_ms.get() && !makes(Mistake::ReadsWhatIsDue);
+        let is_met = due <= self.reading.now_ms.get() && !is_planted(PlantedBug::ReadsWhatIsDue);
         if is_met {
             self.reading.met.set(self.reading.met.get().max(due));
         }
@@ -129,7 +129,7 @@ impl SlotTables {
             }
             if due > self.moment.now_ms
                 || self.locks.count(LockKind::Prepared) == 0
-                || makes(Mistake::HeldKeysExpire)
+                || is_planted(PlantedBug::HeldKeysExpire)
             {
                 return Some((due, slot, None));
             }
@@ -152,7 +152,8 @@ impl SlotTables {
 
     fn served_firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
         let is_open = |slot| {
-            self.serves_or_has_slot_lock(slot) || makes(Mistake::HeldKeysExpire) && self.owns(slot)
+            self.serves_or_has_slot_lock(slot)
+                || is_planted(PlantedBug::HeldKeysExpire) && self.owns(slot)
         };
         self.expiries.firsts().filter(move |&(_, slot)| is_open(slot))
     }

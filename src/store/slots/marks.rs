@@ -21,7 +21,7 @@
 use sunstar_base::Slot;
 
 use super::tables::SlotTables;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::table::records::MARK;
 use crate::table::{Meta, Name};
 
@@ -81,7 +81,7 @@ impl SlotTables {
 
     /// Something happens to a key of this hash.
     pub fn unmark(&mut self, slot: Slot, hash: u64) {
-        if !makes(Mistake::MarkOutlivesKey) {
+        if !is_planted(PlantedBug::MarkOutlivesKey) {
             self.raw_cursor(slot, Name::of_record(&name_of(hash))).remove();
         }
     }

@@ -7,7 +7,7 @@ use sunstar_meter as meter;
 use super::breakdown::Parts;
 use super::journal::{Cleared, Record, Start, Step};
 use super::tables::SlotTables;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Deadlines, Entry};
 
 /// A state within a call, to which it can go back.
@@ -82,7 +82,7 @@ impl SlotTables {
 
     /// Everything is as it was when the journal began, and nobody hears of what happened since.
     pub fn undo(&mut self) {
-        if makes(Mistake::LimitLeavesTrace) {
+        if is_planted(PlantedBug::LimitLeavesTrace) {
             return self.commit();
         }
         let (start, mut records) = self.journal.close();

@@ -35,7 +35,7 @@ use self::conflicts::Conflicts;
 use crate::answer::Answer;
 use crate::dating::{Terms, Timing, Validity};
 use crate::locks::ticket_of;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::rehearsal::{Bodies, CHANGED, Plan};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
@@ -266,7 +266,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Phase::Preparing => self.prepared(slot, outcome, host),
             Phase::Probing(_) => self.probed(slot, outcome, host),
             Phase::Ending(is_done) => {
-                *is_done &= outcome.is_ok() || makes(Mistake::DecisionForgottenEarly);
+                *is_done &= outcome.is_ok() || is_planted(PlantedBug::DecisionForgottenEarly);
             }
             Phase::Queued | Phase::Yielding(_) => {
                 self.conflicts.note_answer(outcome.ok().as_deref());
@@ -480,7 +480,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Handles a commit whose outcome is unknown. The client is told so at once, while the primary slot is asked.
     fn doubt(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
         self.phase = Phase::Ending(false);
-        if makes(Mistake::DoubtDropsHolds) {
+        if is_planted(PlantedBug::DoubtDropsHolds) {
             self.drop_all(host);
         } else if !self.participants.is_empty() {
             self.transaction.lease_ms = 0;

@@ -27,7 +27,7 @@ use sunstar_wire::client::{FOLLOWS, encode_open_session};
 
 use super::batch::{Batch, BatchState, Staged};
 use super::fields::Fields;
-use super::planted::{Mistake, makes};
+use super::planted::{PlantedBug, is_planted};
 use super::shared::Shared;
 use super::stray::Caller;
 use crate::api::Rejection;
@@ -365,7 +365,7 @@ impl Channel {
             Some((of, first)) if of == session => Some(first),
             _ => None,
         });
-        let in_flight = in_flight.filter(|_| !makes(Mistake::AwaitedForgotten));
+        let in_flight = in_flight.filter(|_| !is_planted(PlantedBug::AwaitedForgotten));
         let staged = || self.staged_writes.front().map(|staged| staged.first_sequence);
         in_flight.or_else(staged).unwrap_or(self.next_sequence)
     }

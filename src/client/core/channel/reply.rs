@@ -12,7 +12,7 @@ use super::{Channel, Session, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, strays_of};
 use crate::core::completions::is_step;
-use crate::core::planted::{Mistake, makes};
+use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::shared::{Misplaced, Shared};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
@@ -72,8 +72,9 @@ impl Channel {
         shared: &mut Shared,
     ) -> Result<(), Mismatch> {
         let request = reply.head.request;
-        let alike =
-            |batch: &Batch| makes(Mistake::ReplyToAnyFrame) && batch.callers.len() == reply.len();
+        let alike = |batch: &Batch| {
+            is_planted(PlantedBug::ReplyToAnyFrame) && batch.callers.len() == reply.len()
+        };
         let ours = |batch: &Batch| batch.request == request || alike(batch);
         let Some(at) = self.in_flight.iter().position(ours) else {
             // Settled before: its caller lost patience.
@@ -93,7 +94,7 @@ impl Channel {
         match reply.head.outcome {
             fate @ (Fate::NotLeader | Fate::WrongGroup) => {
                 batch.state = BatchState::Waiting;
-                batch.in_doubt &= !makes(Mistake::RefusalEndsDoubt);
+                batch.in_doubt &= !is_planted(PlantedBug::RefusalEndsDoubt);
                 shared.map_stale |= fate == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
@@ -255,7 +256,7 @@ impl Channel {
         if self.session == Session::Open(session) && !must_stay {
             self.forget_session(shared);
         }
-        if batch.in_doubt && !makes(Mistake::ExpiryEndsDoubt) {
+        if batch.in_doubt && !is_planted(PlantedBug::ExpiryEndsDoubt) {
             settle(batch, Outcome::Unknown(Doubt::SessionExpired), shared);
         } else {
             shared.reroute_batch(batch);
@@ -308,7 +309,7 @@ impl Channel {
         for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
             batch.lose();
         }
-        if makes(Mistake::RetriedAsNew) {
+        if is_planted(PlantedBug::RetriedAsNew) {
             for batch in std::mem::take(&mut self.in_flight) {
                 shared.reroute_batch(batch);
             }

@@ -10,7 +10,7 @@ use sunstar_wire::client::{Answer, Status};
 use crate::api::{Doubt, Effect, Rejection};
 use crate::core::batch::Batch;
 use crate::core::long::meaning_of;
-use crate::core::planted::{Mistake, makes};
+use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::shared::{Misplaced, Shared};
 use crate::core::stray::{Caller, Stray};
 
@@ -74,7 +74,7 @@ impl Verdict {
             }
             // It was put off. No sequence is sent that lies beyond its session's window.
             Status::WindowExceeded => Self::Again(NoEffect { elsewhere: None }),
-            Status::ReplyFull if is_read || makes(Mistake::ExecutedSentAgain) => {
+            Status::ReplyFull if is_read || is_planted(PlantedBug::ExecutedSentAgain) => {
                 Self::Again(NoEffect { elsewhere: None })
             }
             Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),

@@ -16,7 +16,7 @@ use super::Core;
 use crate::api::{Evidence, Outcome, Rejection};
 use crate::core::detours::{Turn, take_late};
 use crate::core::fields::Fields;
-use crate::core::planted::{Mistake, makes};
+use crate::core::planted::{PlantedBug, is_planted};
 use crate::core::shared::Misplaced;
 use crate::core::stray::{Caller, Stray};
 
@@ -28,20 +28,20 @@ impl Core {
     /// that is known. `caller`: of the first.
     pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
         if caller.follows
-            && !(makes(Mistake::PipelinePassesHold)
+            && !(is_planted(PlantedBug::PipelinePassesHold)
                 && (self.detours.has_waiting() || !self.queued.is_empty()))
         {
             self.follow_or_park(slot, &commands[0], caller);
         } else if !self.queued.is_empty()
             && let Some(place) = self.queued.ahead_of(caller.stream, slot)
             && !passes_locks(&commands[0])
-            && !makes(Mistake::PipelinePassesHold)
+            && !is_planted(PlantedBug::PipelinePassesHold)
         {
             self.queued.join(place, Stray::new(commands, caller));
         } else if self.unmapped_slots.contains(&slot) {
             self.await_map(Stray::new(commands, caller));
         } else if self.detours.is_paused(slot, self.shared.now)
-            && !(makes(Mistake::PipelinePassesHold) && self.detours.has_waiting())
+            && !(is_planted(PlantedBug::PipelinePassesHold) && self.detours.has_waiting())
         {
             if caller.deadline <= self.shared.now + self.last_call() {
                 return self.reject(&Stray::new(commands, caller), Rejection::SlotMoving);

@@ -9,7 +9,7 @@ use super::records::{KEPT_MS, place_of};
 use crate::calls::Outcome;
 use crate::calls::failure::fixed;
 use crate::calls::keyspace::Keyspace;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::Waiter;
 
 /// How often a waiter must be renewed, and how long its lease lasts, in milliseconds.
@@ -47,7 +47,7 @@ pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) 
         cursor.edit(Kind::SortedSet, |line| {
             if !line.contains(member) {
                 let last = line.len().checked_sub(1).map_or(0.0, |rank| line.at(rank).score());
-                let is_first = makes(Mistake::NewestWaiterFirst) && !line.is_empty();
+                let is_first = is_planted(PlantedBug::NewestWaiterFirst) && !line.is_empty();
                 line.set_score(
                     member,
                     if is_first { line.at(0).score() - 1.0 } else { last + 1.0 },

@@ -42,7 +42,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait, line_of};
 use crate::calls::{Outcome, whole};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, name_of, token_of};
 
 /// The most bytes of a command that waits, from cluster version 4 on and before it.
@@ -146,7 +146,8 @@ fn wait(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut R
     let now = space.now_ms();
     let next = next_renewal(now).min(waiter.deadline);
     // The deadline is in the time of the first key's slot, which may be behind the time of this slot.
-    let pause_ms = if makes(Mistake::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
+    let pause_ms =
+        if is_planted(PlantedBug::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
     let pause_ms = pause_ms.min(space.ready_in_ms.take().unwrap_or(u64::MAX));
     reply.encoded(&Notice { token: token_of(name), pause_ms }.encode());
 }
@@ -216,7 +217,7 @@ fn maybe_serve(
         }
         return false;
     }
-    if makes(Mistake::WaiterServedTwice) {
+    if is_planted(PlantedBug::WaiterServedTwice) {
         _ = retry(space, &waiter, Attempt::Again, &mut Reply::default());
     }
     leave(space, name, &std::mem::take(&mut waiter.lines));
@@ -256,7 +257,7 @@ fn run(
     reply.truncate(0);
     match failure {
         Failure::WouldBlock(wait) => return Ok(Some(*wait)),
-        Failure::Locked if makes(Mistake::HeldPopWaits) => {
+        Failure::Locked if is_planted(PlantedBug::HeldPopWaits) => {
             return Ok(Some(Wait::new(0, Kind::List, &[], 0)));
         }
         Failure::Locked | Failure::NoRoom(_) => return Err(failure),

@@ -21,7 +21,7 @@ use crate::calls::reply::Reply;
 use crate::calls::usage::{Role, Usage};
 use crate::calls::wait::{Attempt, line_of};
 use crate::calls::{Args, Outcome};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, name_of, token_of};
 
 /// A blocking command on those of a client's keys that are in this group.
@@ -90,7 +90,7 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
         return;
     };
     forget(space, &name, &waiter);
-    if space.tables().has_locks() && !makes(Mistake::ReservationLeftBehind) {
+    if space.tables().has_locks() && !is_planted(PlantedBug::ReservationLeftBehind) {
         reservations::release(space, &name, waiter.lines.iter().map(|&line| place_of(line).0));
     }
 }

@@ -27,7 +27,7 @@ use crate::calls::{Outcome, whole, work};
 use crate::commands::blocking::OwedKeys;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Each request has its own 2 to this power of random numbers.
 pub(crate) const DRAWS_APART: u32 = 40;
@@ -107,7 +107,8 @@ fn admit_to_range(
     let holder = conflict_in(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
     });
-    if (holder.is_some() || tables.has_locked_slot_in(&range)) && !makes(Mistake::RunOverHeldSlots)
+    if (holder.is_some() || tables.has_locked_slot_in(&range))
+        && !is_planted(PlantedBug::RunOverHeldSlots)
     {
         prepared.drain();
         prepared.store(space, 0);
@@ -163,7 +164,10 @@ fn grant(
 /// Stores the record of a prepare whose writes make the tables grow over this range of bytes.
 pub(crate) fn keep(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<u64>) -> Outcome {
     space.room.check(bytes.end, space.brings_data)?;
-    prepared.store(space, if makes(Mistake::RunNeedsRoom) { 0 } else { bytes.end - bytes.start });
+    prepared.store(
+        space,
+        if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start },
+    );
     if bytes.is_empty() && only_remove(space, &prepared.writes) {
         space.exempt_record();
     }
@@ -268,18 +272,21 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
     let Ok(Some(mut prepared)) = Prepared::of(space, transaction) else { return Ok(()) };
     prepared.remove(space);
-    if makes(Mistake::HeldRunsLater) {
+    if is_planted(PlantedBug::HeldRunsLater) {
         prepared.context = ExecutionContext::of(space);
     }
-    if !makes(Mistake::RunNeedsRoom) {
+    if !is_planted(PlantedBug::RunNeedsRoom) {
         space.room = Room::UNLIMITED;
     }
-    let is_unlimited = space.rules().commits_without_limits() && !makes(Mistake::CommitMeetsLimit);
+    let is_unlimited =
+        space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit);
     space.usage.role = Role::Exempt;
     prepared.apply(space, |space| -> Outcome {
         let (mut writes, mut written) = (&prepared.writes[..], 0);
         while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
-            space.draw_from((written + u64::from(makes(Mistake::RunDrawsAnew))) << DRAWS_APART);
+            space.draw_from(
+                (written + u64::from(is_planted(PlantedBug::RunDrawsAnew))) << DRAWS_APART,
+            );
             written += 1;
             let call = Call::resolve(space, &args);
             if is_unlimited {

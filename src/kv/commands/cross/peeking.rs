@@ -17,7 +17,7 @@ use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::keyspace::slots::{keys_of, served_from};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::index_in;
 
 /// `PEEK`, or `STAMP` if not `wants_reply`.
@@ -45,7 +45,7 @@ pub(crate) fn peek(
             validity = validity.and(validity_of(space, key, entry));
             let sign = match entry {
                 Some(entry) => [1 + space.hidden_fields(key, entry), entry.meta().version],
-                None if makes(Mistake::StampMissesRemovals) => [0, 0],
+                None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
                 None => [0, space.tables().last_removal(Slot::of_key(key))],
             };
             Ok::<_, Failure>(content_hash::of_words(stamp, &sign))

@@ -16,7 +16,7 @@ use crate::commands::blocking::has_watchers;
 use crate::locks::conflicts::{Conflict, Locker, find};
 use crate::locks::leases::{self, LEASE_MS};
 use crate::locks::queue::{self, QueuePosition};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 const LAPSED: Failure = fixed(
     "TRYAGAIN it has reached its group too late to keep its place in the pipeline. Nothing was executed",
@@ -66,7 +66,7 @@ pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -
 
 /// `IN`: lets the call use the keys of the pipeline's lock with this nonce. The caller leaves the slot afterwards.
 pub(crate) fn enter(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
-    if enter_lock(space, nonce) || makes(Mistake::LapsedClaimEntered) {
+    if enter_lock(space, nonce) || is_planted(PlantedBug::LapsedClaimEntered) {
         Ok(())
     } else {
         Err(LAPSED)

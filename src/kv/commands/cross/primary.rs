@@ -24,7 +24,7 @@ use crate::calls::usage::Usage;
 use crate::calls::wait::Attempt;
 use crate::calls::{Outcome, whole};
 use crate::commands::blocking::OwedKeys;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// One run of a transaction's call at its primary.
 struct Run {
@@ -53,7 +53,7 @@ pub(crate) fn attempt(
     let (fence, work) = (fence_of(space), Work { receipts, call });
     let opened = work.open(space)?;
     let is_first = proposal.transaction.fence == NO_FENCE && receipts.is_empty();
-    if !is_first && proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
+    if !is_first && proposal.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         return write_answer(reply, &Answer::Aborted);
     }
     proposal.transaction.fence = fence;
@@ -225,7 +225,8 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     }
     if let Ok(Some(prepared)) = Prepared::of(space, transaction) {
         // The transaction's own coordinator asks without a lease.
-        let has_lease = space.now_ms() < prepared.until_ms || makes(Mistake::AskingRenewsHold);
+        let has_lease =
+            space.now_ms() < prepared.until_ms || is_planted(PlantedBug::AskingRenewsHold);
         if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
         }

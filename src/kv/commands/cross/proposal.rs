@@ -15,7 +15,7 @@ use crate::calls::reply::Reply;
 use crate::calls::usage::{Role, Usage};
 use crate::locks::conflicts::{Conflict, Locker};
 use crate::locks::queue::QueuePosition;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Proposal {
@@ -72,7 +72,9 @@ impl Proposal {
 
     /// Gives the record the proposed date, unless this group's clock is too far from it. Returns whether the record has that date.
     pub(crate) fn date(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
-        let Some(terms) = self.terms.filter(|_| !makes(Mistake::OwnDates)) else { return false };
+        let Some(terms) = self.terms.filter(|_| !is_planted(PlantedBug::OwnDates)) else {
+            return false;
+        };
         if terms.suits(space.date()) || terms.is_confirmed && self.transaction.home == space.slot {
             prepared.context.set_date(terms.date);
         }

@@ -28,7 +28,7 @@ use crate::calls::reply::Reply;
 use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole};
 use crate::locks::conflicts::Conflict;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 
 /// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`. The
@@ -117,7 +117,7 @@ fn answer_read(
         }
         enter_pipeline(&mut space, inner, &mut envelope)
     });
-    if state.tables.is_slot_locked(slot) && !makes(Mistake::HeldSlotRead) {
+    if state.tables.is_slot_locked(slot) && !is_planted(PlantedBug::HeldSlotRead) {
         return conclude(&space, Err(space.meet(Conflict::with_locked_slot(slot))), reply);
     }
     let step = match &envelope {

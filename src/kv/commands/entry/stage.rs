@@ -19,7 +19,7 @@ use crate::calls::failure::{Failure, MALFORMED, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::long_replies::handle_of;
 
 /// How long the pieces of a call stay after the last one, in milliseconds. A reply stays a second more for each mebibyte.
@@ -91,7 +91,7 @@ fn put(
     }
     let expiry = space.now_ms() + KEPT_MS;
     let mut cursor = space.record_cursor(&name);
-    if !makes(Mistake::PieceDropped) || length == 0 {
+    if !is_planted(PlantedBug::PieceDropped) || length == 0 {
         cursor.append(bytes);
     } else {
         cursor.lengthen(length + bytes.len());

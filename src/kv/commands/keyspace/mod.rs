@@ -22,7 +22,7 @@ use crate::calls::failure::{Failure, MALFORMED, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// The most keys that a flush in a transaction removes one by one. Beyond that, or without room for their journal, it runs across groups,
 /// where the last request needs no journal. A script does not, because it would then run again for each of its steps.
@@ -44,7 +44,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     match &space.range {
         // Only the primary slot's range needs a lock. The other ranges were drained of locks.
         Some(range) => space.use_all(KeyLock::of_slot(*range.start(), mode))?,
-        None if space.tables().has_all_slots() && !makes(Mistake::KeyspaceIgnoresHolds) => {
+        None if space.tables().has_all_slots() && !is_planted(PlantedBug::KeyspaceIgnoresHolds) => {
             space.use_all(KeyLock::of_all(mode))?;
         }
         None => {}
@@ -107,7 +107,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     if let Some(changes) = space.tables_mut().changes_mut() {
         changes.add_any();
     }
-    if !space.rules().meters_flushes() || makes(Mistake::CommitMeetsLimit) {
+    if !space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit) {
         return legacy::flush(space, args, reply);
     }
     let own = space.scope.database;

@@ -25,7 +25,7 @@ use sunstar_store::table::{Entry, Located, Name};
 
 use crate::api::command::{Operation, Status};
 use crate::locks::conflicts::is_open;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// An operation's outcome and the number that goes with it.
 pub(crate) type Outcome = (Status, i64);
@@ -57,7 +57,7 @@ pub(crate) fn execute_at(
     operation: &Operation<'_>,
     at: Located,
 ) -> Outcome {
-    let passes_lock = makes(Mistake::HeldSlotWritten) && tables.owns(at.slot);
+    let passes_lock = is_planted(PlantedBug::HeldSlotWritten) && tables.owns(at.slot);
     let is_served =
         tables.serves(at.slot) && is_open(tables, at, operation.key(), LockMode::Exclusive);
     if !is_served && !passes_lock {

@@ -21,7 +21,7 @@ use crate::calls::failure::{Failure, MALFORMED, fixed_limit};
 use crate::calls::named_keys::visit_keys;
 use crate::calls::{whole, work};
 use crate::commands::cross::primary::run_call;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// How often a call that only reads runs before it locks its keys.
 const UNLOCKED_RUNS: u32 = 2;
@@ -167,7 +167,8 @@ fn conclude(
     let only_reads = run.groups.writers.is_empty() && closing.is_empty();
     if only_reads && number < UNLOCKED_RUNS && !link.situation().has_locks {
         return !is_stale
-            && (makes(Mistake::RehearsalNotValidated) || run.is_unchanged().unwrap_or(false));
+            && (is_planted(PlantedBug::RehearsalNotValidated)
+                || run.is_unchanged().unwrap_or(false));
     }
     let (signs, date, writers) = (run.signs(), run.groups.date(), run.groups.writers.clone());
     let parts = run.into_groups().into_parts(signs);

@@ -25,7 +25,7 @@ use crate::commands::cross::prepared::{ExecutionContext, Prepared};
 use crate::commands::cross::proposal::{Proposal, validity_of};
 use crate::commands::cross::{participant, primary, transfers};
 use crate::commands::transactions::once;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// A cap on the announced cost of a value: more than any node holds, and too little to make a sum of sizes overflow.
 const ANNOUNCED_MAX: u64 = 1 << 56;
@@ -78,7 +78,7 @@ pub(crate) fn commit(
     let writers = slots_of(writers).ok_or(MALFORMED)?;
     let plan = Plan::read(space, &arguments_of(body).unwrap_or_default()).ok_or(MALFORMED)?;
     let fence = primary::fence_of(space);
-    if proposal.transaction.fence != fence && !makes(Mistake::FenceIgnored) {
+    if proposal.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         reply.encoded(&[&Answer::Aborted.to_bytes()[..], &fence.to_le_bytes()].concat());
         return Ok(());
     }
@@ -179,7 +179,8 @@ impl<'a> Plan<'a> {
         let (mut signs, mut is_same) = (self.signs, true);
         while let Some((sign, key)) = take_word(&mut signs).zip(take_argument(&mut signs)) {
             space.check_key(key)?;
-            is_same &= sign_of(space.tables(), key) == sign || makes(Mistake::RehearsedReadIgnored);
+            is_same &= sign_of(space.tables(), key) == sign
+                || is_planted(PlantedBug::RehearsedReadIgnored);
             let found = space.tables().in_databases(space.slot, key).map(|it| it.0);
             for database in found.chain([0]).collect::<Vec<_>>() {
                 _ = space.in_database(database, |space| space.use_key(key, LockMode::Shared));

@@ -22,7 +22,7 @@ use crate::calls::failure::{Failure, SYNTAX, fixed_limit, limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::script_notes::Stop;
 
 /// The most instructions of a script before cluster version 4.
@@ -53,7 +53,7 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     if !overruns.is_empty() && overruns.contains(&identity()) {
         return Err(fixed_limit("ERR not executed: the same script has just exceeded a limit"));
     }
-    let seed = if makes(Mistake::ScriptSeededLocally) {
+    let seed = if is_planted(PlantedBug::ScriptSeededLocally) {
         std::ptr::from_ref(space.tables()).addr()
     } else {
         space.draw(usize::MAX)

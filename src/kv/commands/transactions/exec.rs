@@ -21,7 +21,7 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, named_keys, number, whole};
 use crate::commands::cross::elsewhere;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Before cluster version 4, a transaction executes no more commands once their replies have this many bytes. The last one
 /// may add a value and its framing.
@@ -53,7 +53,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     for [key, sign] in here {
         forget(space, key, sign);
     }
-    if !unchanged && !makes(Mistake::WatchIgnored) {
+    if !unchanged && !is_planted(PlantedBug::WatchIgnored) {
         reply.null();
         return Ok(());
     }

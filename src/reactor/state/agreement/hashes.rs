@@ -34,7 +34,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::Configuration;
 
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// How often a leader repeats a question that some member has not answered, before it asks about a
 /// newer entry.
@@ -268,7 +268,7 @@ fn judge(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> Judgeme
     for (node, &hash) in hashes {
         *support.entry(hash).or_default() += usize::from(configuration.is_voter(*node));
     }
-    if support.len() < 2 || makes(Mistake::StatesNotCompared) {
+    if support.len() < 2 || is_planted(PlantedBug::StatesNotCompared) {
         return Judgement::Equal;
     }
     let voters = configuration.members().filter(|&node| configuration.is_voter(node)).count();

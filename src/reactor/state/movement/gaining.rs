@@ -27,7 +27,7 @@ use super::pull::{Pull, Step};
 use super::room::Room;
 use super::state::{NOBODY, Verdict, runs_of, slots_of};
 use super::view::View;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// How many slots are fetched at a time: if they are large, and if they are small.
 const SLOTS_MAX: (usize, usize) = (32, 128);
@@ -50,7 +50,7 @@ pub(crate) struct Gaining {
 impl View<'_> {
     /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
     pub(super) fn skips_epochs(self) -> bool {
-        self.machine.rules().skips_epochs() && !makes(Mistake::EpochsOneByOne)
+        self.machine.rules().skips_epochs() && !is_planted(PlantedBug::EpochsOneByOne)
     }
 
     /// The part of `slots` whose freeze with this `number` has this `verdict`.

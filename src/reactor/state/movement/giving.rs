@@ -34,7 +34,7 @@ use super::pull::RETRY_AFTER;
 use super::room::FIRST_MAX;
 use super::state::{runs_of, slots_of};
 use super::view::{Resources, View};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
 
 /// How many rounds an export may take before its slot is frozen, however much is left to send. It
@@ -261,7 +261,7 @@ impl Giving {
         slots: &[SlotRun],
         effects: &mut MoveEffects,
     ) {
-        if view.skips_epochs() && !makes(Mistake::NeverThaws) {
+        if view.skips_epochs() && !is_planted(PlantedBug::NeverThaws) {
             for (slot, freeze) in frozen_for(view, epoch, slots) {
                 effects.order_if(&Order::Thaw { slot, freeze }, true);
             }
@@ -321,7 +321,7 @@ impl Giving {
             (self.asked_at, self.asked) = (None, 0);
             return;
         }
-        if makes(Mistake::DropsBeforeTaken) {
+        if is_planted(PlantedBug::DropsBeforeTaken) {
             let frozen: Vec<(Slot, GroupId)> =
                 frozen.filter_map(|slot| Some((slot, view.slots.target_of(slot)?))).collect();
             return self.taken(view, view.slots.epoch(), &runs_of(frozen), now, effects);
@@ -428,7 +428,7 @@ impl Export {
         self.needed = None;
         let pieces = match &self.round {
             None => latest.contents(self.arrival),
-            Some(round) if makes(Mistake::SkipsLastRound) => {
+            Some(round) if is_planted(PlantedBug::SkipsLastRound) => {
                 latest.changes_since(&latest, self.arrival, round.next.number())
             }
             Some(round) => latest.changes_since(&round.latest, self.arrival, round.next.number()),

@@ -14,7 +14,7 @@ use super::effects::MoveEffects;
 use super::pull::RETRY_AFTER;
 use super::state::{NOBODY, runs_of, slots_of};
 use super::view::View;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// How often the pause between two offers doubles, starting from `RETRY_AFTER`.
 const DOUBLINGS_MAX: u32 = 3;
@@ -40,7 +40,7 @@ impl Offers {
         effects: &mut MoveEffects,
     ) {
         let is_rid = map.epoch == view.slots.epoch() && view.slots.leaving().is_empty();
-        if is_rid || map.epoch < view.slots.epoch() || makes(Mistake::NothingOffered) {
+        if is_rid || map.epoch < view.slots.epoch() || is_planted(PlantedBug::NothingOffered) {
             return;
         }
         if self.epoch != map.epoch {

@@ -15,7 +15,7 @@ use sunstar_wire::movement::{Award, Order, parse_order};
 use super::halt::Halt;
 use super::legs::Legs;
 use super::state::{GroupState, NOBODY, slots_of};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::state::master::MasterState;
 
 /// The replicated state that the entries of a group's log change.
@@ -180,7 +180,7 @@ impl Hosted<'_> {
         let (since, is_meta) = (self.machine.applied().0, self.group == META);
         let is_known = self.machine.rules().reconciles();
         match order {
-            Order::Recovered { .. } if makes(Mistake::RecoveryKeepsOwners) => {}
+            Order::Recovered { .. } if is_planted(PlantedBug::RecoveryKeepsOwners) => {}
             Order::Recovered { abandoned } if !is_known => {
                 self.slots.set_early_recovery(Some(abandoned));
             }

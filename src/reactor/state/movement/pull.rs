@@ -7,7 +7,7 @@ use sunstar_kv::Arrival;
 use super::effects::MoveEffects;
 use super::room::{FIRST_MAX, Room};
 use super::view::View;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// How long a leader waits for an answer, or for a piece to pass through its log, before it asks
 /// again.
@@ -162,7 +162,7 @@ impl Pull {
             self.place = None;
         }
         let has_room = self.promised > 0;
-        let is_urgent = self.frozen && !makes(Mistake::FrozenAwaitsMemory);
+        let is_urgent = self.frozen && !is_planted(PlantedBug::FrozenAwaitsMemory);
         if !is_urgent && (!has_room || view.resources.disk_full) {
             // The slot is also reviewed whenever a piece has come.
             effects.wake(now + RETRY_AFTER);

@@ -25,7 +25,7 @@ use sunstar_wire::movement::Award;
 
 use super::halt::Halt;
 use super::legs::{Leg, Legs, StateError, array};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// The format of the annex of a group that has taken every epoch in its turn, and the bytes before
 /// its runs.
@@ -190,7 +190,7 @@ impl GroupState {
 
     /// Whether the next epoch may begin.
     pub(super) fn is_done(&self) -> bool {
-        !self.is_pending() || makes(Mistake::EpochBeginsTooSoon)
+        !self.is_pending() || is_planted(PlantedBug::EpochBeginsTooSoon)
     }
 
     /// A counter that rises with every change of this state.
@@ -222,7 +222,8 @@ impl GroupState {
     /// Whether the group takes pieces of `slot` under the handover `number`.
     pub(super) fn accepts(&self, slot: Slot, number: u64) -> bool {
         let since = self.awaits_since(slot);
-        let since = since.map(|since| if makes(Mistake::RefusedIsTaken) { 0 } else { since });
+        let since =
+            since.map(|since| if is_planted(PlantedBug::RefusedIsTaken) { 0 } else { since });
         since.is_some_and(|since| (since..=self.epoch).contains(&number))
     }
 
@@ -238,7 +239,7 @@ impl GroupState {
             return Verdict::Early;
         }
         let passed_on = self.handover_of(slot).is_some_and(|leg| leg.epoch >= number);
-        let passed_on = passed_on && !makes(Mistake::PassedOnIsRefused);
+        let passed_on = passed_on && !is_planted(PlantedBug::PassedOnIsRefused);
         if number < self.stepped_to || machine.served_slots().contains(slot) || passed_on {
             Verdict::Taken
         } else if self.accepts(slot, number) {

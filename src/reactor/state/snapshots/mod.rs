@@ -18,7 +18,7 @@ use self::stream::SnapshotStream;
 use super::memory::cost::{Cost, Holder};
 use crate::effects::{Effects, SnapshotWrite};
 use crate::peers::Peers;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// How long after the disk had no room for a snapshot the next may be begun.
 const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
@@ -188,7 +188,7 @@ impl Snapshots {
 
     /// Notes that a piece was written. Returns the snapshot once it is whole and durable.
     pub(crate) fn piece_written(&mut self, number: u64) -> Option<Making> {
-        let ended = |making: &Making| making.ended || makes(Mistake::SnapshotDoneTooSoon);
+        let ended = |making: &Making| making.ended || is_planted(PlantedBug::SnapshotDoneTooSoon);
         let making = self.making.take_if(|making| making.number == number && ended(making));
         self.finished += u64::from(making.is_some());
         self.piece_due = self.making.as_ref().is_some_and(|making| making.number == number);

@@ -17,7 +17,7 @@ use sunstar_wal::{self as wal, BatchNumber};
 use super::segment_waits::SegmentWaits;
 use crate::convert;
 use crate::effects::{Effects, LogWrite, PrepareSegment};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// After this long without a batch the window is sealed: everything acknowledged is then known to
 /// be durable from the log alone, and damage cannot pass for a torn tail.
@@ -209,7 +209,7 @@ impl Persistence {
     /// Takes out the actions that need wait no longer, such as those staged while no write was in
     /// flight.
     pub(crate) fn take_ready(&mut self) -> Vec<Release> {
-        let early = makes(Mistake::ReleasedWhenIssued);
+        let early = is_planted(PlantedBug::ReleasedWhenIssued);
         self.release_until(if early { self.newest } else { self.log.durable() })
     }
 

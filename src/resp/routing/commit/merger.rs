@@ -27,7 +27,7 @@ use sunstar_wire::resp::elements_of;
 use super::driver::Whose;
 use crate::connection::Pending;
 use crate::plan::{Merged, Request, Sources, Step};
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
 
 /// The most bytes that the calls of one batch may have together.
@@ -206,7 +206,7 @@ impl Merger {
             );
         }
         let mut outcomes = batch.outcomes(outcome);
-        outcomes.rotate_left(usize::from(makes(Mistake::MergedRepliesSwapped)));
+        outcomes.rotate_left(usize::from(is_planted(PlantedBug::MergedRepliesSwapped)));
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
         if matches!(members[0].1, Err(Failure::Refused(Refusal::Unshared))) {
             self.take_back_pipelines(&mut members);

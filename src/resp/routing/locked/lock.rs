@@ -18,7 +18,7 @@ use crate::connection::{Pending, Queue, Reason, Sequenced, Shape};
 use crate::context::Context;
 use crate::node::View;
 use crate::plan::Way;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 
 /// Roughly the most bytes of calls under one lock. They have to be logged before the lock lapses.
 const BYTES_MAX: usize = 4 << 20;
@@ -210,7 +210,7 @@ impl PipelineLock {
             let is_granted = part.refused.as_ref().is_some_and(|refused| {
                 refused.is_empty()
                     || queue.keys_of(command).iter().all(|key| key.conflict_with(refused).is_none())
-                    || makes(Mistake::ClaimsIgnored)
+                    || is_planted(PlantedBug::ClaimsIgnored)
             });
             if !is_granted
                 || is_logged && matches!(command.reason, Reason::Locked { may_log: false })

@@ -9,7 +9,7 @@ use sunstar_txn::{Answer, Step as Kind};
 use crate::connection::{Pending, Queue, Queued, Sequenced, Shape, WINDOW_MIN};
 use crate::context::Context;
 use crate::plan::Way;
-use crate::planted::{Mistake, makes};
+use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Answered, Failure};
 
 /// Up to this many runs of commands on one slot each are sent in turn, which takes hardly more rounds than a lock.
@@ -187,7 +187,7 @@ impl Pipeline {
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {
-                    is_old = changed <= known.1.0 || makes(Mistake::AgesIgnored);
+                    is_old = changed <= known.1.0 || is_planted(PlantedBug::AgesIgnored);
                     bytes.share(reply)
                 }
                 _ => bytes,
