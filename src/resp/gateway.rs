@@ -11,7 +11,7 @@ use crate::node_wide::{Inquiries, Monitors, Sentinel};
 use crate::plan::{Steps, Way};
 use crate::protocol::Verdict;
 use crate::pubsub::PubSub;
-use crate::routing::{EncodedMultiStep, Router};
+use crate::routing::{MultiStep, Router};
 use crate::scripts::Scripts;
 use crate::tracking::{Barriers, Tracker};
 
@@ -81,7 +81,7 @@ impl Gateway {
         &mut self,
         state: &mut Connection,
         way: Way,
-        job: impl EncodedMultiStep + 'static,
+        job: impl MultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         self.router.begin_steps(&mut self.cx, state, way, job, ask)

@@ -4,12 +4,11 @@ use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::{database_of, databases_to_swap};
 use sunstar_client::Reply;
-use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{CrossGroup, Step, Steps};
-use crate::protocol::{Args, Extent, Failure, UNREADABLE, Verdict, write_failure};
+use crate::plan::{CrossGroup, ExecReply, Step, Steps};
+use crate::protocol::{Answered, Args, Extent, Failure, UNREADABLE, Verdict};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -29,7 +28,7 @@ pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let is_strict = gateway.router.policy.cross_group == CrossGroup::Refuse;
     let words = [b"SWAPSLOTS", args.at(1), args.at(2)];
     let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
-    let job = Swap { call: call.clone(), error: None };
+    let job = Swap { call: call.clone() };
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.send(Step { slot: Slot::default(), part: 0 }, call, false);
     })
@@ -38,29 +37,26 @@ pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 #[derive(Debug)]
 struct Swap {
     call: Vec<u8>,
-    error: Option<Failure>,
 }
 
 impl MultiStep for Swap {
-    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
-        match outcome {
-            Ok(Reply::Integer(next)) => {
-                if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
-                    steps.send(Step { slot, ..step }, self.call.clone(), false);
-                }
-            }
-            Ok(_) => self.error = Some(UNREADABLE),
-            Err(error) if step.slot == Slot::default() => self.error = Some(error),
-            Err(error) => {
-                self.error = Some(Failure::in_part(Extent::SwappedBelow(step.slot), error));
-            }
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
+        let in_part = |failure| Failure::in_part(Extent::SwappedBelow(step.slot), failure);
+        let reply =
+            if step.slot == Slot::default() { outcome? } else { outcome.map_err(in_part)? };
+        let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(UNREADABLE) };
+        if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
+            steps.send(Step { slot, ..step }, self.call.clone(), false);
         }
+        Ok(())
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.error {
-            Some(error) => write_failure(error, writer),
-            None => writer.ok(),
-        }
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        Some(ExecReply::ok())
     }
 }

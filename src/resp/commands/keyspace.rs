@@ -11,19 +11,16 @@ use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::{SLOT_COUNT, Slot};
-use sunstar_client::{self as client, Reply};
 use sunstar_commands::Id;
-use sunstar_wire::resp::{Reader, Token, Writer};
+use sunstar_wire::resp::{Reader, Token};
 
-use crate::connection::{Connection, Shape};
-use crate::context::Context;
+use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, Step, Steps, Way};
+use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
     Answered, Args, Extent, Failure, NOT_AN_INTEGER, Refusal, Rope, Shared, UNREADABLE, Verdict,
-    write_array, write_failure, write_reply,
 };
-use crate::routing::{self, MultiStep};
+use crate::routing::MultiStep;
 
 /// Bits of a cursor that are the slot.
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
@@ -36,26 +33,63 @@ const CROWDED_KEYS_MAX: usize = 1 << 20;
 /// Calls that one `SCAN` makes where there are few keys, at most.
 const SCAN_CALLS_MAX: u32 = 16;
 
-/// Decodes the reply to `SCANSLOTS`: the slot and the cursor to go on with, and the keys.
-fn scanned(reply: Reply) -> Result<(u16, i64, Vec<Reply>), Failure> {
-    let Reply::Array(parts) = reply else { return Err(UNREADABLE) };
-    match <[Reply; 3]>::try_from(parts) {
-        Ok([Reply::Integer(slot), Reply::Integer(cursor), Reply::Array(keys)]) => {
-            Ok((u16::try_from(slot).unwrap_or(SLOT_COUNT), cursor, keys))
-        }
-        _ => Err(UNREADABLE),
+/// A group's reply to `SCANSLOTS` or `COUNTSLOTS`.
+struct Page {
+    /// The slot to go on with; `SLOT_COUNT` behind the last.
+    next: u16,
+    /// `SCANSLOTS`: the cursor in that slot. `COUNTSLOTS`: the number of keys.
+    number: i64,
+    /// How many keys or slots follow, and those as the group has encoded them.
+    count: usize,
+    items: Shared,
+}
+
+impl Page {
+    fn read(reply: &Shared) -> Result<Self, Failure> {
+        use Token::{Array, Integer};
+        let mut reader = Reader::new(reply);
+        let [Ok(Array(3)), Ok(Integer(next)), Ok(Integer(number)), Ok(Array(count))] =
+            [(); 4].map(|()| reader.token())
+        else {
+            return Err(UNREADABLE);
+        };
+        let (next, items) = (
+            u16::try_from(next).unwrap_or(SLOT_COUNT),
+            reply.slice(reader.position()..reply.len()),
+        );
+        Ok(Self { next, number, count, items })
+    }
+
+    /// The slots with keys that `COUNTSLOTS` has named.
+    fn slots(&self) -> Result<Vec<Slot>, Failure> {
+        let mut reader = Reader::new(&self.items);
+        let slots = (0..self.count).map(|_| match reader.token() {
+            Ok(Token::Integer(number)) => Slot::new(u16::try_from(number).ok()?),
+            _ => None,
+        });
+        slots.collect::<Option<_>>().ok_or(UNREADABLE)
     }
 }
 
-/// Decodes the reply to `COUNTSLOTS`: the slot to go on with, the number of keys, and slots that have keys.
-fn counted(reply: Reply) -> Result<(u16, i64, Vec<Slot>), Failure> {
-    let (next, keys, slots) = scanned(reply)?;
-    let slot = |reply: Reply| match reply {
-        Reply::Integer(number) => Slot::new(u16::try_from(number).ok()?),
-        _ => None,
-    };
-    let slots: Option<Vec<Slot>> = slots.into_iter().map(slot).collect();
-    Ok((next, keys, slots.ok_or(UNREADABLE)?))
+/// The keys that `SCAN` or `KEYS` has found so far, as the groups have encoded them.
+#[derive(Debug, Default)]
+struct Found {
+    count: usize,
+    keys: Rope,
+}
+
+impl Found {
+    fn add(&mut self, page: &Page) {
+        self.count += page.count;
+        self.keys.push(page.items.clone());
+    }
+
+    /// The reply that is `head` and the array of the keys.
+    fn behind(&self, head: &str) -> ExecReply {
+        let mut reply = Rope::from(format!("{head}*{}\r\n", self.count).into_bytes());
+        reply.append(&self.keys);
+        ExecReply::Reply(reply)
+    }
 }
 
 impl Steps<'_> {
@@ -89,8 +123,8 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let count = words.iter().position(|word| word.eq_ignore_ascii_case(b"count"));
     let count = count.and_then(|at| integer(words.get(at + 1)?)).unwrap_or(10);
     let count = usize::try_from(count).unwrap_or(0);
-    let (calls_left, keys) = (SCAN_CALLS_MAX, Ok(Vec::new()));
-    let job = Scan { words: words.clone(), count, calls_left, cursor: 0, keys };
+    let (calls_left, found) = (SCAN_CALLS_MAX, Found::default());
+    let job = Scan { words: words.clone(), count, calls_left, cursor: 0, found };
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.scan_from((slot, place), &words);
     })
@@ -104,42 +138,32 @@ struct Scan {
     calls_left: u32,
     /// The cursor to return; 0 when the scan is complete.
     cursor: i64,
-    keys: Result<Vec<Reply>, Failure>,
+    found: Found,
 }
 
 impl MultiStep for Scan {
-    fn take(&mut self, _: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
-        match (outcome.and_then(scanned), &mut self.keys) {
-            (Ok((slot, cursor, more)), Ok(keys)) => {
-                keys.extend(more);
-                self.calls_left -= 1;
-                let next = steps.served_from(slot);
-                let cursor = if next.map(Slot::number) == Some(slot) { cursor } else { 0 };
-                self.cursor = next.map_or(0, |next| cursor << SLOT_BITS | i64::from(next.number()));
-                if keys.len() < self.count && self.calls_left > 0 {
-                    steps.scan_from((slot, cursor), &self.words);
-                }
-            }
-            (Err(error), _) => self.keys = Err(error),
-            (_, Err(_)) => {}
+    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        let page = Page::read(&outcome?)?;
+        self.found.add(&page);
+        self.calls_left -= 1;
+        let next = steps.served_from(page.next);
+        let cursor = if next.map(Slot::number) == Some(page.next) { page.number } else { 0 };
+        self.cursor = next.map_or(0, |next| cursor << SLOT_BITS | i64::from(next.number()));
+        if self.found.count < self.count && self.calls_left > 0 {
+            steps.scan_from((page.next, cursor), &self.words);
         }
+        Ok(())
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.keys {
-            Ok(keys) => {
-                writer.array(2);
-                writer.text(&self.cursor.to_string());
-                write_array(keys, writer);
-            }
-            Err(error) => write_failure(error, writer),
-        }
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        let cursor = self.cursor.to_string();
+        Some(self.found.behind(&format!("*2\r\n${}\r\n{cursor}\r\n", cursor.len())))
     }
 }
 
 pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let job = Matches { words: words.clone(), count: 0, found: Ok(Rope::default()) };
+    let job = Matches { words: words.clone(), found: Found::default() };
     gateway
         .router
         .begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.scan_from((0, 0), &words))
@@ -148,85 +172,51 @@ pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 #[derive(Debug)]
 struct Matches {
     words: [Vec<u8>; 4],
-    count: usize,
-    /// The keys as the groups have encoded them.
-    found: Result<Rope, Failure>,
+    found: Found,
 }
 
-impl routing::EncodedMultiStep for Matches {
-    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) {
-        if let Err(error) = outcome.and_then(|reply| self.add(&reply, steps)) {
-            self.found = Err(error);
-        }
-    }
-
-    fn finish(&mut self, _: &mut Connection) {}
-
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        let mut array = Rope::from(format!("*{}\r\n", self.count).into_bytes());
-        Some(match &self.found {
-            Ok(keys) => {
-                array.append(keys);
-                ExecReply::Reply(array)
-            }
-            Err(error) => ExecReply::Error(error.clone()),
-        })
-    }
-}
-
-impl Matches {
-    /// Takes a reply to `SCANSLOTS`, and asks for the next.
-    fn add(&mut self, reply: &Shared, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let mut reader = Reader::new(reply);
-        let [
-            Ok(Token::Array(3)),
-            Ok(Token::Integer(slot)),
-            Ok(Token::Integer(cursor)),
-            Ok(Token::Array(count)),
-        ] = [(); 4].map(|()| reader.token())
-        else {
-            return Err(UNREADABLE);
-        };
-        let keys = self.found.as_mut().expect("no step follows an error");
-        if steps.room == 0 && keys.len() > CROWDED_KEYS_MAX {
+impl MultiStep for Matches {
+    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        let page = Page::read(&outcome?)?;
+        if steps.room == 0 && self.found.keys.len() > CROWDED_KEYS_MAX {
             return Err(Refusal::NoRoom.into());
         }
-        keys.push(reply.slice(reader.position()..reply.len()));
-        self.count += count;
-        steps.scan_from((u16::try_from(slot).unwrap_or(SLOT_COUNT), cursor), &self.words);
+        self.found.add(&page);
+        steps.scan_from((page.next, page.number), &self.words);
         Ok(())
+    }
+
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        Some(self.found.behind(""))
     }
 }
 
 pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let job = Size(Ok(0));
+    let job = Size(0);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
 }
 
 /// A `DBSIZE` in flight, with the number of keys so far.
 #[derive(Debug)]
-struct Size(Result<i64, Failure>);
+struct Size(i64);
 
 impl MultiStep for Size {
-    fn take(&mut self, _: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
-        self.0 = outcome.and_then(counted).and_then(|(next, keys, _)| {
-            steps.count_from(next, 0);
-            self.0.clone().map(|before| before + keys)
-        });
+    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        let page = Page::read(&outcome?)?;
+        self.0 += page.number;
+        steps.count_from(page.next, 0);
+        Ok(())
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.0 {
-            Ok(keys) => writer.integer(*keys),
-            Err(error) => write_failure(error, writer),
-        }
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        Some(ExecReply::encoded(format!(":{}\r\n", self.0)))
     }
 }
 
 pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start = gateway.cx.random.u16(..SLOT_COUNT);
     let number = gateway.cx.random.u32(..);
-    let job = Random { start, number, has_turned: false, key: Ok(Reply::Null) };
+    let job = Random { start, number, has_turned: false, key: None };
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         // This node may serve no slot from `start` on.
         let from = steps.served_from(start).map_or(0, Slot::number);
@@ -241,7 +231,7 @@ struct Random {
     number: u32,
     /// The search has wrapped around from the last slot to the first.
     has_turned: bool,
-    key: Result<Reply, Failure>,
+    key: Option<Shared>,
 }
 
 impl Random {
@@ -257,29 +247,31 @@ impl Random {
 }
 
 impl MultiStep for Random {
-    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
-        match outcome {
-            Err(error) => self.key = Err(error),
-            Ok(Reply::Null) => self.proceed(step.slot.number() + 1, steps),
-            Ok(key @ Reply::Bulk(_)) => self.key = Ok(key),
-            Ok(reply) => match counted(reply) {
-                Err(error) => self.key = Err(error),
-                Ok((next, _, slots)) => match slots.first() {
-                    Some(&slot) => {
-                        let number = self.number.to_string();
-                        steps.read(Step { slot, part: 1 }, ["RANDOMSLOT", &number]);
-                    }
-                    None => self.proceed(next, steps),
-                },
-            },
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
+        let reply = outcome?;
+        match Reader::new(&reply).token() {
+            Ok(Token::Null) => self.proceed(step.slot.number() + 1, steps),
+            Ok(Token::Bulk(_)) => self.key = Some(reply),
+            _ => {
+                let (page, number) = (Page::read(&reply)?, self.number.to_string());
+                match page.slots()?.first() {
+                    Some(&slot) => steps.read(Step { slot, part: 1 }, ["RANDOMSLOT", &number]),
+                    None => self.proceed(page.next, steps),
+                }
+            }
         }
+        Ok(())
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.key {
-            Ok(key) => write_reply(key, writer),
-            Err(error) => write_failure(error, writer),
-        }
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        Some(
+            self.key.take().map_or(ExecReply::encoded("_\r\n"), |key| ExecReply::Reply(key.into())),
+        )
     }
 }
 
@@ -313,44 +305,48 @@ struct Flush {
 }
 
 impl MultiStep for Flush {
-    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         steps.database = u8::try_from(step.part).expect("each part is a database");
-        match outcome {
-            // Before cluster version 3 there is only database 0.
-            Err(error) if error.is_unknown_call() => {}
+        let taken = outcome.and_then(|reply| {
             // `FLUSHSLOT` returns how many keys are left in the slot.
-            Ok(Reply::Integer(left)) => {
+            if let Ok(Token::Integer(left)) = Reader::new(&reply).token() {
                 self.is_begun = true;
                 if left > 0 {
                     steps.write(step, ["FLUSHSLOT"]);
                 }
+                return Ok(());
             }
-            outcome => match outcome.and_then(counted) {
-                Ok((next, _, slots)) => {
-                    for slot in slots {
-                        steps.write(Step { slot, ..step }, ["FLUSHSLOT"]);
-                    }
-                    steps.count_from(next, SLOT_COUNT);
-                }
-                Err(error) => self.error = Some(error),
-            },
-        }
+            let page = Page::read(&reply)?;
+            for slot in page.slots()? {
+                steps.write(Step { slot, ..step }, ["FLUSHSLOT"]);
+            }
+            steps.count_from(page.next, SLOT_COUNT);
+            Ok(())
+        });
+        // Before cluster version 3 there is only database 0. The certainty of another failure shows only at the end.
+        self.error = taken.err().filter(|it| !it.is_unknown_call()).or(self.error.take());
+        Ok(())
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.error {
-            None => writer.ok(),
-            Some(error) if self.is_begun => {
-                write_failure(&Failure::in_part(Extent::SomeFlushed, error.clone()), writer);
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        Some(match self.error.take() {
+            None => ExecReply::ok(),
+            Some(it) if self.is_begun => {
+                ExecReply::Error(Failure::in_part(Extent::SomeFlushed, it))
             }
-            Some(error) => write_failure(error, writer),
-        }
+            Some(it) => ExecReply::Error(it),
+        })
     }
 }
 
 pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match slot_number(args.at(2)) {
-        Ok(slot) => ask_slot(&mut gateway.cx, state, slot, &call_of(["COUNTSLOT"])),
+        Ok(slot) => ask_slot(gateway, state, slot, &call_of(["COUNTSLOT"])),
         Err(error) => state.fail(error),
     }
 }
@@ -359,7 +355,7 @@ pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args
     let count = integer(args.at(3));
     match (slot_number(args.at(2)), count) {
         (Ok(slot), Some(0..)) => {
-            ask_slot(&mut gateway.cx, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)]))
+            ask_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)]))
         }
         (_, None) => state.fail(NOT_AN_INTEGER),
         _ => state.fail("ERR Invalid slot or number of keys"),
@@ -372,12 +368,9 @@ fn slot_number(text: &[u8]) -> Result<Slot, &'static str> {
 }
 
 /// Sends a read to one slot, wherever that is led, and answers the current command with its reply.
-fn ask_slot(cx: &mut Context, state: &mut Connection, slot: Slot, call: &[u8]) -> Verdict {
-    if !state.takes(Way::Read) {
-        return Verdict::Wait;
-    }
+fn ask_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[u8]) -> Verdict {
+    let call = Scope::of(state.modes.database).around(call).into();
+    let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
     let command = state.called().container();
-    let call = &Scope::of(state.modes.database).around(call);
-    let native = client::Command::CallSlot { slot, call, reads: true };
-    cx.begin(state, command, (Way::Read, Shape::Reply), native)
+    gateway.router.execute(&mut gateway.cx, state, command, Work::command(call, vec![slot], traits))
 }

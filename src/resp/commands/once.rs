@@ -7,14 +7,13 @@
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_client as client;
 use sunstar_commands::{Command, Flags};
 
 use super::eval::write_script_call;
 use crate::connection::{Connection, Shape};
 use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
-use crate::plan::{Line, Route, Traits, Way, Work};
+use crate::plan::{Line, Route, Traits, Work};
 use crate::protocol::{
     Args, INNER, NOT_AN_INTEGER, Unresolved, Verdict, keys, unknown, wrong_arity,
 };
@@ -100,7 +99,10 @@ fn work_of(
 pub(super) fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let command = state.called().container();
     let slot = gateway.cx.any_slot(state.mode());
-    let call = call_of(["SESSION", "OPEN"]);
-    let native = client::Command::CallSlot { slot, call: &call, reads: false };
-    gateway.cx.begin(state, command, (Way::Write, Shape::Reply), native)
+    let work = Work::command(
+        call_of(["SESSION", "OPEN"]).into(),
+        vec![slot],
+        Traits::KEYLESS | Traits::DIRECT,
+    );
+    gateway.router.execute(&mut gateway.cx, state, command, work)
 }

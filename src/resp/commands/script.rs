@@ -6,13 +6,12 @@ use sunstar_base::call::call_of;
 use sunstar_base::sources::Name;
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
-use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::plan::{Step, Steps, Way};
-use crate::protocol::{Args, Failure, Refusal, Unresolved, Verdict};
+use crate::plan::{ExecReply, Step, Steps, Way};
+use crate::protocol::{Answered, Args, Failure, Refusal, Unresolved, Verdict};
 use crate::routing::{MultiStep, READ, WRITE};
 use crate::scripts::Program;
 
@@ -114,17 +113,16 @@ struct Kill {
 }
 
 impl MultiStep for Kill {
-    fn take(&mut self, _: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
+    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let waited_ms = (steps.now.since(self.began).0 / 1_000).cast_signed();
-        self.is_stopped |= matches!(outcome, Ok(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
+        let reply = outcome.ok().and_then(|it| Reply::read(&it));
+        self.is_stopped |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
+        Ok(())
     }
 
-    fn answer(&self, writer: &mut Writer<'_>) {
-        if self.is_stopped {
-            writer.ok();
-        } else {
-            writer.error("NOTBUSY No scripts in execution right now.");
-        }
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        let not_busy = "-NOTBUSY No scripts in execution right now.\r\n";
+        Some(if self.is_stopped { ExecReply::ok() } else { ExecReply::encoded(not_busy) })
     }
 }
 

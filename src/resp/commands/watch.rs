@@ -12,12 +12,11 @@ use std::{iter, mem};
 
 use sunstar_base::Slot;
 use sunstar_client::Reply;
-use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{Step, Steps, WATCHED_MAX, Watched, Watchlist, Way};
-use crate::protocol::{Args, Failure, NO_ROOM, UNREADABLE, Unfit, Verdict, keys, write_failure};
+use crate::plan::{ExecReply, Step, Steps, WATCHED_MAX, Watched, Watchlist, Way};
+use crate::protocol::{Answered, Args, Failure, NO_ROOM, UNREADABLE, Unfit, Verdict, keys};
 use crate::routing::MultiStep;
 
 /// Bytes of watched keys that do not count against the budget, at most.
@@ -72,7 +71,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         state.ok();
         return Verdict::Done;
     }
-    let watching = Watching { signs: new.clone(), error: None };
+    let watching = Watching { signs: new.clone() };
     gateway.begin_steps(state, Way::Exclusive, watching, |steps| {
         for (slot, signs) in new {
             let keys = signs.iter().map(|(key, _)| &key[..]);
@@ -88,16 +87,16 @@ type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 #[derive(Debug)]
 struct Watching {
     signs: BTreeMap<Slot, Signs>,
-    error: Option<Failure>,
 }
 
 impl MultiStep for Watching {
-    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>) {
-        let found = match outcome {
-            Ok(Reply::Array(found)) => found,
-            Ok(_) => Vec::new(),
-            Err(error) => return self.error = Some(error),
-        };
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
+        let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(UNREADABLE) };
         let signs = self.signs.get_mut(&step.slot).expect("it was asked");
         let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
         for ((_, sign), found) in unknown.zip(found) {
@@ -110,29 +109,25 @@ impl MultiStep for Watching {
         }
         let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
-        if unknown.peek().is_none() {
-            return;
+        match unknown.peek() {
+            Some(_) if step.part == MARK => return Err(UNREADABLE),
+            Some(_) => {
+                steps.write(Step { part: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
+            }
+            None => {}
         }
-        if step.part == MARK {
-            return self.error = Some(UNREADABLE);
-        }
-        steps.write(Step { part: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
+        Ok(())
     }
 
-    fn finish(&mut self, state: &mut Connection) {
-        if self.error.is_none() {
-            let (found, database) =
-                (mem::take(&mut self.signs).into_values().flatten(), state.modes.database);
-            found
-                .filter_map(|(key, sign)| Some(Watched { database, key, sign: sign? }))
-                .for_each(|watched| state.multi.watched.add(watched));
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
+        let database = state.modes.database;
+        for (key, sign) in mem::take(&mut self.signs).into_values().flatten() {
+            state.multi.watched.add(Watched {
+                database,
+                key,
+                sign: sign.expect("no step has failed"),
+            });
         }
-    }
-
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.error {
-            Some(error) => write_failure(error, writer),
-            None => writer.ok(),
-        }
+        Some(ExecReply::ok())
     }
 }

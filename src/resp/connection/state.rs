@@ -318,8 +318,9 @@ impl Connection {
         self.burst.settle(&mut self.replies, |replies| replies.fill_long(place, reply));
     }
 
-    /// Answers a command in flight with a reply of any length.
-    pub(crate) fn settle_with(&mut self, place: u64, silent: bool, reply: ExecReply) {
+    /// Answers a command in flight with a reply of any length, or with no bytes.
+    pub(crate) fn settle_with(&mut self, place: u64, silent: bool, reply: Option<ExecReply>) {
+        let Some(reply) = reply else { return self.settle(place, silent, |_| {}) };
         match reply {
             ExecReply::Reply(reply) if reply.len() > AT_ONCE_MAX => {
                 self.settle_long(place, silent, LongReply::stored(reply, self.replies.protocol));

@@ -210,12 +210,23 @@ impl Context {
 
     /// An empty list of steps, for a multi-step command to fill.
     pub(crate) fn steps(&self, mode: Mode, database: u8) -> Steps<'_> {
-        let (when, rules) =
-            ((self.now, self.wall_time()), (self.rules, self.calls.core.call_max()));
-        let mut steps = Steps::new((&self.view, &self.outages), mode, database, when, rules);
-        steps.room = self.budget.room();
-        steps.string_max = self.stats.parameters.size(Parameter::ArgumentMax);
-        steps
+        Steps {
+            view: &self.view,
+            outages: &self.outages,
+            now: self.now,
+            wall: self.wall_time(),
+            mode,
+            database,
+            room: self.budget.room(),
+            string_max: self.stats.parameters.size(Parameter::ArgumentMax),
+            is_followed: false,
+            is_exclusive: false,
+            rules: self.rules,
+            call_max: self.calls.core.call_max(),
+            in_flight: 0,
+            script_notes: Vec::new(),
+            requests: Vec::new(),
+        }
     }
 
     /// The other cores of this node.

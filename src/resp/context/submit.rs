@@ -116,18 +116,6 @@ impl Context {
         Some(said)
     }
 
-    /// Gives a command to the client core; its outcome will be answered in its turn.
-    pub(crate) fn begin(
-        &mut self,
-        state: &mut Connection,
-        command: &'static Command,
-        (reach, shape): (impl Into<Reach>, Shape),
-        native: client::Command<'_>,
-    ) -> Verdict {
-        let ticket = self.submit(native, None);
-        self.begin_submitted(state, command, (reach.into(), shape), ticket)
-    }
-
     /// Gives the client core the call that is the submitter's buffer and `args`.
     pub(crate) fn submit_buffer(
         &mut self,
@@ -155,27 +143,15 @@ impl Context {
         (plan, shape): (Plan, Shape),
         ticket: Result<usize, CommandError>,
     ) -> Verdict {
-        let verdict = self.begin_submitted(state, command, (plan.reach, shape), ticket);
-        if plan.is_exclusive {
-            state.make_exclusive();
-        }
-        verdict
-    }
-
-    #[inline]
-    fn begin_submitted(
-        &mut self,
-        state: &mut Connection,
-        command: &'static Command,
-        (reach, shape): (Reach, Shape),
-        ticket: Result<usize, CommandError>,
-    ) -> Verdict {
         let ticket = match ticket {
             Ok(ticket) => ticket,
             Err(error) => return self.reject(state, command, &format!("ERR {error}")),
         };
-        let pending = state.begin_call(command, (reach, shape), self.now);
+        let pending = state.begin_call(command, (plan.reach, shape), self.now);
         self.put_in_flight(ticket, pending);
+        if plan.is_exclusive {
+            state.make_exclusive();
+        }
         Verdict::Begun
     }
 

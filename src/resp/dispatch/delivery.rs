@@ -125,7 +125,7 @@ impl Gateway {
                 let replies =
                     reply_of(&completion.outcome).map(|it| elements_in(&it.to_vec().into()));
                 let reply = state.learn_replies(replies);
-                state.settle_with(pending.place, pending.silent, reply);
+                state.settle_with(pending.place, pending.silent, Some(reply));
             } else {
                 state.settle(pending.place, pending.silent, |writer| {
                     pending.answer(&completion.outcome, writer);
@@ -202,7 +202,7 @@ impl Gateway {
             (Shape::Value, Ok(value)) => state.settle_long(place, silent, LongReply::bulk(value)),
             (shape, outcome) => {
                 let reply = state.reply_to(shape, outcome);
-                state.settle_with(place, silent, reply);
+                state.settle_with(place, silent, Some(reply));
             }
         }
         self.cx.stats.settled(state, place, pending.command, when);

@@ -12,3 +12,14 @@ pub(crate) enum ExecReply {
     Nothing,
     Error(Failure),
 }
+
+impl ExecReply {
+    /// A reply in RESP3, as a group would encode it.
+    pub(crate) fn encoded(reply: impl Into<Vec<u8>>) -> Self {
+        Self::Reply(reply.into().into())
+    }
+
+    pub(crate) fn ok() -> Self {
+        Self::encoded("+OK\r\n")
+    }
+}

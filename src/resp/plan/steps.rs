@@ -30,7 +30,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) now: Time,
     pub(crate) wall: WallTime,
     /// The listener's mode, which decides which slots a command on the whole keyspace covers.
-    mode: Mode,
+    pub(crate) mode: Mode,
     /// The database that `read` and `write` use; at first the connection's.
     pub(crate) database: u8,
     /// The bytes left in the memory budget. At 0, no more long replies may be collected.
@@ -48,7 +48,7 @@ pub(crate) struct Steps<'a> {
     pub(crate) in_flight: usize,
     /// What the scripts of a rehearsal that has just ended have done, for statistics, `MONITOR` and `ACL LOG`.
     pub(crate) script_notes: Vec<u8>,
-    requests: Vec<Request>,
+    pub(crate) requests: Vec<Request>,
 }
 
 #[derive(Debug)]
@@ -76,34 +76,7 @@ pub(crate) struct Merged {
     pub(crate) is_pipelined: bool,
 }
 
-impl<'a> Steps<'a> {
-    pub(crate) const fn new(
-        (view, outages): (&'a View, &'a Outages),
-        mode: Mode,
-        database: u8,
-        (now, wall): (Time, WallTime),
-        (rules, call_max): (Rules, usize),
-    ) -> Self {
-        let (is_followed, is_exclusive) = (false, false);
-        Self {
-            view,
-            outages,
-            now,
-            wall,
-            mode,
-            database,
-            room: usize::MAX,
-            string_max: usize::MAX,
-            is_followed,
-            is_exclusive,
-            rules,
-            call_max,
-            in_flight: 0,
-            script_notes: Vec::new(),
-            requests: Vec::new(),
-        }
-    }
-
+impl Steps<'_> {
     /// Adds a reply's size to what its command has `collected`. Fails if that is much and the memory budget is used up.
     pub(crate) fn collect(&self, reply: Shared, collected: &mut usize) -> Answered {
         *collected += reply.len();
@@ -155,10 +128,6 @@ impl<'a> Steps<'a> {
 
     pub(crate) fn last_request(&mut self) -> Option<&mut Request> {
         self.requests.last_mut()
-    }
-
-    pub(crate) fn into_requests(self) -> Vec<Request> {
-        self.requests
     }
 
     /// The first slot, from number `from` on, that this node serves to the client: for a plain client, any.

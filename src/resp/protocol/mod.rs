@@ -20,8 +20,6 @@ pub(crate) use failure::{
     Answered, Code, Extent, Failure, Refusal, UNANSWERED, UNREADABLE, reply_of,
 };
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
-pub(crate) use replies::{
-    elements_in, write_array, write_encoded, write_failure, write_names, write_reply,
-};
+pub(crate) use replies::{elements_in, write_encoded, write_failure, write_names};
 pub(crate) use rope::{Rope, Shared};
 pub(crate) use verdict::{Unresolved, Verdict};

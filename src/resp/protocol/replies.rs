@@ -2,7 +2,6 @@
 
 use sunstar_base::ClusterVersion;
 use sunstar_base::signal::Signal;
-use sunstar_client::Reply;
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Writer, elements_of};
 
@@ -47,35 +46,8 @@ fn awaits_upgrade(reply: &[u8]) -> Option<String> {
     ))
 }
 
-/// Writes a decoded reply.
-pub(crate) fn write_reply(reply: &Reply, writer: &mut Writer<'_>) {
-    match reply {
-        Reply::Simple(text) => writer.simple(text),
-        Reply::Error(text) => writer.error(text),
-        Reply::Integer(number) => writer.integer(*number),
-        Reply::Bulk(bytes) => writer.bulk(bytes),
-        Reply::Null => writer.null(),
-        Reply::Array(values) => write_array(values, writer),
-        Reply::Map(pairs) => {
-            writer.map(pairs.len());
-            for (key, value) in pairs {
-                write_reply(key, writer);
-                write_reply(value, writer);
-            }
-        }
-    }
-}
-
 /// Writes the names of flags as a set.
 pub(crate) fn write_names(names: impl Iterator<Item = String>, writer: &mut Writer<'_>) {
     let names: Vec<_> = names.collect();
     writer.simple_set(&names.iter().map(String::as_str).collect::<Vec<_>>());
-}
-
-/// Writes an array of decoded replies.
-pub(crate) fn write_array(values: &[Reply], writer: &mut Writer<'_>) {
-    writer.array(values.len());
-    for value in values {
-        write_reply(value, writer);
-    }
 }

@@ -128,20 +128,14 @@ impl Router {
             Route::OneGroup(Call::Across { .. }) | Route::Split => {
                 let mut steps = cx.steps(state.mode(), 0);
                 let job = Divided::begin(shared.clone(), (plan, shape), work, &mut steps);
-                self.send_requests(
-                    cx,
-                    state,
-                    (command, plan.footprint()),
-                    job,
-                    steps.into_requests(),
-                )
+                self.send_requests(cx, state, (command, plan.footprint()), job, steps.requests)
             }
             Route::OneGroup(Call::Tentative { .. })
             | Route::ValidatedRead(Validation::Stamps)
             | Route::Commit => {
                 let mut steps = cx.steps(state.mode(), 0);
                 let job = Atomic::begin(shared.clone(), (plan, shape), work, &mut steps);
-                let requests = steps.into_requests();
+                let requests = steps.requests;
                 let verdict =
                     self.send_requests(cx, state, (command, plan.footprint()), job, requests);
                 if plan.is_pipelined() {

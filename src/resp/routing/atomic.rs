@@ -15,7 +15,7 @@ use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
 
 use super::commit::{Commit, Coordination, Whose};
 use super::stamped_read::{ReadEnd, StampedRead};
-use super::state::EncodedMultiStep;
+use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{
     Call, ENVELOPE_BYTES, ExecReply, Merged, Plan, Route, Sharing, Step, Steps, Traits, Work,
@@ -33,7 +33,7 @@ pub(super) struct Atomic {
     phase: Phase,
     /// The work's outcome, from when it is known until it becomes the reply.
     outcome: Option<Answered>,
-    /// The reply, until the connection takes it.
+    /// The reply of a stamped read, which stands for the outcome.
     reply: Option<ExecReply>,
     /// The tentative call has needed another group, and has held up the later commands of its chain.
     has_strayed: bool,
@@ -172,8 +172,13 @@ impl Atomic {
     }
 }
 
-impl EncodedMultiStep for Atomic {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl MultiStep for Atomic {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         let outcome = match &mut self.phase {
             Phase::Tentative => self.take_tentative(outcome, steps),
             Phase::Reading(read) => {
@@ -181,7 +186,8 @@ impl EncodedMultiStep for Atomic {
                 ending.and_then(|ending| self.end_read(ending, steps))
             }
             Phase::Sharing if matches!(outcome, Err(Failure::Refused(Refusal::Unshared))) => {
-                return self.commit(Sharing::Nobody, steps);
+                self.commit(Sharing::Nobody, steps);
+                None
             }
             Phase::Sharing => Some(outcome),
             Phase::Committing(commit) => commit.take(step.slot, outcome, steps),
@@ -194,6 +200,7 @@ impl EncodedMultiStep for Atomic {
             Some(outcome) => self.outcome = Some(outcome),
             None => {}
         }
+        Ok(())
     }
 
     fn check_invariants(&self) {
@@ -212,9 +219,9 @@ impl EncodedMultiStep for Atomic {
         self.outcome.is_some() || self.reply.is_some()
     }
 
-    fn finish(&mut self, state: &mut Connection) {
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         if self.work.has(Traits::TRY) && !state.ends_wait(self.outcome.as_ref()) {
-            return;
+            return None;
         }
         if self.plan.reports_reads {
             self.take_reads(state);
@@ -222,12 +229,6 @@ impl EncodedMultiStep for Atomic {
         if self.has_strayed && self.work.has(Traits::ANY_KEYS) {
             state.burst.note_scattered();
         }
-        if let Some(outcome) = self.outcome.take() {
-            self.reply = Some(state.reply_to(self.shape, outcome));
-        }
-    }
-
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        self.reply.take()
+        self.reply.take().or_else(|| Some(state.reply_to(self.shape, self.outcome.take()?)))
     }
 }

@@ -15,11 +15,11 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 
 use sunstar_txn::{Answer, Step as Kind};
-use sunstar_wire::resp::{Reader, Token, Writer};
+use sunstar_wire::resp::{Reader, Token};
 
 use super::atomic::Atomic;
 use super::commit::Coordination;
-use super::state::EncodedMultiStep;
+use super::state::MultiStep;
 use super::survey::Survey;
 use crate::connection::{Connection, Shape};
 use crate::plan::{ExecReply, Plan, Step, Steps, Work};
@@ -47,10 +47,9 @@ enum Phase {
     Surveying,
     After,
     Repeating(Box<Atomic>),
-    Failed(Failure),
 }
 
-impl<J: EncodedMultiStep> Census<J> {
+impl<J: MultiStep> Census<J> {
     /// Begins a census. `repeat`: the command as atomic work. `is_one_step`: skip the first stamps, because the survey
     /// takes a single step unless a slot is locked. If it takes more, the stamps differ and the command is repeated.
     pub(super) fn begin(
@@ -70,7 +69,7 @@ impl<J: EncodedMultiStep> Census<J> {
         Self { shared, survey, whole: Some(repeat), phase, difference: 0, bytes: 0 }
     }
 
-    fn take_stamp(&mut self, outcome: Answered, steps: &mut Steps<'_>) {
+    fn take_stamp(&mut self, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let (stamp, next) = match outcome.and_then(|it| stamped(&it).ok_or(UNREADABLE)) {
             Ok(found) => found,
             // A group of an earlier cluster version takes part in no transaction.
@@ -78,7 +77,7 @@ impl<J: EncodedMultiStep> Census<J> {
                 self.whole = None;
                 (0, None)
             }
-            Err(error) => return self.phase = Phase::Failed(error),
+            Err(error) => return Err(error),
         };
         let is_before = matches!(self.phase, Phase::Before);
         self.difference =
@@ -89,35 +88,42 @@ impl<J: EncodedMultiStep> Census<J> {
             self.phase = Phase::Surveying;
             self.survey.send(steps);
         } else if let Some((plan, work)) = self.whole.take().filter(|_| self.difference != 0) {
-            self.phase = Phase::Repeating(Box::new(Atomic::begin(
-                self.shared.clone(),
-                (plan, Shape::Reply),
-                work,
-                steps,
-            )));
+            let atomic = Atomic::begin(self.shared.clone(), (plan, Shape::Reply), work, steps);
+            self.phase = Phase::Repeating(Box::new(atomic));
         }
+        Ok(())
     }
 
-    fn take_surveyed(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
-        let (is_first, has_failed) = (self.bytes == 0, outcome.is_err());
+    fn take_surveyed(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
+        let is_first = self.bytes == 0;
         self.bytes += outcome.as_ref().map_or(0, |reply| reply.len());
-        self.survey.take(step, outcome, steps);
+        self.survey.take(step, outcome, steps)?;
         // A survey of a single step is atomic anyway.
-        let is_final = is_first || has_failed || self.bytes > REPEATED_MAX || self.whole.is_none();
+        let is_final = is_first || self.bytes > REPEATED_MAX || self.whole.is_none();
         if steps.last_request().is_none() && !is_final {
             self.phase = Phase::After;
             stamp_from(Slot::default(), steps);
         }
+        Ok(())
     }
 }
 
-impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl<J: MultiStep> MultiStep for Census<J> {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         match &mut self.phase {
             Phase::Before | Phase::After => self.take_stamp(outcome, steps),
             Phase::Surveying => self.take_surveyed(step, outcome, steps),
             Phase::Repeating(atomic) => atomic.take(step, outcome, steps),
-            Phase::Failed(_) => unreachable!("no step follows an error"),
         }
     }
 
@@ -137,26 +143,12 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Census<J> {
         matches!(&self.phase, Phase::Repeating(atomic) if atomic.has_reply())
     }
 
-    fn finish(&mut self, state: &mut Connection) {
-        self.survey.finish(state);
-    }
-
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        let outcome = match &self.phase {
-            Phase::Failed(error) => return Some(ExecReply::Error(error.clone())),
-            Phase::Repeating(atomic) => atomic.outcome().cloned(),
-            _ => None,
-        };
-        match outcome {
-            Some(Ok(reply)) => Some(ExecReply::Reply(reply.into())),
-
-            Some(Err(error)) if error.is_outage() => Some(ExecReply::Error(error)),
-            _ => self.survey.take_reply(),
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
+        let Phase::Repeating(atomic) = &mut self.phase else { return self.survey.finish(state) };
+        match atomic.finish(state) {
+            Some(ExecReply::Error(failure)) if !failure.is_outage() => self.survey.finish(state),
+            reply => reply,
         }
-    }
-
-    fn answer(&self, writer: &mut Writer<'_>) {
-        self.survey.answer(writer);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::commit::Coordination;
-use super::state::EncodedMultiStep;
+use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{Call, ExecReply, Plan, Route, Split, Step, Steps, Work};
 use crate::protocol::{Answered, CROSS_SLOT, Code, Failure, Rope};
@@ -19,8 +19,6 @@ pub(super) struct Divided {
     split: Option<Split>,
     /// The outcome of the `ACROSS` call, or of the part with the watched keys if that ends the work.
     outcome: Option<Answered>,
-    /// The reply, from when every step has its outcome until the connection takes it.
-    reply: Option<ExecReply>,
 }
 
 impl Divided {
@@ -30,9 +28,8 @@ impl Divided {
         work: Work,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let (fallback, split, outcome, reply) = Default::default();
         let is_paced = plan.is_exclusive;
-        let mut job = Self { shared, fallback, is_paced, shape, split, outcome, reply };
+        let mut job = Self { shared, fallback: None, is_paced, shape, split: None, outcome: None };
         if let Route::OneGroup(Call::Across { may_split }) = plan.route {
             steps.send(Step { slot: work.slots[0], part: 0 }, work.whole(), work.reads());
             job.fallback = may_split.then_some(work);
@@ -51,14 +48,19 @@ impl Divided {
     }
 }
 
-impl EncodedMultiStep for Divided {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl MultiStep for Divided {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         if let Some(split) = &mut self.split {
             self.outcome = split.take(step, outcome, steps);
             if self.outcome.is_none() {
                 split.send_next(self.is_paced, steps);
             }
-            return;
+            return Ok(());
         }
         self.shared.knows_across.update(|it| it || outcome.is_ok());
         match (self.fallback.take(), outcome) {
@@ -67,10 +69,11 @@ impl EncodedMultiStep for Divided {
             }
             (_, outcome) => self.outcome = Some(outcome),
         }
+        Ok(())
     }
 
-    fn finish(&mut self, state: &mut Connection) {
-        self.reply = Some(match self.outcome.take() {
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
+        Some(match self.outcome.take() {
             Some(outcome) => state.reply_to(self.shape, outcome),
             None => match self.split.take().expect("it was sent whole, or split").join() {
                 joined if self.shape == Shape::Queued => state.learn_replies(joined.map(Some)),
@@ -80,11 +83,7 @@ impl EncodedMultiStep for Divided {
                 Ok(mut replies) => ExecReply::Reply(replies.pop().expect("it is one command")),
                 Err(failure) => ExecReply::Error(failure),
             },
-        });
-    }
-
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        self.reply.take()
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use sunstar_commands::{Flags, Id};
 use super::atomic::Atomic;
 use super::census::Census;
 use super::legacy::Flushing;
-use super::state::{EncodedMultiStep, Router};
+use super::state::{MultiStep, Router};
 use super::survey::Survey;
 use crate::connection::{Connection, Shape};
 use crate::context::{Context, rope_of};
@@ -22,7 +22,7 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         args: Args<'_>,
-        job: impl EncodedMultiStep + 'static,
+        job: impl MultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let (command, database) = (state.called(), state.modes.database);
@@ -39,12 +39,12 @@ impl Router {
         match plan.route {
             Route::Split => {
                 ask(&mut steps);
-                self.send_requests(cx, state, own, job, steps.into_requests())
+                self.send_requests(cx, state, own, job, steps.requests)
             }
             Route::ValidatedRead(Validation::Survey) => {
                 ask(&mut steps);
                 let survey = Survey::around(job, &mut steps);
-                self.send_requests(cx, state, own, survey, steps.into_requests())
+                self.send_requests(cx, state, own, survey, steps.requests)
             }
             Route::ValidatedRead(_) => {
                 work.traits.remove(Traits::WALKS);
@@ -52,14 +52,14 @@ impl Router {
                 let survey = Survey::new(job, cx.steps(state.mode(), database), ask);
                 let is_one_step = command.id == Id::DBSIZE && cx.has_one_owner;
                 let census = Census::begin(shared, survey, repeat, is_one_step, &mut steps);
-                self.send_requests(cx, state, own, census, steps.into_requests())
+                self.send_requests(cx, state, own, census, steps.requests)
             }
             _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.steps(state.mode(), database);
                 ask(&mut later);
                 let atomic = Atomic::begin(shared, (plan, Shape::Reply), work, &mut steps);
-                let flush = Flushing::new(atomic, job, later.into_requests());
-                self.send_requests(cx, state, own, flush, steps.into_requests())
+                let flush = Flushing::new(atomic, job, later.requests);
+                self.send_requests(cx, state, own, flush, steps.requests)
             }
             _ => self.begin(cx, state, (command, Shape::Reply), plan, work),
         }

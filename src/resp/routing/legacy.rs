@@ -1,9 +1,7 @@
 //! At cluster version 4, a flush is first tried atomically. If it is too large (`commit/legacy.rs`), it goes slot by slot.
 
-use sunstar_wire::resp::Writer;
-
 use super::atomic::Atomic;
-use super::state::EncodedMultiStep;
+use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
 use crate::protocol::{Answered, Failure, Refusal};
@@ -24,18 +22,24 @@ impl<J> Flushing<J> {
     }
 }
 
-impl<J: EncodedMultiStep> EncodedMultiStep for Flushing<J> {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl<J: MultiStep> MultiStep for Flushing<J> {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         let Some(atomic) = &mut self.atomic else {
             return self.stepwise.take(step, outcome, steps);
         };
-        atomic.take(step, outcome, steps);
+        atomic.take(step, outcome, steps)?;
         if is_too_large(atomic) && steps.in_flight == 0 && steps.last_request().is_none() {
             self.atomic = None;
             for Request { step, call, reads, .. } in self.requests.drain(..) {
                 steps.send(step, call, reads);
             }
         }
+        Ok(())
     }
 
     fn check_invariants(&self) {
@@ -52,19 +56,11 @@ impl<J: EncodedMultiStep> EncodedMultiStep for Flushing<J> {
         self.atomic.as_ref().is_some_and(|it| it.has_reply() && !is_too_large(it))
     }
 
-    fn finish(&mut self, state: &mut Connection) {
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         match &mut self.atomic {
             Some(atomic) => atomic.finish(state),
             None => self.stepwise.finish(state),
         }
-    }
-
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        self.atomic.as_mut()?.take_reply()
-    }
-
-    fn answer(&self, writer: &mut Writer<'_>) {
-        self.stepwise.answer(writer);
     }
 }
 

@@ -5,12 +5,11 @@ use std::rc::Rc;
 use sunstar_base::{Micros, Time};
 
 use super::commit::{BatchEvents, Commit, Entry, Need, SharedBatch, Whose};
-use super::state::{EncodedMultiStep, Router};
-use crate::connection::Connection;
+use super::state::{MultiStep, Router};
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Step, Steps};
-use crate::protocol::{Answered, Refusal};
+use crate::protocol::{Answered, Failure, Refusal};
 
 /// How often a core removes the records of its decisions, all together. One by one, each would cost a disk write.
 const FORGET_PERIOD: Micros = Micros::from_millis(20);
@@ -59,7 +58,7 @@ impl Router {
                 &mut steps,
             );
             drop(batch);
-            let (requests, events) = (steps.into_requests(), self.merger.events.clone());
+            let (requests, events) = (steps.requests, self.merger.events.clone());
             let mut job =
                 BatchCommit { commit, batch: shared, events, needs: Vec::new(), is_decided: false };
             job.update_merger();
@@ -104,8 +103,13 @@ impl BatchCommit {
     }
 }
 
-impl EncodedMultiStep for BatchCommit {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl MultiStep for BatchCommit {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         self.take_members();
         if let Some(outcome) = self.commit.take(step.slot, outcome, steps) {
             self.decide(outcome);
@@ -115,6 +119,7 @@ impl EncodedMultiStep for BatchCommit {
             last.pause = pause;
         }
         self.update_merger();
+        Ok(())
     }
 
     fn check_invariants(&self) {
@@ -126,6 +131,4 @@ impl EncodedMultiStep for BatchCommit {
         self.commit.review_outages(steps);
         self.update_merger();
     }
-
-    fn finish(&mut self, _: &mut Connection) {}
 }

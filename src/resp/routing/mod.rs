@@ -34,5 +34,5 @@ mod waiting;
 
 pub(crate) use keyspace::keyspace_head;
 pub(crate) use registry::{READ, WRITE};
-pub(crate) use state::{EncodedMultiStep, MultiStep, Router};
+pub(crate) use state::{MultiStep, Router};
 pub(crate) use waiting::{BlockingCommand, end_wait_across, note_watcher};

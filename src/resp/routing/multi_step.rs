@@ -9,10 +9,9 @@
 use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
-use super::state::{EncodedMultiStep, InFlight, Router};
+use super::state::{InFlight, MultiStep, Router};
 use crate::connection::{Connection, Pending, Popped, Shape};
 use crate::context::Context;
-use crate::node::Mode;
 use crate::plan::{Reach, Request, Step, Steps, Way};
 use crate::protocol::{Answered, Failure, Refusal, Verdict};
 
@@ -23,12 +22,12 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         way: Way,
-        job: impl EncodedMultiStep + 'static,
+        job: impl MultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
         let mut steps = cx.steps(state.mode(), state.modes.database);
         ask(&mut steps);
-        self.send_requests(cx, state, (state.called().container(), way), job, steps.into_requests())
+        self.send_requests(cx, state, (state.called().container(), way), job, steps.requests)
     }
 
     /// Begins a multi-step command whose first steps are `requests`.
@@ -37,27 +36,21 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         (command, reach): (&'static Command, impl Into<Reach>),
-        job: impl EncodedMultiStep + 'static,
+        job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) -> Verdict {
         let pending = state.begin_call(command, (reach.into(), Shape::Ok), cx.now);
         let number = self.begun;
         self.begun += 1;
         let (database, in_burst) = (state.modes.database, state.burst.reached.len());
-        let mut in_flight = InFlight {
-            job: Box::new(job),
-            pending,
-            mode: state.mode(),
-            database,
-            awaited: 0,
-            is_answered: false,
-            in_burst,
-        };
+        let (mode, is_answered) = (state.mode(), false);
+        let mut in_flight =
+            InFlight { mode, database, is_answered, in_burst, ..InFlight::new(job, pending) };
         self.take_steps(cx, &mut in_flight, number, requests, pending);
         if in_flight.awaited == 0 {
-            in_flight.job.finish(state);
+            let reply = in_flight.finish(state);
             cx.outbox.ready.extend(state.prefetch.is_some().then_some(state.id));
-            answer(&mut *in_flight.job, state, &pending);
+            state.settle_with(pending.place, pending.silent, reply);
             return Verdict::Done;
         }
         self.multi_steps.insert(number, in_flight);
@@ -68,20 +61,12 @@ impl Router {
     pub(super) fn send_unawaited(
         &mut self,
         cx: &mut Context,
-        job: impl EncodedMultiStep + 'static,
+        job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) {
         let (number, pending) = (self.begun, cx.unawaited(Way::Write.into()));
         self.begun += 1;
-        let mut in_flight = InFlight {
-            job: Box::new(job),
-            pending,
-            mode: Mode::Plain,
-            database: 0,
-            awaited: 0,
-            is_answered: true,
-            in_burst: 0,
-        };
+        let mut in_flight = InFlight::new(job, pending);
         self.take_steps(cx, &mut in_flight, number, requests, pending);
         self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
     }
@@ -105,9 +90,9 @@ impl Router {
         let burst = state.map(|state| &state.burst.reached);
         steps.is_followed = burst.is_some_and(|burst| burst.len() > in_flight.in_burst);
         steps.in_flight = in_flight.awaited;
-        in_flight.job.take(step, outcome, &mut steps);
+        in_flight.take(step, outcome, &mut steps);
         let notes = std::mem::take(&mut steps.script_notes);
-        let (is_exclusive, requests) = (steps.is_exclusive, steps.into_requests());
+        let (is_exclusive, requests) = (steps.is_exclusive, steps.requests);
         cx.script_notes.extend(notes);
         if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_exclusive) {
             state.make_exclusive();
@@ -115,7 +100,7 @@ impl Router {
         self.take_steps(cx, &mut in_flight, number, requests, pending);
         if !in_flight.is_answered && (in_flight.awaited == 0 || in_flight.job.has_reply()) {
             in_flight.is_answered = true;
-            let popped = conclude(cx, &mut *in_flight.job, &pending);
+            let popped = conclude(cx, &mut in_flight, &pending);
             self.popped.extend(popped.map(|it| (it, pending)));
         }
         if is_tracking && in_flight.is_answered {
@@ -133,7 +118,7 @@ impl Router {
                 (cx.steps(in_flight.mode, in_flight.database), in_flight.pending);
             steps.in_flight = in_flight.awaited;
             in_flight.job.review_outages(&mut steps);
-            let requests = steps.into_requests();
+            let requests = steps.requests;
             self.take_steps(cx, in_flight, number, requests, pending);
         }
         self.multi_steps = multi_steps;
@@ -177,8 +162,8 @@ impl Router {
             } else if let Err(error) = submit(cx, number, request, pending) {
                 let mut steps = cx.steps(in_flight.mode, in_flight.database);
                 steps.in_flight = in_flight.awaited + requests.len();
-                in_flight.job.take(step, Err(error), &mut steps);
-                requests.extend(steps.into_requests());
+                in_flight.take(step, Err(error), &mut steps);
+                requests.extend(steps.requests);
                 continue;
             }
             in_flight.awaited += 1;
@@ -217,27 +202,20 @@ fn submit(
 }
 
 /// Answers a command that was in flight, and lets its connection go on. The reply of a blocking pop is returned instead.
-fn conclude(cx: &mut Context, job: &mut dyn EncodedMultiStep, pending: &Pending) -> Option<Popped> {
+fn conclude(cx: &mut Context, in_flight: &mut InFlight, pending: &Pending) -> Option<Popped> {
     let (at, took) = (cx.wall_time(), cx.now.since(pending.began));
     let mut state = cx.connections.take_out(pending.connection)?;
-    job.finish(&mut state);
+    let reply = in_flight.finish(&mut state);
     if let Some(popped) = state.prefetch.as_mut().and_then(|it| it.popped.take()) {
         state.waiting.last_source = popped.source();
         cx.connections.put_back(state);
         return Some(popped);
     }
-    answer(job, &mut state, pending);
+    state.settle_with(pending.place, pending.silent, reply);
     if state.prefetch.is_none() {
         cx.stats.settled(&mut state, pending.place, pending.command, (at, took));
     }
     cx.connections.put_back(state);
     cx.proceed(pending.connection);
     None
-}
-
-fn answer(job: &mut dyn EncodedMultiStep, state: &mut Connection, pending: &Pending) {
-    match job.take_reply() {
-        Some(reply) => state.settle_with(pending.place, pending.silent, reply),
-        None => state.settle(pending.place, pending.silent, |writer| job.answer(writer)),
-    }
 }

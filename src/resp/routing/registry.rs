@@ -3,15 +3,12 @@
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_client::Reply;
-use sunstar_wire::resp::Writer;
 
-use super::state::{EncodedMultiStep, Router};
-use crate::connection::Connection;
+use super::state::{MultiStep, Router};
+use crate::connection::{Connection, Shape};
 use crate::context::Context;
-use crate::plan::{Step, Steps, Way};
-use crate::protocol::{
-    Answered, Failure, Refusal, Unresolved, Verdict, write_encoded, write_failure,
-};
+use crate::plan::{ExecReply, Step, Steps, Way};
+use crate::protocol::{Answered, Failure, Refusal, Unresolved, Verdict};
 
 pub(crate) const READ: &[u8] = b"REGISTRY_RO";
 pub(crate) const WRITE: &[u8] = b"REGISTRY";
@@ -20,7 +17,7 @@ pub(crate) const WRITE: &[u8] = b"REGISTRY";
 pub(crate) struct RegistryCall {
     /// Whether the outcome is the command's reply. Otherwise it is left in the connection's `Prefetch`.
     answers: bool,
-    outcome: Option<Result<Vec<u8>, Failure>>,
+    outcome: Option<Answered>,
 }
 
 impl Router {
@@ -62,42 +59,26 @@ impl Router {
         words: &[&[u8]],
         answers: bool,
     ) -> Verdict {
-        self.begin_steps(
-            cx,
-            state,
-            Way::Exclusive,
-            RegistryCall { answers, outcome: None },
-            |steps| {
-                steps.send(
-                    Step { slot: Slot::default(), part: 0 },
-                    call_of(words),
-                    words[0] == READ,
-                );
-            },
-        )
+        let job = RegistryCall { answers, outcome: None };
+        self.begin_steps(cx, state, Way::Exclusive, job, |steps| {
+            steps.send(Step { slot: Slot::default(), part: 0 }, call_of(words), words[0] == READ);
+        })
     }
 }
 
-impl EncodedMultiStep for RegistryCall {
-    fn take(&mut self, _: Step, outcome: Answered, _: &mut Steps<'_>) {
-        let outcome = outcome.map(|reply| reply.to_vec());
-        self.outcome = Some(
-            outcome
-                .map_err(|it| if it.is_unknown_call() { Refusal::NoRegistry.into() } else { it }),
-        );
+impl MultiStep for RegistryCall {
+    fn take(&mut self, _: Step, outcome: Answered, _: &mut Steps<'_>) -> Result<(), Failure> {
+        let is_too_old = outcome.as_ref().is_err_and(Failure::is_unknown_call);
+        self.outcome = Some(if is_too_old { Err(Refusal::NoRegistry.into()) } else { outcome });
+        Ok(())
     }
 
-    fn finish(&mut self, state: &mut Connection) {
-        if !self.answers {
-            state.prefetch.get_or_insert_default().outcome = self.outcome.take();
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
+        let outcome = self.outcome.take()?;
+        if self.answers {
+            return Some(state.reply_to(Shape::Reply, outcome));
         }
-    }
-
-    fn answer(&self, writer: &mut Writer<'_>) {
-        match &self.outcome {
-            Some(Ok(reply)) => write_encoded(reply, writer),
-            Some(Err(error)) => write_failure(error, writer),
-            None => {}
-        }
+        state.prefetch.get_or_insert_default().outcome = Some(outcome.map(|it| it.to_vec()));
+        None
     }
 }

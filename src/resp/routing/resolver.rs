@@ -7,12 +7,11 @@ use sunstar_base::{Micros, SlotSet};
 use sunstar_txn::Unfinished;
 
 use super::commit::Commit;
-use super::state::{EncodedMultiStep, Router, Sighting};
-use crate::connection::Connection;
+use super::state::{MultiStep, Router, Sighting};
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{Step, Steps};
-use crate::protocol::Answered;
+use crate::protocol::{Answered, Failure};
 
 /// How much longer than the lease a follower waits. It steps in only if the leader's node does not.
 const FOLLOWERS_DELAY: Micros = Micros::from_secs(1);
@@ -44,7 +43,7 @@ impl Router {
                 let mut steps = cx.steps(Mode::Plain, 0);
                 let job =
                     Resolution(Commit::take_over(self.coordination.clone(), left, &mut steps));
-                let requests = steps.into_requests();
+                let requests = steps.requests;
                 self.send_unawaited(cx, job, requests);
             }
         }
@@ -56,14 +55,18 @@ impl Router {
     }
 }
 
-impl EncodedMultiStep for Resolution {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl MultiStep for Resolution {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         self.0.take(step.slot, outcome, steps);
+        Ok(())
     }
 
     fn check_invariants(&self) {
         self.0.check_invariants();
     }
-
-    fn finish(&mut self, _: &mut Connection) {}
 }

@@ -139,7 +139,14 @@ impl Router {
         call.drain(..start);
         let traits = Traits::ANY_KEYS | Traits::READS.when(plan.reach.way == Way::Read);
         let work = Work::command(call.into(), slots, traits).with_source(source);
-        let job = Box::new(Atomic::sent(self.coordination.clone(), (plan, Shape::Reply), work));
-        Some(InFlight { job, pending, mode, database, awaited: 1, is_answered: false, in_burst })
+        let job = Atomic::sent(self.coordination.clone(), (plan, Shape::Reply), work);
+        Some(InFlight {
+            mode,
+            database,
+            awaited: 1,
+            is_answered: false,
+            in_burst,
+            ..InFlight::new(job, pending)
+        })
     }
 }

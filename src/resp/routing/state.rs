@@ -6,8 +6,6 @@ use std::fmt;
 use std::rc::Rc;
 
 use sunstar_base::{Slot, Time};
-use sunstar_client::Reply;
-use sunstar_wire::resp::Writer;
 
 use super::commit::{Coordination, Merger};
 use super::locked::Sequencer;
@@ -16,7 +14,7 @@ use crate::connection::{Connection, Pending, Popped};
 use crate::context::Context;
 use crate::node::Mode;
 use crate::plan::{CrossGroup, ExecReply, Order, Policy, Request, Step, Steps};
-use crate::protocol::{Answered, Failure, UNREADABLE};
+use crate::protocol::{Answered, Failure};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
 #[derive(Debug)]
@@ -88,21 +86,16 @@ impl Router {
 
 /// A command that takes several calls, its *steps*, and makes one reply of their outcomes.
 pub(crate) trait MultiStep: fmt::Debug {
-    /// Takes the reply or the failure of a step, and asks `steps` for any further calls.
-    fn take(&mut self, step: Step, outcome: Result<Reply, Failure>, steps: &mut Steps<'_>);
+    /// Takes the outcome of a step, and asks `steps` for any further calls. An error becomes the command's reply once its
+    /// other steps have ended, and `finish` is then not called.
+    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>)
+    -> Result<(), Failure>;
 
-    /// Stores in the connection what it has to remember of the command, once every step has its outcome.
-    fn finish(&mut self, _: &mut Connection) {}
-
-    /// Writes the command's reply, once every step has its outcome.
-    fn answer(&self, writer: &mut Writer<'_>);
-}
-
-/// A [`MultiStep`] that takes its replies encoded, to pass them on. Decoding would lose their RESP3 types.
-pub(crate) trait EncodedMultiStep: fmt::Debug {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>);
-    fn finish(&mut self, state: &mut Connection);
-    fn answer(&self, _: &mut Writer<'_>) {}
+    /// Stores in the connection what it has to remember of the command, and returns the reply. `None`: the command is
+    /// executed again, and answers then.
+    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
+        None
+    }
 
     /// Reacts to further groups seeming down. The command may ask for steps here, but cannot be answered.
     fn review_outages(&mut self, _: &mut Steps<'_>) {}
@@ -114,39 +107,46 @@ pub(crate) trait EncodedMultiStep: fmt::Debug {
     fn has_reply(&self) -> bool {
         false
     }
-
-    /// Takes out the command's reply, if it keeps one that may be long. `answer` is then not called.
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        None
-    }
-}
-
-impl<E: MultiStep> EncodedMultiStep for E {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
-        let outcome = outcome.and_then(|it| Reply::read(&it).ok_or(UNREADABLE));
-        MultiStep::take(self, step, outcome, steps);
-    }
-
-    fn finish(&mut self, state: &mut Connection) {
-        MultiStep::finish(self, state);
-    }
-
-    fn answer(&self, writer: &mut Writer<'_>) {
-        MultiStep::answer(self, writer);
-    }
 }
 
 /// A multi-step command and how many of its steps have no outcome.
 #[derive(Debug)]
 pub(crate) struct InFlight {
-    pub(super) job: Box<dyn EncodedMultiStep>,
+    pub(super) job: Box<dyn MultiStep>,
     /// The client's command, to which the steps belong.
     pub(super) pending: Pending,
     pub(super) mode: Mode,
     pub(super) database: u8,
     pub(super) awaited: usize,
+    /// The last error that `job` has returned.
+    pub(super) failure: Option<Failure>,
     /// The client has its reply, or there is no client.
     pub(super) is_answered: bool,
     /// How many commands the burst had once this one had joined. If it has more now, later ones have begun.
     pub(super) in_burst: usize,
+}
+
+impl InFlight {
+    /// A job that no client waits for, without steps in flight.
+    pub(super) fn new(job: impl MultiStep + 'static, pending: Pending) -> Self {
+        let (job, mode, is_answered) = (Box::new(job), Mode::Plain, true);
+        Self {
+            job,
+            pending,
+            mode,
+            database: 0,
+            awaited: 0,
+            failure: None,
+            is_answered,
+            in_burst: 0,
+        }
+    }
+
+    pub(super) fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+        self.failure = self.job.take(step, outcome, steps).err().or(self.failure.take());
+    }
+
+    pub(super) fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
+        self.failure.take().map(ExecReply::Error).or_else(|| self.job.finish(state))
+    }
 }

@@ -6,9 +6,8 @@
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_txn::{Answer, Step as Kind};
-use sunstar_wire::resp::Writer;
 
-use super::state::EncodedMultiStep;
+use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Step, Steps};
 use crate::protocol::{Answered, Failure, Rope};
@@ -32,7 +31,7 @@ impl<J> Survey<J> {
     /// A survey that begins at slot 0. Its first step, which `ask` asks for, waits for [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, ask: impl FnOnce(&mut Steps<'_>)) -> Self {
         ask(&mut steps);
-        Self { job, call: steps.into_requests().pop().expect("all slots are served").call }
+        Self { job, call: steps.requests.pop().expect("all slots are served").call }
     }
 
     pub(super) fn send(&self, steps: &mut Steps<'_>) {
@@ -54,28 +53,26 @@ impl<J> Survey<J> {
     }
 }
 
-impl<J: EncodedMultiStep> EncodedMultiStep for Survey<J> {
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+impl<J: MultiStep> MultiStep for Survey<J> {
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: Answered,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure> {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read) {
-            return steps.send(step, self.past(nonces), true);
+            steps.send(step, self.past(nonces), true);
+        } else if outcome.as_ref().is_err_and(Failure::is_unknown_call) && !self.call.is_empty() {
+            // A group of an earlier cluster version has no locked batches.
+            steps.send(step, std::mem::take(&mut self.call), true);
+        } else {
+            self.job.take(step, outcome, steps)?;
+            self.wrap(steps);
         }
-        // A group of an earlier cluster version has no locked batches.
-        if outcome.as_ref().is_err_and(Failure::is_unknown_call) && !self.call.is_empty() {
-            return steps.send(step, std::mem::take(&mut self.call), true);
-        }
-        self.job.take(step, outcome, steps);
-        self.wrap(steps);
+        Ok(())
     }
 
-    fn finish(&mut self, state: &mut Connection) {
-        self.job.finish(state);
-    }
-
-    fn answer(&self, writer: &mut Writer<'_>) {
-        self.job.answer(writer);
-    }
-
-    fn take_reply(&mut self) -> Option<ExecReply> {
-        self.job.take_reply()
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
+        self.job.finish(state)
     }
 }

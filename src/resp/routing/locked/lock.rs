@@ -55,7 +55,7 @@ enum Phase {
     Running,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Part {
     /// The part's group: at first by the map, then the group that has answered.
     group: GroupId,
@@ -95,18 +95,7 @@ impl PipelineLock {
         let parts = commands.map(|command| {
             let (keeper, group) = (command.slot, view.group_of(command.slot));
             let at = self.parts.iter().position(|part| part.group == group).unwrap_or_else(|| {
-                let (keys, filled, refused, in_flight, is_scattered, is_released) =
-                    Default::default();
-                self.parts.push(Part {
-                    group,
-                    keeper,
-                    keys,
-                    filled,
-                    refused,
-                    in_flight,
-                    is_scattered,
-                    is_released,
-                });
+                self.parts.push(Part { group, keeper, ..Part::default() });
                 self.parts.len() - 1
             });
             self.parts[at].keys.extend_from_slice(queue.keys_of(command));

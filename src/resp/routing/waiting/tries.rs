@@ -7,9 +7,9 @@ use super::command::BlockingCommand;
 use crate::blocking::{block, wait_of};
 use crate::connection::{Connection, NOTHING, Popped, WaitAcross, WaitPhase};
 use crate::context::Context;
-use crate::plan::{Step, Steps, Traits, Way, Work};
+use crate::plan::{ExecReply, Step, Steps, Traits, Way, Work};
 use crate::protocol::{Answered, Code, Failure, Verdict};
-use crate::routing::state::{EncodedMultiStep, Router};
+use crate::routing::state::{MultiStep, Router};
 
 /// A read of each key of a blocking command, to see whether any has an element.
 #[derive(Debug, Default)]
@@ -165,22 +165,24 @@ const fn looks_again(verdict: Verdict) -> Verdict {
     }
 }
 
-impl EncodedMultiStep for Look {
-    fn take(&mut self, step: Step, outcome: Answered, _: &mut Steps<'_>) {
+impl MultiStep for Look {
+    fn take(&mut self, step: Step, outcome: Answered, _: &mut Steps<'_>) -> Result<(), Failure> {
         match outcome {
             Ok(reply) if [b":0\r\n", NOTHING].contains(&&reply[..]) => {}
             Err(error) if error.is_outage() => self.error = Some(error),
             Err(error) if self.has_waited && error.code() == Code::WrongType => {}
             _ => self.present = Some(self.present.map_or(step.part, |it| it.min(step.part))),
         }
+        Ok(())
     }
 
     /// Leaves the position of a key to pop from, or no bytes if there is none.
-    fn finish(&mut self, state: &mut Connection) {
+    fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         state.prefetch.get_or_insert_default().outcome =
             Some(match (self.present, self.error.take()) {
                 (None, Some(error)) => Err(error),
                 (present, _) => Ok(present.into_iter().flat_map(u32::to_le_bytes).collect()),
             });
+        None
     }
 }
