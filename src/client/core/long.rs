@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
-use sunstar_base::stage::{ABORTED, OPERATIONS, RAW};
+use sunstar_base::signal::Signal;
+use sunstar_base::stage::{OPERATIONS, RAW};
 use sunstar_wire::client::{OperationKind, Status};
 
 use super::completions::Completions;
@@ -194,18 +195,16 @@ pub(super) const fn meaning_of(status: Status) -> Result<Effect, Rejection> {
 
 /// The position and the status of the operation that has failed.
 fn aborted_by(reply: &[u8]) -> Option<(usize, Status)> {
-    let words = str::from_utf8(reply).ok()?.strip_prefix('-')?.strip_prefix(ABORTED)?;
-    let (position, status) = words.trim().split_once(' ')?;
-    Some((position.parse().ok()?, Status::from_number(status.parse().ok()?)))
+    let Signal::BatchAborted { position, status } = Signal::in_reply(reply)? else { return None };
+    Some((position, Status::from_number(status)))
 }
 
-/// Of a call that stands for native commands. What is left are limits, and groups that have none for long values yet.
+/// The rejection for the error reply to a call that stands for native commands.
 pub(super) fn rejection_by(error: &[u8]) -> Rejection {
-    if error.starts_with(b"-WRONGTYPE") {
-        Rejection::UnknownCommand
-    } else if error.starts_with(b"-NOPERM") {
-        Rejection::Malformed
-    } else {
-        Rejection::ValueTooLarge
+    match Signal::in_reply(error) {
+        Some(Signal::WrongType) => Rejection::UnknownCommand,
+        Some(Signal::Denied) => Rejection::Malformed,
+        // What is left are limits, and groups that take no long values yet.
+        _ => Rejection::ValueTooLarge,
     }
 }

@@ -11,7 +11,7 @@ use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Envelope, Owner, Stage, operations_of};
 use sunstar_base::{AlignedBuf, Freshness, GroupId, Index, NodeId, SessionId, Time};
 use sunstar_commands::rights::{KeyAccess, command_of_operation};
-use sunstar_txn::locks::{LOCKS, Verb};
+use sunstar_txn::envelope::{self, LockCall};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
@@ -235,8 +235,8 @@ fn check_operation(
         return if is_own { Ok(()) } else { Err(Violation::command(args[0])) };
     }
     // Any command may have to wait for a lock.
-    if let [LOCKS, verb, ..] = args[..]
-        && matches!(Verb::named(verb), Some(Verb::Queue | Verb::Leave))
+    if let Some(envelope::Envelope::Locks(LockCall::Queue(..) | LockCall::Leave(_))) =
+        envelope::Envelope::read(&args)
     {
         return Ok(());
     }

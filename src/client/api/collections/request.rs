@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use sunstar_base::Micros;
 use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::signal::Signal;
 
 use super::decode::Decode;
 use super::wait::Wait;
@@ -86,7 +87,9 @@ impl<T> Request<'_, T> {
     pub fn result(self, answer: Answer) -> Result<At<T>, RequestError> {
         let At { value, place } = answer.into_reply()?;
         match value {
-            Reply::Error(text) if text.starts_with("WRONGTYPE") => Err(RequestError::WrongType),
+            Reply::Error(text) if Signal::read(text.as_bytes()) == Some(Signal::WrongType) => {
+                Err(RequestError::WrongType)
+            }
             Reply::Error(text) => Err(RequestError::Failed(text)),
             reply => Ok(At { value: (self.decode)(reply).ok_or(ClientError::Reply)?, place }),
         }

@@ -2,6 +2,7 @@
 
 use sunstar_base::Micros;
 use sunstar_base::call::call_of;
+use sunstar_base::signal::Signal;
 
 use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::Doubt;
@@ -47,7 +48,12 @@ impl Wait {
                 self.left.0 -= self.step_timeout.0;
                 Ok(None)
             }
-            Ok(answer) if answer.value.starts_with(b"-UNCERTAIN") => {
+            Ok(answer)
+                if matches!(
+                    Signal::in_reply(&answer.value),
+                    Some(Signal::WaitForgotten | Signal::ResultForgotten)
+                ) =>
+            {
                 Err(ClientError::Unknown(Doubt::Forgotten))
             }
             Err(ClientError::Rejected(_)) if self.has_waited => {
