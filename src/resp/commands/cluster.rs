@@ -27,12 +27,12 @@ const PARTIAL: &str =
 fn cluster_reply(
     gateway: &mut Gateway,
     state: &mut Connection,
-    write: impl FnOnce(&Gateway, &mut Writer<'_>),
+    write: impl FnOnce(&View, &mut Writer<'_>),
 ) -> Verdict {
     if state.mode().forwards() {
         return state.fail(DISABLED);
     }
-    state.reply(|writer| write(gateway, writer))
+    state.reply(|writer| write(&gateway.cx.view, writer))
 }
 
 /// `ASKING` does nothing: a slot is served by one node until it is served by another.
@@ -51,8 +51,7 @@ pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<
 }
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let name = |view: &View| view.name(view.node);
-    cluster_reply(gateway, state, |gateway, writer| writer.text(&name(&gateway.cx.view)))
+    cluster_reply(gateway, state, |view, writer| writer.text(&view.name(view.node)))
 }
 
 /// `CLUSTER KEYSLOT` also works on a plain listener, because operators move and repair data by slot.
@@ -62,8 +61,7 @@ pub(super) fn key_slot(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
 }
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    cluster_reply(gateway, state, |gateway, writer| {
-        let view = &gateway.cx.view;
+    cluster_reply(gateway, state, |view, writer| {
         let served = view.map.ranges().into_iter().filter(|&(_, _, g)| view.leader(g).is_some());
         let served: u32 = served.map(|(first, last, _)| u32::from(last - first) + 1).sum();
         let is_ok = served == u32::from(SLOT_COUNT);
@@ -76,7 +74,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
             if is_ok { "ok" } else { "fail" },
             u32::from(SLOT_COUNT) - served,
             view.map.nodes.len(),
-            gateway.cx.view.masters(),
+            view.masters(),
             epoch = view.map.epoch,
         );
         writer.verbatim(&text);
@@ -109,10 +107,10 @@ impl View {
     }
 
     /// The node that answers for a group, then its members that answer for none of the `shards`; all with a Redis address.
-    fn members(&self, group: GroupId, shards: &BTreeSet<GroupId>) -> Vec<NodeId> {
+    fn shown_members(&self, group: GroupId, shards: &BTreeSet<GroupId>) -> Vec<NodeId> {
         let primary = self.primary(group);
         let info = self.map.group(group);
-        let members = info.map_or(&[][..], |group| &group.members);
+        let members = self.members(group);
         let is_master = |node| shards.iter().any(|&one| self.primary(one) == Some(node));
         // redis-py takes `MOVED` to a replica for a failover, and asks the old master for no keys from then on.
         // So the node that will take this group back is not named, if the master keeps another.
@@ -141,23 +139,21 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
         return state.fail(PARTIAL);
     }
     let listener = state.client.listener.index;
-    cluster_reply(gateway, state, |gateway, writer| {
-        let shards = gateway.cx.view.shards();
-        let ranges = gateway.cx.view.map.ranges().into_iter();
-        let ranges = ranges
-            .map(|(first, last, group)| (first, last, gateway.cx.view.members(group, &shards)));
-        let ranges: Vec<_> = ranges.collect();
+    cluster_reply(gateway, state, |view, writer| {
+        let shards = view.shards();
+        let ranges = view.map.ranges();
         writer.array(ranges.len());
-        for (first, last, nodes) in ranges {
+        for (first, last, group) in ranges {
+            let nodes = view.shown_members(group, &shards);
             writer.array(2 + nodes.len());
             writer.integer(i64::from(first));
             writer.integer(i64::from(last));
             for node in nodes {
-                let (host, port) = gateway.cx.view.address(node, listener).expect("filtered");
+                let (host, port) = view.address(node, listener).expect("filtered");
                 writer.array(4);
                 writer.text(host);
                 writer.integer(i64::from(port));
-                writer.text(&gateway.cx.view.name(node));
+                writer.text(&view.name(node));
                 writer.array(0);
             }
         }
@@ -169,11 +165,11 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
         return state.fail(PARTIAL);
     }
     let listener = state.client.listener.index;
-    cluster_reply(gateway, state, |gateway, writer| {
-        let shards = gateway.cx.view.shards();
+    cluster_reply(gateway, state, |view, writer| {
+        let shards = view.shards();
         writer.array(shards.len());
         for &group in &shards {
-            let ranges = gateway.cx.view.map.ranges().into_iter();
+            let ranges = view.map.ranges().into_iter();
             let own: Vec<_> = ranges.filter(|&(_, _, owner)| owner == group).collect();
             writer.map(2);
             writer.text("slots");
@@ -183,27 +179,21 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
                 writer.integer(i64::from(last));
             }
             writer.text("nodes");
-            let members = gateway.cx.view.members(group, &shards);
+            let members = view.shown_members(group, &shards);
             writer.array(members.len());
             for node in members {
-                shard_node(gateway, (group, node), listener, writer);
+                shard_node(view, group, node, listener, writer);
             }
         }
     })
 }
 
-fn shard_node(
-    gateway: &Gateway,
-    (group, node): (GroupId, NodeId),
-    listener: usize,
-    writer: &mut Writer<'_>,
-) {
-    let (host, port) = gateway.cx.view.address(node, listener).expect("filtered");
-    let leads = gateway.cx.view.primary(group) == Some(node);
-    let is_up = gateway.cx.view.nodes.get(&node).is_some_and(|node| node.is_up);
+fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer: &mut Writer<'_>) {
+    let (host, port) = view.address(node, listener).expect("filtered");
+    let leads = view.primary(group) == Some(node);
     writer.map(7);
     writer.text("id");
-    writer.text(&gateway.cx.view.name(node));
+    writer.text(&view.name(node));
     writer.text("port");
     writer.integer(i64::from(port));
     writer.text("ip");
@@ -215,31 +205,29 @@ fn shard_node(
     writer.text("replication-offset");
     writer.integer(0);
     writer.text("health");
-    writer.text(if is_up { "online" } else { "failed" });
+    writer.text(if view.is_up(node) { "online" } else { "failed" });
 }
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let listener = state.client.listener.index;
-    cluster_reply(gateway, state, |gateway, writer| {
+    cluster_reply(gateway, state, |view, writer| {
         let mut text = String::new();
-        for node in &gateway.cx.view.map.nodes {
-            line_of(gateway, node.id, listener, &mut text);
+        for node in &view.map.nodes {
+            line_of(view, node.id, listener, &mut text);
         }
         writer.verbatim(&text);
     })
 }
 
-fn line_of(gateway: &Gateway, node: NodeId, listener: usize, text: &mut String) {
-    let view = &gateway.cx.view;
+fn line_of(view: &View, node: NodeId, listener: usize, text: &mut String) {
     let myself = if node == view.node { "myself," } else { "" };
-    let is_up = view.nodes.get(&node).is_some_and(|node| node.is_up);
     let (flags, link) =
-        if is_up { ("master", "connected") } else { ("master,fail?", "disconnected") };
+        if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };
     let (host, port) = view.address(node, listener).unwrap_or(("", 0));
     let (name, epoch) = (view.name(node), view.map.epoch);
     write!(text, "{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}")
         .expect("a string takes everything");
-    for (first, last) in gateway.cx.view.slots_of(node) {
+    for (first, last) in view.slots_of(node) {
         let run =
             if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
         run.expect("a string takes everything");
@@ -247,20 +235,23 @@ fn line_of(gateway: &Gateway, node: NodeId, listener: usize, text: &mut String) 
     text.push('\n');
 }
 
-/// The error for a command that names an unknown node; `None` if the node is known.
-fn unknown_node(gateway: &Gateway, state: &Connection, args: Args<'_>) -> Option<String> {
-    let wanted = args.text(2);
-    let known =
-        gateway.cx.view.map.nodes.iter().any(|node| gateway.cx.view.name(node.id) == wanted);
-    (!known && !state.mode().forwards()).then(|| format!("ERR Unknown node {wanted}"))
+/// Answers a command that names a node, or fails if that is unknown.
+fn node_reply(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    name: &str,
+    write: impl FnOnce(&mut Writer<'_>),
+) -> Verdict {
+    let view = &gateway.cx.view;
+    if !state.mode().forwards() && view.map.nodes.iter().all(|node| view.name(node.id) != name) {
+        return state.fail(&format!("ERR Unknown node {name}"));
+    }
+    cluster_reply(gateway, state, |_, writer| write(writer))
 }
 
 /// `CLUSTER REPLICAS` lists none, because every node is presented as a master.
 pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match unknown_node(gateway, state, args) {
-        Some(error) => state.fail(&error),
-        None => cluster_reply(gateway, state, |_, writer| writer.array(0)),
-    }
+    node_reply(gateway, state, &args.text(2), |writer| writer.array(0))
 }
 
 /// `CLUSTER COUNT-FAILURE-REPORTS` is always 0, because each node finds out for itself who is up.
@@ -269,20 +260,17 @@ pub(super) fn failure_reports(
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
-    match unknown_node(gateway, state, args) {
-        Some(error) => state.fail(&error),
-        None => cluster_reply(gateway, state, |_, writer| writer.integer(0)),
-    }
+    node_reply(gateway, state, &args.text(2), |writer| writer.integer(0))
 }
 
 /// `CLUSTER LINKS` lists the failure detector's connections to the nodes that are up, with empty buffers.
 pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    cluster_reply(gateway, state, |gateway, writer| {
-        let view = &gateway.cx.view;
+    let wall_offset = gateway.cx.settings.wall_offset;
+    cluster_reply(gateway, state, |view, writer| {
         let up = view.nodes.iter().filter(|&(&node, known)| known.is_up && node != view.node);
         writer.array(up.clone().count());
         for (&node, known) in up {
-            let since = (gateway.cx.settings.wall_offset + known.since.0) / 1_000;
+            let since = (wall_offset + known.since.0) / 1_000;
             writer.map(6);
             writer.text("direction");
             writer.text("to");

@@ -221,18 +221,12 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
         Cluster(_, default) => stored.unwrap_or(default).to_owned(),
         MaxMemory => stored.map_or_else(|| gateway.cx.settings.memory.to_string(), str::to_owned),
         // The value is capped, because groups may have shrunk since it was stored.
-        MinReplicas => stored
-            .and_then(|it| it.parse().ok())
-            .unwrap_or(0)
-            .min(replicas_written(gateway))
-            .to_string(),
+        MinReplicas => {
+            let wanted = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
+            gateway.cx.view.replicas_written().min(wanted).to_string()
+        }
         Events => text_of(gateway.pubsub.notifications),
     }
-}
-
-/// How many replicas beside its leader have any write before it is answered.
-fn replicas_written(gateway: &Gateway) -> usize {
-    gateway.cx.view.map.groups.iter().map(|group| group.members.len() / 2).min().unwrap_or(0)
 }
 
 impl Kind {
@@ -288,6 +282,7 @@ impl Changes {
         setting @ (name, kind): Setting,
         text: &str,
     ) -> Result<(), String> {
+        let replicas = gateway.cx.view.replicas_written();
         match kind {
             Fixed(_) | OfListener(_)
                 if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
@@ -301,10 +296,9 @@ impl Changes {
                     );
                 }
             }
-            MinReplicas if text.parse().is_ok_and(|it: usize| it > replicas_written(gateway)) => {
+            MinReplicas if text.parse().is_ok_and(|it: usize| it > replicas) => {
                 return Err(format!(
-                    "argument must be at most {}, the other replicas in a majority of the smallest group: raise the number of replicas first",
-                    replicas_written(gateway)
+                    "argument must be at most {replicas}, the other replicas in a majority of the smallest group: raise the number of replicas first"
                 ));
             }
             Node(..) | Limits => self.parameters.extend(kind.parameters(text)?),

@@ -48,14 +48,12 @@ pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         (_, Some(..0)) => return state.fail("ERR timeout is negative"),
         _ => {}
     }
-    let groups = gateway.cx.view.map.groups.iter();
-    let others = groups.map(|group| group.members.len() / 2).min().unwrap_or(0);
     state.reply(|writer| {
         if counts_local {
             writer.array(2);
             writer.integer(1);
         }
-        writer.amount(others);
+        writer.amount(gateway.cx.view.replicas_written());
     })
 }
 

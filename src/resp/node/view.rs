@@ -105,11 +105,30 @@ impl View {
 
     /// Whether a majority of a group's members is down, or one is and no leader is known.
     pub(crate) fn lacks_quorum(&self, group: GroupId) -> bool {
-        let members = self.map.group(group).map_or(&[][..], |info| &info.members);
-        let down =
-            members.iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count();
+        let members = self.members(group);
+        let down = self.count_down(members);
         // In a large cluster, a healthy group's leader may be unknown too.
         down > 0 && (self.leader(group).is_none() || 2 * down >= members.len())
+    }
+
+    /// The members of a group; none if the map lacks the group.
+    pub(crate) fn members(&self, group: GroupId) -> &[NodeId] {
+        self.map.group(group).map_or(&[], |info| &info.members)
+    }
+
+    /// Whether a node is known, and up.
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| it.is_up)
+    }
+
+    /// How many of these nodes are known to be down.
+    fn count_down<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
+        nodes.into_iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count()
+    }
+
+    /// How many replicas beside its leader have any write before it is answered.
+    pub(crate) fn replicas_written(&self) -> usize {
+        self.map.groups.iter().map(|group| group.members.len() / 2).min().unwrap_or(0)
     }
 
     /// The group that owns a slot.
@@ -130,8 +149,7 @@ impl View {
 
     /// The leader of `group`, if one is known and is up.
     pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
-        let leader = *self.leaders.get(&group)?;
-        self.nodes.get(&leader).is_some_and(|node| node.is_up).then_some(leader)
+        self.leaders.get(&group).copied().filter(|&leader| self.is_up(leader))
     }
 
     /// The node that answers for `group`: its leader, or else its preferred leader.
@@ -146,7 +164,7 @@ impl View {
         if !is_up_with(&primary, false) {
             return Some(primary);
         }
-        let mut others = info.into_iter().flat_map(|info| &info.members).chain(self.nodes.keys());
+        let mut others = self.members(group).iter().chain(self.nodes.keys());
         Some(others.find(|node| is_up_with(node, true)).copied().unwrap_or(primary))
     }
 
@@ -166,10 +184,9 @@ impl View {
     /// Whether this node reaches no majority of any group that has slots. `trusts_leaders`: a group with a known leader
     /// counts as reached, because its voters may differ from the map's members.
     pub(crate) fn lacks_all_slots(&self, trusts_leaders: bool) -> bool {
-        let is_down = |node: &&NodeId| self.nodes.get(node).is_some_and(|it| !it.is_up);
         let is_lost = |group| {
-            let members = self.map.group(group).map_or(&[][..], |info| &info.members);
-            2 * members.iter().filter(is_down).count() >= members.len()
+            let members = self.members(group);
+            2 * self.count_down(members) >= members.len()
                 && !(trusts_leaders && self.leader(group).is_some())
         };
         self.nodes.values().any(|node| !node.is_up)

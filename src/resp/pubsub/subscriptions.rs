@@ -94,8 +94,7 @@ pub(crate) fn route_shard_channels<'a>(
 
 /// Whether the map puts a replica of the slot's group on this node.
 fn holds(cx: &Context, slot: Slot) -> bool {
-    let group = cx.view.map.group(cx.view.group_of(slot));
-    group.is_some_and(|group| group.members.contains(&cx.view.node))
+    cx.view.members(cx.view.group_of(slot)).contains(&cx.view.node)
 }
 
 impl Connection {
