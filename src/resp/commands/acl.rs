@@ -7,6 +7,7 @@ use sunstar_base::decimal::read as integer;
 use sunstar_commands::{Categories, Command};
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use crate::access::check;
 use crate::connection::Connection;
 use crate::context::{Part, Question};
@@ -51,11 +52,11 @@ pub(super) fn load(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verd
 }
 
 pub(super) fn users(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| texts(gateway.access.guard().users().iter().map(User::name), writer))
+    state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::name)))
 }
 
 pub(super) fn rules(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| texts(gateway.access.guard().users().iter().map(User::line), writer))
+    state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::line)))
 }
 
 pub(super) fn user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -74,7 +75,7 @@ fn describe_user(user: &User, writer: &mut Writer<'_>) {
         writer.text(flag);
     }
     writer.text("passwords");
-    texts(user.passwords().iter().map(|digest| digest.to_hex()), writer);
+    writer.texts(user.passwords().iter().map(|digest| digest.to_hex()));
     let (root, others) = user.selectors();
     describe_selector(root, writer);
     writer.text("selectors");
@@ -86,19 +87,9 @@ fn describe_user(user: &User, writer: &mut Writer<'_>) {
 }
 
 fn describe_selector(selector: &Selector, writer: &mut Writer<'_>) {
-    for (field, rules) in [
-        ("commands", selector.command_rules()),
-        ("keys", selector.key_rules()),
-        ("channels", selector.channel_rules()),
-    ] {
-        writer.text(field);
-        writer.bulk(&rules.join(&b' '));
-    }
-}
-
-fn texts(all: impl ExactSizeIterator<Item: AsRef<[u8]>>, writer: &mut Writer<'_>) {
-    writer.array(all.len());
-    all.for_each(|text| writer.bulk(text.as_ref()));
+    writer.text_field("commands", selector.command_rules().join(&b' '));
+    writer.text_field("keys", selector.key_rules().join(&b' '));
+    writer.text_field("channels", selector.channel_rules().join(&b' '));
 }
 
 pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -113,7 +104,7 @@ pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>
         }
         _ => return state.fail(&too_many(args)),
     };
-    state.reply(|writer| texts(shown.iter(), writer))
+    state.reply(|writer| writer.texts(shown))
 }
 
 pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {

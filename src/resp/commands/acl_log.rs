@@ -8,6 +8,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
@@ -48,27 +49,18 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     let event = &entry.event;
     writer.map(10);
-    writer.text("count");
-    writer.integer(entry.count.cast_signed());
-    let texts =
-        [event.reason.name().as_bytes(), event.context.as_bytes(), &event.object, &event.user];
-    for (field, text) in ["reason", "context", "object", "username"].into_iter().zip(texts) {
-        writer.text(field);
-        writer.bulk(text);
-    }
+    writer.integer_field("count", entry.count.cast_signed());
+    writer.text_field("reason", event.reason.name());
+    writer.text_field("context", event.context);
+    writer.text_field("object", &event.object);
+    writer.text_field("username", &event.user);
     let age = cx.now.since(entry.updated).0 / 1_000;
     let age = format!("{}.{:03}", age / 1_000, age % 1_000);
     writer.text("age-seconds");
     writer.double(&age);
-    writer.text("client-info");
-    writer.text(&entry.client);
-    let date = |time: Time| (cx.settings.wall_offset + time.0) / 1_000;
-    for (field, number) in [
-        ("entry-id", entry.id),
-        ("timestamp-created", date(entry.created)),
-        ("timestamp-last-updated", date(entry.updated)),
-    ] {
-        writer.text(field);
-        writer.integer(number.cast_signed());
-    }
+    writer.text_field("client-info", &entry.client);
+    let date = |time: Time| ((cx.settings.wall_offset + time.0) / 1_000).cast_signed();
+    writer.integer_field("entry-id", entry.id.cast_signed());
+    writer.integer_field("timestamp-created", date(entry.created));
+    writer.integer_field("timestamp-last-updated", date(entry.updated));
 }

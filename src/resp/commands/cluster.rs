@@ -14,6 +14,7 @@ use std::fmt::Write as _;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::View;
@@ -192,20 +193,13 @@ fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer
     let (host, port) = view.address(node, listener).expect("filtered");
     let leads = view.primary(group) == Some(node);
     writer.map(7);
-    writer.text("id");
-    writer.text(&view.name(node));
-    writer.text("port");
-    writer.integer(i64::from(port));
-    writer.text("ip");
-    writer.text(host);
-    writer.text("endpoint");
-    writer.text(host);
-    writer.text("role");
-    writer.text(if leads { "master" } else { "replica" });
-    writer.text("replication-offset");
-    writer.integer(0);
-    writer.text("health");
-    writer.text(if view.is_up(node) { "online" } else { "failed" });
+    writer.text_field("id", view.name(node));
+    writer.integer_field("port", i64::from(port));
+    writer.text_field("ip", host);
+    writer.text_field("endpoint", host);
+    writer.text_field("role", if leads { "master" } else { "replica" });
+    writer.integer_field("replication-offset", 0);
+    writer.text_field("health", if view.is_up(node) { "online" } else { "failed" });
 }
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -272,18 +266,12 @@ pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
         for (&node, known) in up {
             let since = (wall_offset + known.since.0) / 1_000;
             writer.map(6);
-            writer.text("direction");
-            writer.text("to");
-            writer.text("node");
-            writer.text(&view.name(node));
-            writer.text("create-time");
-            writer.integer(since.cast_signed());
-            writer.text("events");
-            writer.text("rw");
-            for buffer in ["send-buffer-allocated", "send-buffer-used"] {
-                writer.text(buffer);
-                writer.integer(0);
-            }
+            writer.text_field("direction", "to");
+            writer.text_field("node", view.name(node));
+            writer.integer_field("create-time", since.cast_signed());
+            writer.text_field("events", "rw");
+            writer.integer_field("send-buffer-allocated", 0);
+            writer.integer_field("send-buffer-used", 0);
         }
     })
 }

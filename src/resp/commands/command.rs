@@ -3,6 +3,7 @@
 use sunstar_commands::{Categories, Command, Keys, Search};
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use super::synopsis::Synopsis;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
@@ -85,8 +86,7 @@ fn specify(specs: &[Keys], notes: Option<&str>, writer: &mut Writer<'_>) {
     for keys in specs {
         writer.map(3 + usize::from(notes.is_some()));
         if let Some(notes) = notes {
-            writer.text("notes");
-            writer.text(notes);
+            writer.text_field("notes", notes);
         }
         writer.text("flags");
         write_names(keys.access.names(), writer);
@@ -98,17 +98,14 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
     let mut step = |name, kind, keyword: Option<&str>, numbers: &[(&str, i32)]| {
         writer.text(name);
         writer.map(2);
-        for text in ["type", kind, "spec"] {
-            writer.text(text);
-        }
+        writer.text_field("type", kind);
+        writer.text("spec");
         writer.map(numbers.len() + usize::from(keyword.is_some()));
         if let Some(keyword) = keyword {
-            writer.text("keyword");
-            writer.text(keyword);
+            writer.text_field("keyword", keyword);
         }
         for &(field, number) in numbers {
-            writer.text(field);
-            writer.integer(number.into());
+            writer.integer_field(field, number.into());
         }
     };
     match keys.search {
@@ -155,10 +152,9 @@ fn document(all: &[&Command], writer: &mut Writer<'_>) {
         let synopsis = Synopsis::of(command);
         writer.text(name);
         writer.map(3 + usize::from(synopsis.is_some()) + usize::from(command.is_container()));
-        for (field, text) in [("summary", summary), ("since", since), ("group", group)] {
-            writer.text(field);
-            writer.text(text);
-        }
+        writer.text_field("summary", summary);
+        writer.text_field("since", since);
+        writer.text_field("group", group);
         if let Some(synopsis) = synopsis {
             writer.text("arguments");
             synopsis.write(writer);
@@ -173,7 +169,7 @@ fn document(all: &[&Command], writer: &mut Writer<'_>) {
 pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let all = Command::all_with_subcommands();
     let is_filtered_by = |what| args.len() == 5 && args.is(2, "filterby") && args.is(3, what);
-    let wanted = if args.len() == 2 {
+    let wanted: Result<Vec<&Command>, _> = if args.len() == 2 {
         Ok(all.collect())
     } else if is_filtered_by("module") {
         Ok(Vec::new())
@@ -185,14 +181,8 @@ pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
     } else {
         Err("ERR syntax error")
     };
-    let wanted: Vec<&Command> = match wanted {
-        Ok(wanted) => wanted,
-        Err(error) => return state.fail(error),
-    };
-    state.reply(|writer| {
-        writer.array(wanted.len());
-        for command in &wanted {
-            writer.text(command.name);
-        }
-    })
+    match wanted {
+        Ok(wanted) => state.reply(|writer| writer.texts(wanted.iter().map(|it| it.name))),
+        Err(error) => state.fail(error),
+    }
 }

@@ -11,6 +11,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
 use super::config_table::{Changes, Setting, names, settings, unusable_settings, value_of};
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
@@ -30,8 +31,7 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     state.reply(|writer| {
         writer.map(found.len());
         for (name, setting) in found {
-            writer.text(name);
-            writer.text(&value_of(gateway, listener, setting));
+            writer.text_field(name, value_of(gateway, listener, setting));
         }
     })
 }

@@ -5,6 +5,7 @@ use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Protocol;
 
 use super::client::{BAD_NAME, is_plain_name};
+use super::fields::WriteFields;
 use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
 use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD};
@@ -20,11 +21,9 @@ const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already
 
 pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
-        1 | 2 if state.only_listens() => state.reply(|writer| {
-            writer.array(2);
-            writer.text("pong");
-            writer.bulk(args.get(1).unwrap_or_default());
-        }),
+        1 | 2 if state.only_listens() => {
+            state.reply(|writer| writer.texts([b"pong", args.get(1).unwrap_or_default()]))
+        }
         1 => state.reply(|writer| writer.simple("PONG")),
         2 => echo(gateway, state, args),
         _ => state.fail("ERR wrong number of arguments for 'ping' command"),
@@ -118,18 +117,12 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     let is_replica = followed_address(&gateway.cx, state.client.listener).is_some();
     state.reply(|writer| {
         writer.map(7);
-        writer.text("server");
-        writer.text("redis");
-        writer.text("version");
-        writer.text(REDIS_VERSION);
-        writer.text("proto");
-        writer.integer(protocol.number());
-        writer.text("id");
-        writer.integer(client);
-        writer.text("mode");
-        writer.text(mode);
-        writer.text("role");
-        writer.text(if is_replica { "replica" } else { "master" });
+        writer.text_field("server", "redis");
+        writer.text_field("version", REDIS_VERSION);
+        writer.integer_field("proto", protocol.number());
+        writer.integer_field("id", client);
+        writer.text_field("mode", mode);
+        writer.text_field("role", if is_replica { "replica" } else { "master" });
         writer.text("modules");
         writer.array(0);
     })

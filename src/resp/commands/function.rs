@@ -11,6 +11,7 @@ use sunstar_lua::Library;
 use sunstar_rdb::payload;
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
@@ -217,15 +218,14 @@ pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
     writer.map(3 + usize::from(source.is_some()));
-    for text in ["library_name", &library.name, "engine", "LUA", "functions"] {
-        writer.text(text);
-    }
+    writer.text_field("library_name", &library.name);
+    writer.text_field("engine", "LUA");
+    writer.text("functions");
     writer.array(library.functions.len());
     for function in &library.functions {
         writer.map(3);
-        for text in ["name", &function.name, "description"] {
-            writer.text(text);
-        }
+        writer.text_field("name", &function.name);
+        writer.text("description");
         match &function.description {
             Some(description) => writer.bulk(description),
             None => writer.null(),
@@ -234,8 +234,7 @@ fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
         writer.simple_set(&function.flags.names());
     }
     if let Some(source) = source {
-        writer.text("library_code");
-        writer.bulk(source);
+        writer.text_field("library_code", source);
     }
 }
 

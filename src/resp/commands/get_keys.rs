@@ -8,6 +8,7 @@ use std::ops::Range;
 use sunstar_base::decimal;
 use sunstar_commands::{Access, Command, Search};
 
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict, write_names};
@@ -18,12 +19,7 @@ type Found = (usize, Access);
 pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let args = args.within(2);
     match keys_of(args) {
-        Ok(keys) => state.reply(|writer| {
-            writer.array(keys.len());
-            for (at, _) in keys {
-                writer.bulk(args.at(at));
-            }
-        }),
+        Ok(keys) => state.reply(|writer| writer.texts(keys.iter().map(|&(at, _)| args.at(at)))),
         Err(error) => state.fail(error),
     }
 }

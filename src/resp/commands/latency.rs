@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use super::fields::WriteFields;
 use super::graph;
 use crate::connection::Connection;
 use crate::context::{Part, Question, sum_of};
@@ -99,8 +100,7 @@ pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Arg
         for (name, figures, histogram) in shown {
             writer.text(name);
             writer.map(2);
-            writer.text("calls");
-            writer.integer(figures.calls.cast_signed());
+            writer.integer_field("calls", figures.calls.cast_signed());
             writer.text("histogram_usec");
             let doublings = histogram.doublings();
             writer.map(doublings.len());

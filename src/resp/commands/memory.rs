@@ -2,6 +2,7 @@
 
 use sunstar_base::eviction::Eviction;
 
+use super::fields::WriteFields;
 use super::info::hundredths;
 use crate::connection::Connection;
 use crate::context::{Question, sum_of};
@@ -72,8 +73,7 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
         ];
         writer.map(amounts.len() + percentages.len() + 2 * ratios.len());
         for (name, value) in amounts {
-            writer.text(name);
-            writer.integer(value.cast_signed());
+            writer.integer_field(name, value.cast_signed());
         }
         for (name, part, whole) in percentages {
             writer.text(&format!("{name}.percentage"));
@@ -82,8 +82,7 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
         for (ratio, difference, base) in ratios {
             writer.text(ratio);
             writer.double(&hundredths(resident, base));
-            writer.text(difference);
-            writer.integer(resident.cast_signed() - base.cast_signed());
+            writer.integer_field(difference, resident.cast_signed() - base.cast_signed());
         }
     })
 }

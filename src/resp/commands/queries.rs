@@ -7,6 +7,7 @@ use sunstar_wire::pubsub::{Answer, Batch, Request};
 use sunstar_wire::resp::{Protocol, RequestParser, Writer};
 
 use super::client_list::serve_clients;
+use super::fields::WriteFields;
 use crate::access::Access;
 use crate::blocking::Blocking;
 use crate::context::Context;
@@ -102,10 +103,6 @@ pub(super) fn sum_of_keys(answer: &Answer) -> NodeFigures {
 
 fn command_of(words: &[&str]) -> Vec<u8> {
     let mut command = Vec::new();
-    let mut writer = Writer::new(&mut command, Protocol::Resp2);
-    writer.array(words.len());
-    for word in words {
-        writer.text(word);
-    }
+    Writer::new(&mut command, Protocol::Resp2).texts(words);
     command
 }

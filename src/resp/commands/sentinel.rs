@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use super::queries::share_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
@@ -56,9 +57,7 @@ fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
 pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     answer(gateway, state, &[&args.text(2)], |cx, listener, writer| {
         let Some((_, (host, port))) = master_for(cx, listener) else { return writer.null_array() };
-        writer.array(2);
-        writer.text(host);
-        writer.text(&port.to_string());
+        writer.texts([host, &port.to_string()]);
     })
 }
 
@@ -223,7 +222,6 @@ fn instance(
 fn write_fields(fields: &Fields, writer: &mut Writer<'_>) {
     writer.map(fields.len());
     for (name, value) in fields {
-        writer.text(name);
-        writer.text(value);
+        writer.text_field(name, value);
     }
 }

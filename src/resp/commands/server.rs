@@ -1,5 +1,6 @@
 //! `TIME`, `ROLE`, `LOLWUT`, `MONITOR`, and `MODULE LIST`, which is always empty.
 
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
@@ -8,11 +9,7 @@ use crate::protocol::{Args, Verdict};
 
 pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (seconds, micros) = gateway.cx.wall();
-    state.reply(|writer| {
-        writer.array(2);
-        writer.text(&seconds.to_string());
-        writer.text(&micros.to_string());
-    })
+    state.reply(|writer| writer.texts([seconds.to_string(), micros.to_string()]))
 }
 
 /// `ROLE`. Groups replicate, not nodes, so each node is a master without replicas, unless `sentinel-replica-role` is on.

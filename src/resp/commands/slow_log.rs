@@ -7,6 +7,7 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
@@ -58,10 +59,7 @@ fn write_entry(command: &SlowCommand, writer: &mut Writer<'_>) {
     writer.integer(number(command.id));
     writer.integer(number(command.at.0 / 1_000_000));
     writer.integer(number(command.took.0));
-    writer.array(command.arguments.len());
-    for argument in &command.arguments {
-        writer.bulk(argument);
-    }
+    writer.texts(&command.arguments);
     writer.text(&command.address.to_string());
     writer.bulk(&command.name);
 }

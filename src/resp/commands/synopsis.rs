@@ -12,6 +12,8 @@
 use sunstar_commands::Command;
 use sunstar_wire::resp::Writer;
 
+use super::fields::WriteFields;
+
 /// Arguments of these names are keys.
 const KEYS: &[&str] = &[
     "key",
@@ -120,19 +122,15 @@ impl Synopsis {
         let optional = [is_key, token.is_some(), !flags.is_empty()];
         writer.map(3 + optional.iter().filter(|is| **is).count());
         let name = if *kind == Kind::Token { name.to_ascii_lowercase() } else { name.to_owned() };
-        writer.text("name");
-        writer.text(&name);
-        writer.text("type");
-        writer.text(argument.kind_name());
+        writer.text_field("name", &name);
+        writer.text_field("type", argument.kind_name());
         if is_key {
-            writer.text("key_spec_index");
             let index = (*keys).min(self.keys.saturating_sub(1));
-            writer.integer(index.try_into().unwrap_or(i64::MAX));
+            writer.integer_field("key_spec_index", index.try_into().unwrap_or(i64::MAX));
             *keys += 1;
         }
         if let Some(token) = token {
-            writer.text("token");
-            writer.text(token);
+            writer.text_field("token", token);
         }
         if !flags.is_empty() {
             writer.text("flags");
@@ -140,8 +138,7 @@ impl Synopsis {
         }
         match kind {
             Kind::Token | Kind::Value => {
-                writer.text("display_text");
-                writer.text(&name);
+                writer.text_field("display_text", &name);
             }
             Kind::Block(all) | Kind::OneOf(all) => {
                 writer.text("arguments");

@@ -6,6 +6,7 @@ use std::ops::Bound::{Included, Unbounded};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
+use super::fields::WriteFields;
 use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
 use crate::context::Question;
 use crate::gateway::Gateway;
@@ -188,13 +189,9 @@ pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>
         for flag in &flags {
             writer.text(flag);
         }
-        writer.text("redirect");
-        writer.integer(redirection);
+        writer.integer_field("redirect", redirection);
         writer.text("prefixes");
-        writer.array(prefixes.len());
-        for prefix in &prefixes {
-            writer.bulk(prefix);
-        }
+        writer.texts(&prefixes);
     })
 }
 
