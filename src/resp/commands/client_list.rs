@@ -8,9 +8,9 @@ use sunstar_base::decimal::read as integer;
 use sunstar_commands::Id;
 use sunstar_wire::pubsub::{Answer, Request};
 
-use crate::blocking::{Blocking, unblock_clients};
+use crate::blocking::unblock_clients;
 use crate::connection::{Connection, Ending, Filter};
-use crate::context::{Context, Part, Question};
+use crate::context::{Part, Question};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
 use crate::pubsub::Format;
@@ -75,23 +75,14 @@ fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, Strin
 }
 
 /// This core's answer to a `CLIENT LIST`, `KILL` or `UNBLOCK` of the client `asker`, whose node has checked it.
-pub(super) fn serve_clients(
-    (cx, blocking): (&mut Context, &mut Blocking),
-    users: &Users,
-    asker: u64,
-    args: Args<'_>,
-) -> Answer {
-    let question = question_of(args, asker, users).ok();
-    question.map_or_else(Answer::default, |it| answer_of(part_of_clients(cx, blocking, &it)))
+pub(super) fn serve_clients(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> Answer {
+    let question = question_of(args, asker, gateway.access.guard().users()).ok();
+    question.map_or_else(Answer::default, |it| answer_of(part_of_clients(gateway, &it)))
 }
 
 /// This core's answer to a question about clients. A killed client is first sent the replies that it is owed.
-pub(crate) fn part_of_clients(
-    cx: &mut Context,
-    blocking: &mut Blocking,
-    question: &Question,
-) -> Part {
-    let now = cx.now;
+pub(crate) fn part_of_clients(gateway: &mut Gateway, question: &Question) -> Part {
+    let (now, cx) = (gateway.cx.now, &mut gateway.cx);
     match question {
         Question::Clients(filter) => {
             let meant = cx.connections.iter().filter(|client| filter.takes(client, now));
@@ -101,7 +92,7 @@ pub(crate) fn part_of_clients(
             let meant = cx.connections.iter().filter(|client| filter.takes(client, now));
             let doomed: Vec<_> = meant.map(|client| client.id).collect();
             for &client in &doomed {
-                blocking.close_other(cx, client);
+                gateway.blocking.close_other(cx, client);
             }
             Part::Count(doomed.len())
         }

@@ -39,5 +39,5 @@ pub(crate) use config::follow_settings;
 pub use config_table::{checked_setting, unusable_settings};
 pub(crate) use eval::write_queued_script;
 pub(crate) use handlers::{Handler, Run, run_of};
-pub(crate) use queries::Responder;
+pub(crate) use queries::serve_batch;
 pub(crate) use sentinel::announce_changes;

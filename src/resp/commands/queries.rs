@@ -8,42 +8,47 @@ use sunstar_wire::resp::{Protocol, RequestParser, Writer};
 
 use super::client_list::serve_clients;
 use super::fields::WriteFields;
-use crate::access::Access;
-use crate::blocking::Blocking;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
-use crate::node_wide::Sentinel;
 use crate::protocol::{Args, LIMITS};
+use crate::pubsub::Allowance;
 
-/// The parts of a gateway that answer a query to all gateways of the cluster.
-pub(crate) struct Responder<'a> {
-    pub(crate) access: &'a Access,
-    pub(crate) blocking: &'a mut Blocking,
-    pub(crate) sentinel: &'a mut Sentinel,
-    /// Returns this core's current figures.
-    pub(crate) figures: &'a dyn Fn() -> NodeFigures,
+/// Answers each request of a batch from the broker. `figures` returns this core's current figures.
+pub(crate) fn serve_batch(
+    gateway: &mut Gateway,
+    batch: &Batch,
+    figures: &dyn Fn() -> NodeFigures,
+) -> Vec<Answer> {
+    let mut left = Allowance::new(&gateway.cx);
+    let answers = batch.requests().map(|request| match request {
+        Request::Clients(asker, command) => answer(gateway, asker, command, figures),
+        _ => gateway.pubsub.serve(&mut gateway.cx, request, &mut left),
+    });
+    answers.collect()
 }
 
-impl Responder<'_> {
-    /// This core's answer to a command of the client `asker`, whose node has checked it.
-    pub(crate) fn answer(&mut self, cx: &mut Context, asker: u64, command: &[u8]) -> Answer {
-        let mut parser = RequestParser::default();
-        let is_whole = parser.step(command, &LIMITS).is_ok();
-        let args = Args::new(&parser, command);
-        if !is_whole || args.len() < 2 {
-            Answer::default()
-        } else if args.is(0, "client") {
-            serve_clients((cx, self.blocking), self.access.guard().users(), asker, args)
-        } else if args.is(0, "info") {
-            let names = [encode_keys(cx, &(self.figures)())].into();
-            Answer { names, ..Answer::default() }
-        } else {
-            if args.is(0, "sentinel") && args.len() == 4 {
-                self.sentinel.remember(&args.text(3));
-            }
-            Answer::default()
+/// This core's answer to a command of the client `asker`, whose node has checked it.
+fn answer(
+    gateway: &mut Gateway,
+    asker: u64,
+    command: &[u8],
+    figures: &dyn Fn() -> NodeFigures,
+) -> Answer {
+    let mut parser = RequestParser::default();
+    let is_whole = parser.step(command, &LIMITS).is_ok();
+    let args = Args::new(&parser, command);
+    if !is_whole || args.len() < 2 {
+        Answer::default()
+    } else if args.is(0, "client") {
+        serve_clients(gateway, asker, args)
+    } else if args.is(0, "info") {
+        Answer { names: [encode_keys(&gateway.cx, &figures())].into(), ..Answer::default() }
+    } else {
+        if args.is(0, "sentinel") && args.len() == 4 {
+            gateway.sentinel.remember(&args.text(3));
         }
+        Answer::default()
     }
 }
 

@@ -80,7 +80,7 @@ impl Gateway {
         let cx = &mut self.cx;
         match question {
             Question::Clients(_) | Question::Kill(_) | Question::Unblock(..) => {
-                return part_of_clients(cx, &mut self.blocking, question);
+                return part_of_clients(self, question);
             }
             Question::Report => return Part::Report(Box::new(self.report(&figures()))),
             Question::SlowCommands => return Part::SlowCommands(cx.stats.slow_log.commands()),

@@ -9,7 +9,7 @@ use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
 use crate::blocking::{release_record, unblock_clients};
-use crate::commands::{Responder, announce_changes};
+use crate::commands::{announce_changes, serve_batch};
 use crate::connection::{Client, Connection, Ending};
 use crate::context::{Loading, Output};
 use crate::gateway::Gateway;
@@ -497,12 +497,7 @@ impl Gateway {
         self.cx.advance(now);
         match message {
             ToGateway::Serve(id, batch) => {
-                let Self { access, blocking, sentinel, .. } = self;
-                let mut responder = Responder { access, blocking, sentinel, figures };
-                let answers =
-                    self.pubsub.serve_batch(&mut self.cx, &batch, |cx, asker, command| {
-                        responder.answer(cx, asker, command)
-                    });
+                let answers = serve_batch(self, &batch, figures);
                 self.cx.outbox.emit(Output::PubSub(ToBroker::Served(id, answers)));
             }
             ToGateway::Done(ticket, answers) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
-use sunstar_wire::pubsub::{Answer, Batch, Kind, Request};
+use sunstar_wire::pubsub::{Answer, Kind, Request};
 
 use super::notifications::is_foreign_event;
 use super::state::PubSub;
@@ -22,43 +22,39 @@ pub(super) const LOST: &str = "it may have missed Pub/Sub messages";
 pub(super) const NO_ROOM: &str =
     "the messages for this core's subscribers exceed a quarter of its memory";
 
-impl PubSub {
-    /// Answers each request of a batch from the broker. `clients` serves [`Request::Clients`].
-    pub(crate) fn serve_batch(
-        &mut self,
-        cx: &mut Context,
-        batch: &Batch,
-        mut clients: impl FnMut(&mut Context, u64, &[u8]) -> Answer,
-    ) -> Vec<Answer> {
-        let mut room = copies_max(cx);
-        let mut budget = Budget::default();
-        batch
-            .requests()
-            .map(|request| match request {
-                Request::Clients(asker, command) => clients(cx, asker, command),
-                _ => self.serve_request(cx, request, &mut room, &mut budget),
-            })
-            .collect()
-    }
+/// What serving one batch of the broker's may still take.
+pub(crate) struct Allowance {
+    /// The bytes that are left for the subscribers' copies of messages.
+    pub(super) room: u64,
+    /// The steps that are left for matching patterns.
+    pub(super) budget: Budget,
+}
 
-    fn serve_request(
+impl Allowance {
+    pub(crate) fn new(cx: &Context) -> Self {
+        Self { room: copies_max(cx), budget: Budget::default() }
+    }
+}
+
+impl PubSub {
+    /// Answers a request of the broker's that concerns subscribers.
+    pub(crate) fn serve(
         &mut self,
         cx: &mut Context,
         request: Request<'_>,
-        room: &mut u64,
-        budget: &mut Budget,
+        left: &mut Allowance,
     ) -> Answer {
         let mut answer = Answer::default();
         match request {
             Request::Publish(kind, channel, message) => {
-                answer.count = self.publish(cx, (kind, channel), Ok(message), room, budget);
+                answer.count = self.publish(cx, (kind, channel), Ok(message), left);
             }
             Request::Begin(id, kind, channel, length) => {
                 let message = (kind, channel, length as usize);
-                answer.count = self.begin_message(cx, id, message, budget).into();
+                answer.count = self.begin_message(cx, id, message, &mut left.budget).into();
             }
             Request::Piece(id, offset, bytes) => {
-                answer.count = self.take_piece(cx, (id, offset as usize, bytes), room, budget);
+                answer.count = self.take_piece(cx, (id, offset as usize, bytes), left);
             }
             Request::Count(kind, channel) => {
                 let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
@@ -66,8 +62,8 @@ impl PubSub {
             }
             Request::List(kind, pattern) => {
                 for name in self.subscribers[kind as usize].keys() {
-                    budget.top_up(STEPS_FREE.min(8 * (name.len() as u64 + 8)));
-                    match budget.matches(pattern, name) {
+                    left.budget.top_up(STEPS_FREE.min(8 * (name.len() as u64 + 8)));
+                    match left.budget.matches(pattern, name) {
                         Some(true) => _ = answer.names.insert(name.clone()),
                         Some(false) => {}
                         None => return Answer { is_partial: true, ..Answer::default() },
@@ -87,8 +83,7 @@ impl PubSub {
         cx: &mut Context,
         (kind, channel): (Kind, &[u8]),
         message: Result<&[u8], &'static str>,
-        room: &mut u64,
-        budget: &mut Budget,
+        Allowance { room, budget }: &mut Allowance,
     ) -> u32 {
         let limit = cx.stats.parameters.amount(Parameter::PubSubHard);
         let (subscribers, mut count) = (&self.subscribers, 0);
