@@ -32,18 +32,6 @@ impl Blocking {
         }
     }
 
-    /// Ends a wait, and puts back what was popped for it, once the step of `ticket` has its outcome.
-    pub(super) fn give_back_after(
-        &mut self,
-        cx: &mut Context,
-        ticket: usize,
-        popped: Popped,
-        pending: Pending,
-    ) {
-        cx.calls.core.hurry(ticket as u64, true);
-        self.returns.in_flight.insert(ticket, Return::new(popped, pending, cx.now));
-    }
-
     /// Takes the outcome of a return's step, and sends the next step if there is one.
     pub(crate) fn advance_return(
         &mut self,
@@ -56,7 +44,7 @@ impl Blocking {
         match it.advance(progress) {
             Next::Step => self.submit_return(cx, it),
             Next::Rest if cx.now.since(it.since) < RETURN_TIMEOUT => {
-                self.returns.resting.push_back((cx.now + REST, it));
+                self.resting.push_back((cx.now + REST, it));
             }
             Next::Done => {}
             Next::Rest | Next::Failed => tracing::warn!(
@@ -69,7 +57,7 @@ impl Blocking {
 
     /// Repeats the rejected steps whose pause is over.
     pub(crate) fn resume_returns(&mut self, cx: &mut Context) {
-        while let Some((_, it)) = self.returns.resting.pop_front_if(|(at, _)| *at <= cx.now) {
+        while let Some((_, it)) = self.resting.pop_front_if(|(at, _)| *at <= cx.now) {
             self.submit_return(cx, it);
         }
     }
@@ -89,6 +77,6 @@ impl Blocking {
         // Only a wait whose keys all but fill a call can be refused here, and the group has refused that too.
         let Ok(ticket) = cx.submit_call(slot, call, false) else { return };
         cx.put_in_flight(ticket, it.pending);
-        self.returns.in_flight.insert(ticket, it);
+        self.returns.insert(ticket, it);
     }
 }

@@ -12,26 +12,23 @@ use crate::protocol::Rope;
 /// Popped elements that are on their way to a client, or back to their group.
 #[derive(Debug, Default)]
 pub(crate) struct Blocking {
-    pub(crate) returns: Returns,
-    pub(super) probes: HalfCloseProbes,
+    /// The replies to half-closed clients of which one byte is sent, each with the time for the rest; earliest first.
+    pub(super) probes: VecDeque<(Time, Popped, Pending)>,
+    /// The returns that have a step in flight, by its ticket.
+    pub(crate) returns: BTreeMap<usize, Return>,
+    /// The returns whose step was rejected, each with the time at which it is repeated, earliest first.
+    pub(super) resting: VecDeque<(Time, Return)>,
 }
 
 impl Blocking {
     /// When a reply with popped elements is next to be sent on, or put back.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.probes.front().map(|probe| probe.0).into_iter().chain(self.returns.deadline()).min()
+        let repeat = self.resting.front().map(|rest| rest.0);
+        self.probes.front().map(|probe| probe.0).into_iter().chain(repeat).min()
     }
 }
 
-/// The popped elements that a core is pushing back, because their clients have left.
-#[derive(Debug, Default)]
-pub(crate) struct Returns {
-    /// The returns that have a step in flight, by its ticket.
-    pub(super) in_flight: BTreeMap<usize, Return>,
-    /// The returns whose step was rejected, each with the time at which it is repeated, earliest first.
-    pub(super) resting: VecDeque<(Time, Return)>,
-}
-
+/// Popped elements that are being pushed back, because their client has left.
 #[derive(Debug)]
 pub(crate) struct Return {
     pub(super) popped: Popped,
@@ -51,18 +48,6 @@ pub(crate) enum ReturnStep {
     Cancel,
     Push,
     PlainPush,
-}
-
-impl Returns {
-    /// Takes out the return whose step has this ticket.
-    pub(crate) fn take(&mut self, ticket: usize) -> Option<Return> {
-        self.in_flight.remove(&ticket)
-    }
-
-    /// When a step is to be repeated.
-    fn deadline(&self) -> Option<Time> {
-        self.resting.front().map(|&(at, _)| at)
-    }
 }
 
 pub(crate) enum Next {
@@ -103,12 +88,7 @@ impl Return {
             (ReturnStep::Return, _) if is_older => return self.turn_to(ReturnStep::Cancel),
             (ReturnStep::Push, _) if is_older => return self.turn_to(ReturnStep::PlainPush),
             (_, Progress::Rejected(_)) => return Next::Rest,
-            (
-                ReturnStep::Return | ReturnStep::Cancel | ReturnStep::Push | ReturnStep::PlainPush,
-                _,
-            ) if is_full => {
-                return Next::Rest;
-            }
+            (step, _) if is_full && step != ReturnStep::Inherited => return Next::Rest,
             (ReturnStep::Push | ReturnStep::PlainPush, Progress::Replied { .. }) if !is_error => {
                 self.pushes.pop();
                 return if self.pushes.is_empty() { Next::Done } else { Next::Step };
@@ -131,6 +111,3 @@ impl Return {
         Next::Step
     }
 }
-
-/// The replies to half-closed clients of which one byte is sent, each with the time for the rest; earliest first.
-pub(crate) type HalfCloseProbes = VecDeque<(Time, Popped, Pending)>;

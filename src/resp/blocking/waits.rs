@@ -17,7 +17,7 @@ use sunstar_client as client;
 use sunstar_commands::Command;
 
 use super::handover::release_record;
-use super::state::Blocking;
+use super::state::{Blocking, Return};
 use crate::connection::{
     Blocked, Connection, Ending, NOTHING, OUTAGE_MAX, Pending, Popped, Progress, ReplyMode,
     SHORT_MAX, Shape, Wait, WaitAcross,
@@ -175,7 +175,6 @@ impl Blocking {
             (Progress::Waiting | Progress::Unknown | Progress::Forgotten, _) => {
                 return self.break_off_wait(cx, state, pending, popped);
             }
-
             (_, Some(Ending::Stopping) | None) => {
                 cx.moved(state, popped.wait.slot, Way::Write).or_else(|| Some(STOPPING.to_owned()))
             }
@@ -267,7 +266,9 @@ impl Blocking {
             cx.calls.free_tickets.push(ticket);
             self.give_back(cx, popped, pending);
         } else {
-            self.give_back_after(cx, ticket, popped, pending);
+            // What was popped goes back once the step in flight has its outcome.
+            cx.calls.core.hurry(ticket as u64, true);
+            self.returns.insert(ticket, Return::new(popped, pending, cx.now));
         }
     }
 

@@ -211,7 +211,7 @@ impl Gateway {
 
     /// Takes the outcome of a step of a blocking command, or of the return of its elements.
     fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: Progress) {
-        match self.blocking.returns.take(ticket) {
+        match self.blocking.returns.remove(&ticket) {
             Some(it) => self.blocking.advance_return(&mut self.cx, ticket, it, progress),
             None => {
                 self.blocking.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress);
