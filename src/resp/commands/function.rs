@@ -245,7 +245,7 @@ fn describe_libraries(
     sources: &[&[u8]],
 ) -> Result<Vec<Described>, Unresolved> {
     let libraries = gateway.scripts.libraries.clone();
-    let known: BTreeMap<&[u8], _> = libraries.all().iter().map(|it| (&it.1[..], it)).collect();
+    let known: BTreeMap<&[u8], _> = libraries.all.iter().map(|it| (&it.1[..], it)).collect();
     let new = || sources.iter().copied().filter(|source| !known.contains_key(source));
     let describing = &mut gateway.scripts.describing;
     if new().any(|source| !describing.results.contains_key(source)) {

@@ -22,10 +22,6 @@ pub(crate) struct Cache {
 }
 
 impl Cache {
-    pub(super) fn len(&self) -> usize {
-        self.by_sha.len()
-    }
-
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }

@@ -26,15 +26,6 @@ pub(crate) struct KnownLibraries {
 }
 
 impl Libraries {
-    /// How many libraries and functions there are.
-    pub(super) fn counts(&self) -> (usize, usize) {
-        (self.all.len(), self.functions.len())
-    }
-
-    pub(crate) fn all(&self) -> &[Described] {
-        &self.all
-    }
-
     pub(crate) fn new(tag: &[u8], all: Vec<Described>) -> Self {
         let mut libraries = Self { tag: tag.to_vec(), ..Self::default() };
         for (library, source) in all {

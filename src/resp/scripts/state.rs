@@ -8,14 +8,6 @@ use super::cache::Cache;
 use super::describing::Describing;
 use super::libraries::Libraries;
 
-impl Scripts {
-    /// How many scripts, libraries and functions there are.
-    pub(crate) fn counts(&self) -> [usize; 3] {
-        let (libraries, functions) = self.libraries.counts();
-        [self.cache.len(), libraries, functions]
-    }
-}
-
 /// What one core knows of scripts.
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
@@ -24,4 +16,11 @@ pub(crate) struct Scripts {
     pub(crate) describing: Describing,
     /// A reused buffer for the slots of the current script's keys.
     pub(crate) slots: Vec<Slot>,
+}
+
+impl Scripts {
+    /// How many scripts, libraries and functions there are.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        [self.cache.by_sha.len(), self.libraries.all.len(), self.libraries.functions.len()]
+    }
 }
