@@ -32,7 +32,7 @@ pub(crate) struct Figures {
 }
 
 /// A core's counters since its start, or since `CONFIG RESETSTAT`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Statistics {
     /// The counters of each command, by [`Id::index`].
     figures: Vec<Figures>,
@@ -121,23 +121,7 @@ pub struct CommandTotals {
 
 impl Statistics {
     pub(super) fn new() -> Self {
-        Self {
-            figures: vec![Figures::default(); Id::COUNT],
-            bytes_in: 0,
-            bytes_out: 0,
-            errors: BTreeMap::new(),
-            commands: 0,
-            sampled: (Sample::default(), Time(0)),
-            per_second: Sample::default(),
-            accepted: 0,
-            refused: 0,
-            hits: 0,
-            misses: 0,
-            expired: 0,
-            evicted: 0,
-            receipts: 0,
-            sendings: 0,
-        }
+        Self { figures: vec![Figures::default(); Id::COUNT], ..Self::default() }
     }
 
     /// Counts a command that was answered. `tracks_latency`: its duration also goes into its histogram.
