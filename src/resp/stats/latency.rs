@@ -57,23 +57,15 @@ impl Latencies {
 
     /// Merges the samples of all cores.
     pub(crate) fn merged(all: impl IntoIterator<Item = Self>) -> Self {
-        let mut samples: BTreeMap<String, Vec<(u64, u64)>> = BTreeMap::new();
-        let mut most: BTreeMap<String, u64> = BTreeMap::new();
-        for latencies in all {
-            for (event, own) in latencies.0 {
-                let max = most.entry(event.clone()).or_default();
-                *max = own.max.max(*max);
-                samples.entry(event).or_default().extend(own.samples);
-            }
+        let (mut gathered, mut samples) = (Self::default(), Vec::new());
+        for (name, own) in all.into_iter().flat_map(|latencies| latencies.0) {
+            samples.extend(own.samples.into_iter().map(|sample| (sample, name.clone())));
+            let sum = gathered.0.entry(name).or_default();
+            sum.max = sum.max.max(own.max);
         }
-        let mut gathered = Self::default();
-        for (event, mut samples) in samples {
-            samples.cold_sort();
-            let sum = gathered.0.entry(event.clone()).or_default();
-            for (second, millis) in samples {
-                sum.add(second, millis);
-            }
-            sum.max = most[&event];
+        samples.cold_sort();
+        for ((second, millis), name) in samples {
+            gathered.0.entry(name).or_default().add(second, millis);
         }
         gathered
     }
