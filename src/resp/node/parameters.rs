@@ -51,28 +51,23 @@ pub(crate) const SIZE_MIN: i64 = 1 << 20;
 /// Redis' names for how much is logged, from most to least.
 pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
 
-/// The default of each [`Parameter`], as in Redis.
-const DEFAULTS: [i64; COUNT] = [
-    10_000,
-    128,
-    0,
-    1,
-    10_000,
-    0,
-    ARGUMENT_MAX,
-    QUERY_MAX,
-    300,
-    128,
-    2,
-    0,
-    0,
-    0,
-    256 << 20,
-    64 << 20,
-    60,
-    32 << 20,
-    8 << 20,
-    60,
+/// The defaults that are not 0, as in Redis.
+const DEFAULTS: &[(Parameter, i64)] = &[
+    (Parameter::SlowMicros, 10_000),
+    (Parameter::SlowCommandsMax, 128),
+    (Parameter::LatencyTracking, 1),
+    (Parameter::ClientsMax, 10_000),
+    (Parameter::ArgumentMax, ARGUMENT_MAX),
+    (Parameter::QueryMax, QUERY_MAX),
+    (Parameter::KeepaliveSeconds, 300),
+    (Parameter::RefusalsMax, 128),
+    (Parameter::LogLevel, 2),
+    (Parameter::ReplicaHard, 256 << 20),
+    (Parameter::ReplicaSoft, 64 << 20),
+    (Parameter::ReplicaSeconds, 60),
+    (Parameter::PubSubHard, 32 << 20),
+    (Parameter::PubSubSoft, 8 << 20),
+    (Parameter::PubSubSeconds, 60),
 ];
 
 /// A class of clients in `client-output-buffer-limit`.
@@ -138,7 +133,11 @@ pub(crate) struct Parameters {
 
 impl Default for Parameters {
     fn default() -> Self {
-        Self { values: DEFAULTS, stamps: [Stamp(Time(0), 0); COUNT], are_own: [false; COUNT] }
+        let mut values = [0; COUNT];
+        for &(parameter, value) in DEFAULTS {
+            values[parameter as usize] = value;
+        }
+        Self { values, stamps: [Stamp(Time(0), 0); COUNT], are_own: [false; COUNT] }
     }
 }
 
