@@ -228,14 +228,17 @@ impl Gateway {
 
     /// Whether commands are in flight, or held back.
     pub fn is_busy(&self) -> bool {
-        let in_flight =
-            self.cx.calls.is_busy() || self.router.deadline().is_some() || self.pubsub.is_busy();
-        let is_held =
-            !self.cx.postponed.connections.is_empty() || self.blocking.deadline().is_some();
-        in_flight
+        self.has_work() || !self.cx.postponed.connections.is_empty()
+    }
+
+    /// Whether any topic has work in flight, or due later.
+    fn has_work(&self) -> bool {
+        self.cx.calls.is_busy()
             || self.inquiries.is_busy()
             || self.barriers.is_busy()
-            || is_held
+            || self.pubsub.is_busy()
+            || self.blocking.deadline().is_some()
+            || self.router.deadline().is_some()
             || self.cx.has_next_turn()
     }
 
@@ -250,15 +253,7 @@ impl Gateway {
     /// Whether every command that was begun has its reply, and none waits for its turn. Commands that a pause holds back
     /// have not begun.
     pub fn owes_nothing(&self) -> bool {
-        !self.cx.calls.is_busy()
-            && !self.inquiries.is_busy()
-            && !self.barriers.is_busy()
-            && !self.pubsub.is_busy()
-            && self.blocking.deadline().is_none()
-            && self.router.deadline().is_none()
-            && !self.cx.has_next_turn()
-            && self.cx.outbox.ready.is_empty()
-            && self.cx.outbox.outputs.is_empty()
+        !self.has_work() && self.cx.outbox.ready.is_empty() && self.cx.outbox.outputs.is_empty()
     }
 
     /// Reports that a connection of the client core is established.
