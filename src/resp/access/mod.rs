@@ -9,7 +9,6 @@ mod native;
 mod rights;
 
 pub(crate) use checks::{Access, audit};
-pub use native::NativeClient;
-pub use native::Screened;
+pub use native::{NativeClient, Screened};
 pub use rights::catalogue;
 pub(crate) use rights::{check, check_again};

@@ -7,7 +7,7 @@ use super::fields::WriteFields;
 use super::synopsis::Synopsis;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict, patterns, write_names};
+use crate::protocol::{Args, SYNTAX, Verdict, patterns, write_names};
 
 /// Names in one `COMMAND INFO` or `DOCS`, at most: more than Redis has commands. A name of a few bytes is answered
 /// with kilobytes, so a command full of them would take gigabytes.
@@ -179,7 +179,7 @@ pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
     } else if is_filtered_by("pattern") {
         patterns::select([args.at(4)], all, |command| command.name)
     } else {
-        Err("ERR syntax error")
+        Err(SYNTAX)
     };
     match wanted {
         Ok(wanted) => state.reply(|writer| writer.texts(wanted.iter().map(|it| it.name))),

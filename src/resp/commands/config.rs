@@ -16,7 +16,7 @@ use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
 use crate::node::{Assignment, LOG_LEVELS, Listener, Parameter, Stamp};
-use crate::protocol::{Args, Verdict, patterns};
+use crate::protocol::{Args, SYNTAX, Verdict, patterns};
 use crate::pubsub::letters_of;
 
 const TOO_OLD: &str =
@@ -39,7 +39,7 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 /// `CONFIG SET` changes all the settings that it names, or none.
 pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if !args.len().is_multiple_of(2) {
-        return state.fail("ERR syntax error");
+        return state.fail(SYNTAX);
     }
     let password = (2..args.len()).step_by(2).find(|&at| args.is(at, "requirepass"));
     let is_open = gateway.access.guard().users().default_user().needs_no_password();

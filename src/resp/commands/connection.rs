@@ -10,7 +10,7 @@ use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
 use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD};
 use crate::node_wide::followed_address;
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, SYNTAX, Verdict};
 
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
     sure your configuration is correct?";
@@ -62,7 +62,7 @@ pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         }
         2 => DEFAULT_USER,
         3 => args.at(1),
-        _ => return state.fail("ERR syntax error"),
+        _ => return state.fail(SYNTAX),
     };
     if let Err(verdict) =
         gateway.access.log_in(&mut gateway.cx, state, name, args.at(args.len() - 1))

@@ -334,14 +334,11 @@ fn cpu(Facts { cx, .. }: Facts<'_>, text: &mut String) {
 
 fn command_stats(Facts { report, .. }: Facts<'_>, text: &mut String) {
     for (name, Figures { calls, took, rejected, failed, .. }) in report.statistics.of_commands() {
-        let took = took.0;
-        // Two decimals need no floating point.
-        let mean = u128::from(took) * 100 / u128::from(*calls).max(1);
-        let (whole, hundredths) = (mean / 100, mean % 100);
+        let (took, mean) = (took.0, hundredths(took.0, *calls));
         line(
             text,
             format_args!(
-                "cmdstat_{name}:calls={calls},usec={took},usec_per_call={whole}.{hundredths:02},\
+                "cmdstat_{name}:calls={calls},usec={took},usec_per_call={mean},\
                  rejected_calls={rejected},failed_calls={failed}"
             ),
         );

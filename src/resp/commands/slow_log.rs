@@ -26,8 +26,7 @@ fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
     });
     let mut commands: Vec<_> = commands.collect();
     commands.cold_sort_by_key(|command| std::cmp::Reverse((command.at, command.id)));
-    let max = cx.stats.parameters.amount(Parameter::SlowCommandsMax);
-    commands.truncate(usize::try_from(max).unwrap_or(usize::MAX));
+    commands.truncate(cx.stats.parameters.size(Parameter::SlowCommandsMax));
     commands
 }
 

@@ -159,8 +159,7 @@ pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args
     if args.is(2, "off") {
         gateway.tracker.end_tracking(&mut gateway.cx, state.id);
         state.tracking = None;
-        state.ok();
-        return Verdict::Done;
+        return state.ok();
     }
     if !args.is(2, "on") {
         return state.fail(SYNTAX);

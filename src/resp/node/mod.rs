@@ -15,7 +15,5 @@ pub(crate) use parameters::{
 pub(crate) use sentinel::{MASTER_NAMES, REPLICA_ROLE, SentinelEvent, WITHOUT_PASSWORD};
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;
-pub use view::NodeFigures;
-pub use view::NodeView;
-pub use view::View;
 pub(crate) use view::host_and_port;
+pub use view::{NodeFigures, NodeView, View};

@@ -6,8 +6,7 @@ mod recorder;
 mod report;
 mod slow_log;
 
-pub use counters::CommandTotals;
-pub use counters::{CrossTotals, Totals};
+pub use counters::{CommandTotals, CrossTotals, Totals};
 pub(crate) use counters::{Figures, Sample};
 pub(crate) use latency::{Event, Latencies};
 pub(crate) use recorder::Stats;
