@@ -63,6 +63,10 @@ const INTEGERS: &[&str] = &[
     "version",
 ];
 
+/// Arguments of these names are floating-point numbers.
+const DOUBLES: &[&str] =
+    &["float-increment", "score", "longitude", "latitude", "radius", "width", "height"];
+
 /// An argument, or several in brackets.
 #[derive(Debug, PartialEq, Eq)]
 struct Argument {
@@ -149,6 +153,12 @@ impl Synopsis {
 }
 
 impl Argument {
+    fn word(word: &'static str) -> Self {
+        let (token, kind) =
+            if is_token(word) { (Some(word), Kind::Token) } else { (None, Kind::Value) };
+        Self { name: word, token, kind, is_optional: false, is_repeated: false }
+    }
+
     /// The argument's type, as Redis names it.
     fn kind_name(&self) -> &'static str {
         match self.kind {
@@ -160,20 +170,7 @@ impl Argument {
                 "integer"
             }
             Kind::Value if self.name.starts_with("unix-time") => "unix-time",
-            Kind::Value
-                if matches!(
-                    self.name,
-                    "float-increment"
-                        | "score"
-                        | "longitude"
-                        | "latitude"
-                        | "radius"
-                        | "width"
-                        | "height"
-                ) =>
-            {
-                "double"
-            }
+            Kind::Value if DOUBLES.contains(&self.name) => "double",
             Kind::Value if self.name == "pattern" => "pattern",
             Kind::Value => "string",
         }
@@ -214,14 +211,6 @@ fn read(line: &mut &'static str) -> Argument {
     }
     let kind = if is_choice { Kind::OneOf(all) } else { Kind::Block(all) };
     Argument { name, token: None, kind, is_optional: false, is_repeated: false }
-}
-
-impl Argument {
-    fn word(word: &'static str) -> Self {
-        let (token, kind) =
-            if is_token(word) { (Some(word), Kind::Token) } else { (None, Kind::Value) };
-        Self { name: word, token, kind, is_optional: false, is_repeated: false }
-    }
 }
 
 /// Whether a word of a synopsis is a literal token, such as `NX`.
