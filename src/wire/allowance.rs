@@ -19,6 +19,21 @@ const LIMITED: u8 = 2;
 const COUNTS_LASTING: u8 = 4;
 const COUNTS_EXPIRING: u8 = 8;
 
+/// Flags: a command beyond the limit on data is put off; the entry renews the locks of pipelines.
+const DATA_PUT_OFF: u8 = 16;
+const RENEWS_LOCKS: u8 = 32;
+
+/// What becomes of a command that exceeds its entry's allowance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Excess {
+    /// It is put off, and its client sends it again.
+    PutOff,
+    /// It is put off, perhaps for seconds, so the entry renews the locks of pipelines. From cluster version 6 on.
+    PutOffWithLocks,
+    /// It is refused, because some member has no more to give.
+    Refused,
+}
+
 /// What `maxmemory` leaves to an entry, from cluster version 6 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataBound {
@@ -28,6 +43,8 @@ pub struct DataBound {
     pub counts_lasting: bool,
     /// Whether the other keys count too.
     pub counts_expiring: bool,
+    /// Whether a command that exceeds the bound is refused. Otherwise it is put off.
+    pub is_final: bool,
 }
 
 /// An entry's allowance, read in place.
@@ -35,8 +52,8 @@ pub struct DataBound {
 pub struct AllowanceView<'a> {
     /// The size that the entry's commands may give the state.
     pub bytes_max: u64,
-    /// Whether some member has no more to give.
-    pub is_final: bool,
+    /// What becomes of a command that needs more.
+    pub excess: Excess,
     /// `None` without `maxmemory`.
     pub data: Option<DataBound>,
     sponsors: &'a [u8],
@@ -62,9 +79,15 @@ impl<'a> AllowanceView<'a> {
                 bytes_max: u64::from_le_bytes(*bytes_max),
                 counts_lasting: has(COUNTS_LASTING),
                 counts_expiring: has(COUNTS_EXPIRING),
+                is_final: !has(DATA_PUT_OFF),
             });
         }
-        Some(Self { bytes_max, is_final: has(FINAL), data, sponsors })
+        let excess = match (has(FINAL), has(RENEWS_LOCKS)) {
+            (true, _) => Excess::Refused,
+            (false, true) => Excess::PutOffWithLocks,
+            (false, false) => Excess::PutOff,
+        };
+        Some(Self { bytes_max, excess, data, sponsors })
     }
 
     /// If `node` had reserved the room: its `--memory` then, rounded down by less than a 256th.
@@ -82,7 +105,7 @@ impl<'a> AllowanceView<'a> {
 /// `sponsors`: the members that have reserved the room, each with its `--memory`.
 pub fn encode_allowance(
     bytes_max: u64,
-    is_final: bool,
+    excess: Excess,
     data: Option<DataBound>,
     sponsors: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
@@ -94,8 +117,14 @@ pub fn encode_allowance(
             LIMITED
                 | flag(COUNTS_LASTING, it.counts_lasting)
                 | flag(COUNTS_EXPIRING, it.counts_expiring)
+                | flag(DATA_PUT_OFF, !it.is_final)
         });
-        out.extend_from_slice(&[flag(FINAL, is_final) | of_data, 0, 0, 0]);
+        let of_excess = match excess {
+            Excess::PutOff => 0,
+            Excess::PutOffWithLocks => RENEWS_LOCKS,
+            Excess::Refused => FINAL,
+        };
+        out.extend_from_slice(&[of_excess | of_data, 0, 0, 0]);
         out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
         for (node, memory) in sponsors {
             let exponent = memory.max(1).ilog2();
@@ -124,13 +153,18 @@ mod tests {
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
         assert_eq!(AllowanceView::of_entry(&AlignedBuf::copy_of(&payload)), None);
-        encode_allowance(5, false, None, std::iter::empty(), &mut payload);
-        let data = Some(DataBound { bytes_max: 7, counts_lasting: true, counts_expiring: false });
-        encode_allowance(u64::MAX, true, data, sponsors.into_iter(), &mut payload);
+        encode_allowance(5, Excess::PutOff, None, std::iter::empty(), &mut payload);
+        let data = Some(DataBound {
+            bytes_max: 7,
+            counts_lasting: true,
+            counts_expiring: false,
+            is_final: false,
+        });
+        encode_allowance(u64::MAX, Excess::Refused, data, sponsors.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
         let read = AllowanceView::of_entry(&payload).expect("it has one");
-        assert_eq!((read.bytes_max, read.is_final, read.data), (u64::MAX, true, data));
+        assert_eq!((read.bytes_max, read.excess, read.data), (u64::MAX, Excess::Refused, data));
         for (node, memory) in sponsors {
             let said = read.memory_of(node).expect("it is a sponsor");
             assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
@@ -141,12 +175,29 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_schema() {
         let mut frame = Vec::new();
-        encode_allowance(0x0102, true, None, [(NodeId(3), 3 << 29)].into_iter(), &mut frame);
+        encode_allowance(
+            0x0102,
+            Excess::Refused,
+            None,
+            [(NodeId(3), 3 << 29)].into_iter(),
+            &mut frame,
+        );
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
-        let data = DataBound { bytes_max: 9, counts_lasting: true, counts_expiring: true };
+        let data =
+            DataBound { bytes_max: 9, counts_lasting: true, counts_expiring: true, is_final: true };
         frame.clear();
-        encode_allowance(1, false, Some(data), [(NodeId(3), 3 << 29)].into_iter(), &mut frame);
+        encode_allowance(
+            1,
+            Excess::PutOff,
+            Some(data),
+            [(NodeId(3), 3 << 29)].into_iter(),
+            &mut frame,
+        );
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
+        let data = Some(DataBound { is_final: false, ..data });
+        frame.clear();
+        encode_allowance(1, Excess::PutOffWithLocks, data, std::iter::empty(), &mut frame);
+        assert_eq!(frame[24], 62);
     }
 }

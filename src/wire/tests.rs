@@ -7,7 +7,7 @@ use sunstar_base::{
     SessionId, Slot, Term, Time,
 };
 
-use super::allowance::{AllowanceView, encode_allowance};
+use super::allowance::{AllowanceView, Excess, encode_allowance};
 use super::backup::{BackupRequest, BackupStep, Fetch};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
@@ -304,7 +304,7 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
     // Sponsors fill the rest of the body, so only the frame's header can tell that one is missing.
-    frames.push(encoded(|out| encode_allowance(9, true, None, std::iter::empty(), out)));
+    frames.push(encoded(|out| encode_allowance(9, Excess::Refused, None, std::iter::empty(), out)));
     frames
 }
 

@@ -26,6 +26,7 @@ mod leaving;
 mod one_group;
 mod outages;
 mod pauses;
+mod relief;
 mod rivals;
 mod settings;
 mod sizes;

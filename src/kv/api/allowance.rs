@@ -42,6 +42,8 @@ pub struct DataLimit {
     pub bytes_max: u64,
     /// The keys that can be evicted, and so do not count.
     pub evictable: Evictable,
+    /// Whether a command that exceeds the limit is refused. Otherwise it is put off, because slots may leave the node.
+    pub is_final: bool,
 }
 
 impl DataLimit {
@@ -70,20 +72,29 @@ pub(crate) struct Grant {
     pub(crate) data_limit: Option<DataLimit>,
     /// The largest need of a command that was stopped. No part of the state.
     pub(crate) need: Option<Need>,
+    /// The fewest bytes by which a command has exceeded its limit on data. No part of the state.
+    pub(crate) data_excess: Option<u64>,
 }
 
 impl Default for Grant {
     fn default() -> Self {
-        Self { allowance: Allowance::UNLIMITED, data_limit: None, need: None }
+        Self { allowance: Allowance::UNLIMITED, data_limit: None, need: None, data_excess: None }
     }
 }
 
 impl Grant {
     /// Notes that a command was undone for lack of memory. Returns whether the refusal is final.
     pub(crate) fn note(&mut self, shortage: Shortage) -> bool {
-        let Shortage::Memory(need) = shortage else { return true };
-        self.need = self.need.max(Some(need));
-        self.allowance.is_final
+        match shortage {
+            Shortage::Memory(need) => {
+                self.need = self.need.max(Some(need));
+                self.allowance.is_final
+            }
+            Shortage::Data { excess } => {
+                self.data_excess = Some(self.data_excess.map_or(excess, |it| it.min(excess)));
+                self.data_limit.is_none_or(|it| it.is_final)
+            }
+        }
     }
 }
 
@@ -92,8 +103,8 @@ impl Grant {
 pub(crate) enum Shortage {
     /// The command needs a larger allowance.
     Memory(Need),
-    /// The command exceeds the [`DataLimit`].
-    Data,
+    /// The command exceeds the [`DataLimit`] by `excess` bytes.
+    Data { excess: u64 },
 }
 
 /// The memory that an allowance leaves to the tables in one command. The methods take the tables' present size in bytes.
@@ -154,14 +165,17 @@ impl Room {
     /// Checks the limit on data at the end of a command that brings data.
     #[inline]
     pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
-        if tables.all_data().bytes <= self.data_max { Ok(()) } else { Err(Shortage::Data) }
+        match tables.all_data().bytes.saturating_sub(self.data_max) {
+            0 => Ok(()),
+            excess => Err(Shortage::Data { excess }),
+        }
     }
 
     /// Checks the limit on data in the middle of a call that brings data, which may yet remove what it has added.
     #[inline]
     pub(crate) const fn check_running_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
         let data_max = self.data_max.saturating_add(self.journal_max);
-        if tables.all_data().bytes <= data_max { Ok(()) } else { Err(Shortage::Data) }
+        if tables.all_data().bytes <= data_max { Ok(()) } else { self.check_data(tables) }
     }
 
     /// What a call that brings no data may leave in the tables beside `tables`, if it cannot have more.

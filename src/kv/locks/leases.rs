@@ -14,6 +14,17 @@ pub(crate) fn put(tables: &mut SlotTables, keeper: Slot, name: &[u8], value: &[u
     tables.live_cursor(keeper, Name::of_record(name)).put_until(value, expiry);
 }
 
+/// Renews each lock of a pipeline that is in force and has less than half of its lease left.
+pub(crate) fn renew_pipelines(tables: &mut SlotTables) {
+    let is_due =
+        |lock: &&Lock| lock.kind == LockKind::Pipeline && tables.lease_left(lock) < LEASE_MS / 2;
+    let due: Vec<_> =
+        tables.locks().filter(is_due).map(|it| (it.keeper, it.name.clone())).collect();
+    for (keeper, name) in due {
+        put(tables, keeper, &name, &[], LEASE_MS);
+    }
+}
+
 pub(crate) fn remove(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
     tables.live_cursor(keeper, Name::of_record(name)).remove();
 }

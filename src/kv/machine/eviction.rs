@@ -50,6 +50,11 @@ impl Machine {
         }
     }
 
+    /// If a limit on data has stopped commands since the last call: the fewest bytes by which one exceeded it.
+    pub const fn take_data_excess(&mut self) -> Option<u64> {
+        self.grant.data_excess.take()
+    }
+
     /// Bytes of data that prepared transactions are going to remove. What they have added in other groups may count already.
     pub fn leaving_bytes(&self) -> u64 {
         let state = self.content.as_ref().map(|content| &content.state);

@@ -280,6 +280,11 @@ impl Machine {
         }
     }
 
+    /// Renews the locks of pipelines in the entry that was begun. A command that is put off is undone, and cannot renew its own.
+    pub fn renew_pipeline_locks(&mut self) {
+        crate::locks::leases::renew_pipelines(self.tables_mut());
+    }
+
     /// Until the next entry, a read may use `bytes` of working memory, beside what any call may use beyond its allowance.
     /// Its reply may exceed the state by `reply_bytes`.
     pub fn allow_reads(&mut self, bytes: u64, reply_bytes: u64) {

@@ -20,7 +20,7 @@ use crate::state::memory::asking::{Asking, Refusal};
 const REFUSAL_STANDS: Micros = Micros::from_millis(50);
 
 /// How long memory is kept for a command that was stopped. Its client sends it again at once.
-const NEED_STANDS: Micros = Micros::from_millis(500);
+pub(super) const NEED_STANDS: Micros = Micros::from_millis(500);
 
 /// All groups together reserve ahead the node's memory divided by this, and each also its state's
 /// size divided by this.
@@ -122,10 +122,7 @@ impl Replica {
         };
         // Clients at once resend commands that were put off. While that is in vain, they are
         // proposed only now and then.
-        let pause = asking
-            .refusal
-            .filter(|_| asking.awaits_relief)
-            .map(|it| it.at + Micros(REFUSAL_STANDS.0 / 2));
+        let pause = asking.waited_at().map(|at| at + Micros(REFUSAL_STANDS.0 / 2));
         if let Some(until) = pause.filter(|&until| now < until && !self.is_merged()) {
             self.room.wake(&mut core.memory, self.group, until);
             return false;
@@ -147,7 +144,7 @@ impl Replica {
         !asking.is_holding
     }
 
-    fn asking(&mut self) -> &mut Asking {
+    pub(super) fn asking(&mut self) -> &mut Asking {
         self.room.asking.get_or_insert_default()
     }
 
@@ -268,6 +265,9 @@ impl Replica {
     #[inline]
     pub(super) fn note_growth(&mut self, core: &mut Core, now: Time) {
         let stopped = self.machine.take_need();
+        if let Some(excess) = self.machine.take_data_excess() {
+            self.note_data_shortage(core, now, excess);
+        }
         let Some(asking) = self.room.asking.as_deref() else { return };
         if stopped.is_some() || self.counted.state < asking.lower_below {
             self.follow_growth(core, now, stopped);

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Writes do not wait for eviction, unless they outrun it. So a node exceeds `maxmemory` by the writes of some milliseconds.
-//! What cannot be evicted is bounded in each entry instead, by its [`DataBound`].
+//! What cannot be evicted is bounded in each entry instead, by its [`DataBound`]. A command beyond
+//! that is refused, unless slots are about to leave the node (`relief`).
 
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;
@@ -247,6 +248,7 @@ impl Replica {
                 bytes_max,
                 counts_lasting: evictable != Evictable::All,
                 counts_expiring: evictable == Evictable::None,
+                is_final: !self.puts_off_data(core, asking),
             });
             return asking.frame_of(asking.allowance, asking.is_final(), bound);
         }

@@ -1,15 +1,19 @@
 //! A full node that slots are leaving, or are about to.
 //!
 //! Gathered slots spread when a node is half full, but a fast writer fills the other half sooner. Its commands are then put
-//! off for as long as the slots move, where they would be refused otherwise. And a slot is in both groups while it moves, so
+//! off for as long as the slots move, where `--memory` or `maxmemory` would refuse them otherwise. The entries renew the
+//! locks of pipelines meanwhile, because the wait may outlast their lease.
+//!
+//! A slot is in both groups while it moves, so
 //! the nodes that hold both lend it room: else no slot could ever leave a group whose nodes are full.
 
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
+use super::asking::NEED_STANDS;
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::state::memory::asking::{Asking, Relief};
+use crate::state::memory::asking::{Asking, DataShortage, Relief};
 
 /// How long commands wait for the next slot to move: a report and a step. A Redis client is told of
 /// an outage after four seconds.
@@ -22,26 +26,57 @@ const COOLDOWN: Micros = Micros::from_secs(60);
 const LOAN_PART: u64 = 16;
 
 impl Replica {
-    /// Decides whether the commands that a member has refused are put off instead.
+    /// Decides whether the commands that lack memory, by either limit, are put off rather than refused.
     pub(super) fn review_relief(&mut self, core: &Core, now: Time) {
-        let (size, in_transit) =
-            (self.machine.bytes(), self.slots.arriving().len() + self.slots.leaving().len());
-        let moves = in_transit > 0 || self.slots.epoch() < core.map.epoch;
-        let members = core.map.group(self.group).map_or(0, |it| it.members.len());
-        let has_others = core.map.nodes.len() - core.map.draining.len() > members;
-        let asking = self.room.asking.as_deref_mut().filter(|it| it.refusal.is_some());
-        let Some(asking) = asking else { return };
-        // The need is forgotten when a member takes room back, and the refusal still stands.
-        let least = asking.need.map_or(size, |(least, _)| least);
-        // A larger command is refused by a node that is not half full, so no slot would move for it.
-        let is_modest =
-            asking.offers.sponsors().all(|(_, memory)| least.saturating_sub(size) < memory / 2);
-        let awaits = is_modest
-            && core.map.layout.is_automatic()
-            && renew_wait(asking, now, (core.map.epoch, in_transit), moves || has_others);
-        if std::mem::replace(&mut asking.awaits_relief, awaits) != awaits {
-            asking.write_frame();
+        if !self.room.asking.as_deref().is_some_and(Asking::lacks_memory) {
+            return;
         }
+        let (size, has_spares) = (self.machine.bytes(), self.has_spares(core));
+        let in_transit = self.slots.arriving().len() + self.slots.leaving().len();
+        let moves = in_transit > 0 || self.slots.epoch() < core.map.epoch;
+        let knows_flags = self.machine.rules().separates_working_memory();
+        let asking = self.asking();
+        asking.data_shortage.take_if(|it| now.since(it.at) >= NEED_STANDS);
+        // The need is forgotten when a member takes room back, and the refusal still stands.
+        let growth = asking.need.map_or(0, |(least, _)| least.saturating_sub(size));
+        let lacks_room = asking.refusal.is_some()
+            && asking.offers.sponsors().all(|(_, memory)| is_modest(growth, memory));
+        // A moving slot counts twice against `--memory` but once against `maxmemory`, so only other nodes relieve that.
+        let lacks_data = has_spares && asking.data_shortage.is_some_and(|it| it.is_modest);
+        let waits = (lacks_room || lacks_data)
+            && core.map.layout.is_automatic()
+            && renew_wait(asking, now, (core.map.epoch, in_transit), moves || has_spares);
+        if asking.refusal.is_some() {
+            asking.awaits_relief = waits && lacks_room;
+        }
+        if let Some(shortage) = &mut asking.data_shortage {
+            shortage.awaits_relief = waits && lacks_data;
+        }
+        asking.renews_locks = knows_flags;
+        asking.write_frame();
+    }
+
+    /// Notes that a command has exceeded what `maxmemory` leaves to the group by `excess` bytes.
+    pub(super) fn note_data_shortage(&mut self, core: &Core, now: Time, excess: u64) {
+        let Some(asking) = self.room.asking.as_deref_mut() else { return };
+        let Some(maxmemory) = core.memory.pressure.maxmemory else { return };
+        let growth = excess.saturating_add(maxmemory.saturating_sub(core.node_kept()));
+        let is_modest = is_modest(growth, maxmemory);
+        let awaits_relief = asking.data_shortage.is_some_and(|it| it.awaits_relief);
+        asking.data_shortage = Some(DataShortage { at: now, is_modest, awaits_relief });
+        asking.note_calm();
+    }
+
+    /// Whether the next entry puts off a command that exceeds `maxmemory`. A refusal cannot be taken
+    /// back, so the first such command is put off wherever slots might move.
+    pub(super) fn puts_off_data(&self, core: &Core, asking: &Asking) -> bool {
+        asking.data_shortage.map_or_else(|| self.has_spares(core), |it| it.awaits_relief)
+    }
+
+    /// Whether the cluster spreads slots by itself, and has nodes beside the group's members.
+    fn has_spares(&self, core: &Core) -> bool {
+        let members = core.map.group(self.group).map_or(0, |it| it.members.len());
+        core.map.layout.is_automatic() && core.map.nodes.len() - core.map.draining.len() > members
     }
 
     /// Like [`Self::room_for_slots`], with the loans of the members that have the slots already.
@@ -65,6 +100,12 @@ impl Replica {
         }
         lenders
     }
+}
+
+/// Whether slots would move for a command of this `growth`. A larger one is refused by a node that
+/// is not half full.
+const fn is_modest(growth: u64, limit: u64) -> bool {
+    growth < limit / 2
 }
 
 /// Whether commands go on waiting for slots to move. The wait is renewed at each new `stage` of a

@@ -2,7 +2,7 @@
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
-use sunstar::wire::allowance::{AllowanceView, encode_allowance};
+use sunstar::wire::allowance::{AllowanceView, Excess, encode_allowance};
 use sunstar::wire::backup::{BackupRequest, BackupStep, Fetch};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
@@ -185,7 +185,9 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Message::Transition { epoch, gained: runs(0), lost: runs(50) }.encode(out));
     add(&|out| Message::Pull { epoch, group, slot, arrival, next: 1, room: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, arrival, bytes: b"piece" }.encode(out));
-    add(&|out| encode_allowance(1 << 20, true, None, [(NodeId(1), 1 << 30)].into_iter(), out));
+    add(&|out| {
+        encode_allowance(1 << 20, Excess::Refused, None, [(NodeId(1), 1 << 30)].into_iter(), out)
+    });
     let step =
         BackupStep::Fetch(Fetch { index: arrival, bytes: 99, piece: 0, slots: vec![(slot, 7)] });
     add(&|out| BackupRequest { request: 1, group, backup: 2, step: step.clone() }.encode(out));

@@ -1,7 +1,7 @@
 //! What a proposer has asked of the members of its group (`memory::asking`).
 
 use sunstar_base::{AlignedBuf, Index, Term, Time};
-use sunstar_wire::allowance::{DataBound, encode_allowance};
+use sunstar_wire::allowance::{DataBound, Excess, encode_allowance};
 use sunstar_wire::peer::{RoomAsk, Verdict};
 
 use super::offers::Offers;
@@ -39,7 +39,11 @@ pub(crate) struct Asking {
     pub awaits_eviction: bool,
     /// Slots are about to leave the member that has refused (`memory::relief`).
     pub awaits_relief: bool,
+    /// `maxmemory` has just stopped a command.
+    pub data_shortage: Option<DataShortage>,
     pub relief: Option<Relief>,
+    /// While commands wait for slots to move, entries renew the locks of pipelines.
+    pub renews_locks: bool,
     /// The encoded allowance that ends each new entry.
     pub frame: AlignedBuf,
     /// While the state and the queued commands stay below this size, there is nothing to decide; 0
@@ -68,6 +72,16 @@ pub(crate) struct Refusal {
     pub at: Time,
     /// The bytes of this node's other states at the time.
     pub others: u64,
+}
+
+/// A command has exceeded what `maxmemory` leaves to its group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DataShortage {
+    pub at: Time,
+    /// The command would have fitted on a node that is half full.
+    pub is_modest: bool,
+    /// Slots are about to leave this node, so such commands are put off.
+    pub awaits_relief: bool,
 }
 
 /// How long commands wait for slots to move, rather than being refused.
@@ -137,8 +151,19 @@ impl Asking {
         self.write_frame();
     }
 
+    /// Whether a member's `--memory` or this node's `maxmemory` has just stopped a command.
+    pub(crate) const fn lacks_memory(&self) -> bool {
+        self.refusal.is_some() || self.data_shortage.is_some()
+    }
+
+    /// When a command was last stopped that now waits for slots to move.
+    pub(crate) fn waited_at(&self) -> Option<Time> {
+        let for_room = self.refusal.filter(|_| self.awaits_relief).map(|it| it.at);
+        for_room.max(self.data_shortage.filter(|it| it.awaits_relief).map(|it| it.at))
+    }
+
     pub(crate) fn note_calm(&mut self) {
-        let is_calm = self.need.is_none() && self.refusal.is_none() && !self.is_holding;
+        let is_calm = self.need.is_none() && !self.lacks_memory() && !self.is_holding;
         self.calm_below = if is_calm { self.half_used() } else { 0 };
     }
 
@@ -161,7 +186,12 @@ impl Asking {
     ) -> Vec<u8> {
         let mut frame = Vec::new();
         if self.members_of.is_some() {
-            encode_allowance(bytes_max, is_final, data, self.offers.sponsors(), &mut frame);
+            let excess = match (is_final, self.renews_locks && self.waited_at().is_some()) {
+                (true, _) => Excess::Refused,
+                (false, true) => Excess::PutOffWithLocks,
+                (false, false) => Excess::PutOff,
+            };
+            encode_allowance(bytes_max, excess, data, self.offers.sponsors(), &mut frame);
         }
         frame
     }

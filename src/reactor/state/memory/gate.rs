@@ -2,7 +2,7 @@
 
 use sunstar_base::Time;
 use sunstar_kv::{Allowance, DataLimit, Evictable, Machine};
-use sunstar_wire::allowance::AllowanceView;
+use sunstar_wire::allowance::{AllowanceView, Excess};
 
 /// The shortages of memory that keep a replica from applying entries.
 #[derive(Debug, Default)]
@@ -28,14 +28,18 @@ pub(crate) struct Stall {
 #[inline]
 pub(crate) fn allow(machine: &mut Machine, payload: &[u8]) {
     let named = AllowanceView::of_entry(payload);
-    let (bytes_max, is_final) = named.map_or((0, false), |it| (it.bytes_max, it.is_final));
-    machine.allow(Allowance { bytes_max, is_final });
+    let (bytes_max, excess) = named.map_or((0, Excess::PutOff), |it| (it.bytes_max, it.excess));
+    machine.allow(Allowance { bytes_max, is_final: excess == Excess::Refused });
+    if excess == Excess::PutOffWithLocks {
+        machine.renew_pipeline_locks();
+    }
     if let Some(bound) = named.and_then(|it| it.data) {
         let evictable = match (bound.counts_lasting, bound.counts_expiring) {
             (true, true) => Evictable::None,
             (true, false) => Evictable::Expiring,
             (false, _) => Evictable::All,
         };
-        machine.limit_data(DataLimit { bytes_max: bound.bytes_max, evictable });
+        let (bytes_max, is_final) = (bound.bytes_max, bound.is_final);
+        machine.limit_data(DataLimit { bytes_max, evictable, is_final });
     }
 }

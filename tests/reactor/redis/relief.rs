@@ -1,0 +1,110 @@
+//! What Redis clients see of a full node, where the cluster may move slots to others and where it may not.
+
+use sunstar::base::{ConnectionId, NodeId};
+use sunstar::reactor::PlacementOperation;
+
+use super::eviction::{MAXMEMORY, limited};
+use super::rivals::{cluster, warmed};
+use crate::front_door::Door;
+
+/// A refusal that takes fewer milliseconds has waited for no slot.
+const AT_ONCE_MS: u64 = 100;
+
+/// A cluster with as many groups as nodes. `auto`: it may spread its slots by itself.
+fn gathered(nodes: u32, auto: bool, memory: u64) -> Door {
+    let mut cluster = cluster(nodes.into(), nodes);
+    cluster.before_the_first_start();
+    cluster.memory_max = memory;
+    (1..=nodes).for_each(|node| cluster.start(NodeId(node.into())));
+    let mut door = Door::on_every_node(cluster, 0);
+    door.cluster.governed(NodeId(1), &PlacementOperation::Gather { auto });
+    door.pass(1_000);
+    door.update_view();
+    warmed(door)
+}
+
+fn at_maxmemory(nodes: u32, auto: bool) -> (Door, ConnectionId) {
+    let mut door = gathered(nodes, auto, 64 << 20);
+    let client = limited(&mut door, "noeviction");
+    door.pass(100);
+    (door, client)
+}
+
+fn write(number: usize) -> String {
+    format!("SETRANGE {{a}}{number} 19999 x")
+}
+
+/// Sends `commands` for one number after another until some fail. Returns the milliseconds that
+/// the last ones took, and their replies.
+fn first_failure(
+    door: &mut Door,
+    client: ConnectionId,
+    commands: impl Fn(usize) -> String,
+) -> (u64, String) {
+    let timed = |number| {
+        let before = door.cluster.now;
+        let replies = door.call(client, &commands(number));
+        (door.cluster.now.since(before).0 / 1_000, replies)
+    };
+    (0..1_000).map(timed).find(|it| it.1.contains('-')).expect("the nodes fill up")
+}
+
+#[test]
+fn a_write_beyond_maxmemory_waits_once_for_slots_to_move() {
+    let (mut door, client) = at_maxmemory(4, true);
+    let (millis, reply) = first_failure(&mut door, client, write);
+    assert!(reply.starts_with("-OOM") && millis > 3_000, "{reply} after {millis} ms");
+    for pause in [0, 1_000] {
+        door.pass(pause);
+        let (millis, reply) = first_failure(&mut door, client, |_| write(999));
+        assert!(reply.starts_with("-OOM") && millis < AT_ONCE_MS, "{reply} after {millis} ms");
+    }
+}
+
+#[test]
+fn a_write_that_waits_runs_once_there_is_room_and_holds_up_no_delete() {
+    let (mut door, client) = at_maxmemory(4, true);
+    let waits = |&number: &usize| {
+        door.ask(client, &write(number));
+        door.pass(200);
+        door.take_replies(client, 1).inspect(|reply| assert_eq!(reply, ":20000")).is_none()
+    };
+    let number = (0..100).find(waits).expect("the nodes fill up");
+    let other = door.connect_to(2);
+    assert_eq!(door.call(other, &format!("DEL {{a}}0 {{a}}1 {{a}}{number}")), ":2");
+    assert_eq!(door.await_replies(client, 1), ":20000");
+}
+
+#[test]
+fn maxmemory_refuses_at_once_where_no_slot_would_move() {
+    for (nodes, auto) in [(3, true), (4, false)] {
+        let (mut door, client) = at_maxmemory(nodes, auto);
+        let (millis, reply) = first_failure(&mut door, client, write);
+        assert!(reply.starts_with("-OOM") && millis < AT_ONCE_MS, "{reply} after {millis} ms");
+    }
+    let (mut door, client) = at_maxmemory(4, true);
+    let (millis, reply) = first_failure(&mut door, client, |_| format!("SETRANGE a {MAXMEMORY} x"));
+    assert!(reply.starts_with("-OOM") && millis < AT_ONCE_MS, "{reply} after {millis} ms");
+}
+
+#[test]
+fn a_pipeline_keeps_its_locks_while_it_waits_for_memory_and_is_told_of_memory() {
+    let mut small = gathered(4, true, 4 << 20);
+    let client = small.connect_to(1);
+    for (mut door, client) in [(small, client), at_maxmemory(4, true)] {
+        assert!(door.cluster.map_of(NodeId(1)).owning_groups().len() > 1);
+        let pipeline = |number| {
+            let commands = (0..10).map(|at| format!("SETRANGE {number}-{at} 19999 x"));
+            commands.collect::<Vec<_>>().join("\r\n")
+        };
+        let (millis, replies) = first_failure(&mut door, client, pipeline);
+        assert_eq!(
+            replies.matches(":20000").count() + replies.matches("-OOM").count(),
+            10,
+            "{replies}"
+        );
+        assert!(millis > 3_000, "{replies} after {millis} ms");
+        door.cluster.run_until(1_000, |it| it.is_settled());
+        door.cluster.assert_replicas_agree();
+    }
+}
