@@ -26,6 +26,17 @@ pub enum Objection {
         /// Its `--memory`, or a lower `maxmemory` without eviction.
         bytes_max: u64,
     },
+    /// The change fits only without the replicas that nodes hold beside the map.
+    #[error(
+        "{node} still holds {} of replicas that the map does not give it, and the change fits only without those",
+        mebibytes(*bytes)
+    )]
+    Leftovers {
+        /// The node that holds most of them.
+        node: NodeId,
+        /// Their size on that node.
+        bytes: u64,
+    },
     /// Nodes would get slots that may be of any size.
     #[error("the size of {0} is unknown: none of its members has reported")]
     UnknownSize(GroupId),
@@ -79,6 +90,9 @@ impl Objection {
     pub const fn remedy(&self) -> &'static str {
         match self {
             Self::NoRoom { .. } => "let another node join, raise the node's memory or delete keys",
+            Self::Leftovers { .. } => {
+                "try again when the last change has ended (`sunstar ctl health`), or remove the node's learners"
+            }
             Self::UnknownSize(_) => "start one of its members",
             Self::Away { .. } => {
                 "end its maintenance with `sunstar ctl back`, or let another node join"
@@ -162,7 +176,8 @@ fn check_room(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<(), 
             *peak += if group.members.contains(&node) { is } else { was };
         }
         for &node in group.members.iter().filter(|it| !former.contains(it)) {
-            held.entry(node).or_default().1 += was.max(is);
+            let bytes = was.max(is);
+            held.entry(node).or_default().1 += bytes - facts.has_already(node, group.id, bytes);
         }
     }
     let is_overfull =

@@ -36,6 +36,8 @@ struct Ledger<'a> {
     held: BTreeMap<NodeId, u64>,
     /// The bytes of replicas that leave each node, or may. They take room until the others have arrived.
     leaving: BTreeMap<NodeId, u64>,
+    /// The part of `held` that each node has already, in replicas that it was about to delete.
+    regained: BTreeMap<NodeId, u64>,
 }
 
 /// What else may differ from the command's result.
@@ -52,8 +54,8 @@ pub(super) fn refit(facts: &Facts, master: &Master, plain: &Draft, freedom: Free
     let (before, hosts) = (master.latest(), plain.policy.hosts(&plain.map));
     let [old, new] = [before, &plain.map].map(|map| facts.weights.by_group(map));
     let [former_owners, owners] = [before, &plain.map].map(ShardMap::slot_counts);
-    let (held, leaving) = Default::default();
-    let mut ledger = Ledger { facts, policy: &plain.policy, held, leaving };
+    let (held, leaving, regained) = Default::default();
+    let mut ledger = Ledger { facts, policy: &plain.policy, held, leaving, regained };
     let mut vacancies = Vec::new();
     for group in groups(&plain.map) {
         let bytes = |all: &BTreeMap<GroupId, u64>| all.get(&group.id).copied().unwrap_or(0);
@@ -127,6 +129,7 @@ impl Ledger<'_> {
 
     fn give(&mut self, vacancy: &mut Vacancy<'_>, node: NodeId) {
         *self.held.entry(node).or_default() += vacancy.bytes_on(node);
+        *self.regained.entry(node).or_default() += self.has_already(vacancy, node);
         if vacancy.former.contains(&node) {
             *self.leaving.entry(node).or_default() -= vacancy.bytes.0;
         }
@@ -137,10 +140,17 @@ impl Ledger<'_> {
         self.held.get(&node).copied().unwrap_or(0) + vacancy.bytes_on(node)
     }
 
+    fn has_already(&self, vacancy: &Vacancy<'_>, node: NodeId) -> u64 {
+        self.facts.has_already(node, vacancy.plain.id, vacancy.bytes_on(node))
+    }
+
     fn is_barred(&self, vacancy: &Vacancy<'_>, node: NodeId) -> bool {
         let is_new = !vacancy.former.contains(&node);
-        let peak = self.held_with(vacancy, node) + self.leaving.get(&node).copied().unwrap_or(0);
-        let grows = (is_new || vacancy.wakes) && vacancy.bytes_on(node) > 0;
+        let [leaving, regained] =
+            [&self.leaving, &self.regained].map(|it| it.get(&node).copied().unwrap_or(0));
+        let has_already = self.has_already(vacancy, node);
+        let peak = self.held_with(vacancy, node) + leaving - regained - has_already;
+        let grows = (is_new || vacancy.wakes) && vacancy.bytes_on(node) > has_already;
         is_new && self.policy.away.contains(&node) || grows && !self.facts.fits(node, peak)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sunstar_base::NodeId;
+use sunstar_base::{GroupId, NodeId};
 
 use super::report::NodeState;
 use super::sizes::Weights;
@@ -31,7 +31,7 @@ pub(super) struct Facts {
     /// The limits of the nodes that have ever reported, or have named their memory when they joined.
     pub(super) capacities: BTreeMap<NodeId, Capacity>,
     /// The bytes of replicas that a node has and the map does not name: learners, and those that are yet to go.
-    pub(super) unmapped: BTreeMap<NodeId, u64>,
+    pub(super) unmapped: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     pub(super) down: BTreeSet<NodeId>,
 }
 
@@ -83,7 +83,12 @@ impl Facts {
 
     /// What a node takes if the map gives it so many bytes.
     pub(super) fn taken(&self, node: NodeId, bytes: u64) -> u64 {
-        bytes + self.unmapped.get(&node).copied().unwrap_or(0)
+        bytes + self.unmapped.get(&node).map_or(0, |it| it.values().sum())
+    }
+
+    /// The part of a new member's `bytes` that [`Self::taken`] counts anyway, because the node still has that replica.
+    pub(super) fn has_already(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
+        self.unmapped.get(&node).and_then(|it| it.get(&group)).map_or(0, |&it| it.min(bytes))
     }
 
     /// Whether the map may give a node so many bytes.

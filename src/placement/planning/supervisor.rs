@@ -25,6 +25,10 @@ const REVIEW_INTERVAL: Micros = Micros::from_millis(500);
 /// A step that follows another so soon goes on with the same work, and does not wait to be wanted for long.
 const CONTINUATION: Micros = Micros::from_secs(15);
 
+/// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five
+/// seconds, and the shard master keeps a request for eight.
+const DELETION_TIMEOUT: Micros = Micros::from_secs(7);
+
 /// What the shard master's leader remembers of the nodes. A new leader starts afresh.
 #[derive(Debug, Default)]
 pub struct Supervisor {
@@ -36,6 +40,8 @@ pub struct Supervisor {
     /// When the first report came.
     began: Option<Time>,
     review_at: Time,
+    /// A command that waits for replicas to be deleted is not fitted again before this.
+    admit_at: Time,
     /// A report has come since the last review.
     has_news: bool,
     /// The nodes that were down at the last review, and for how many seconds.
@@ -72,7 +78,7 @@ pub enum Verdict {
     Admitted(Command),
     /// It would make the cluster worse.
     Refused(Objection),
-    /// It is to be asked for again once [`Supervisor::has_heard_since`] it came.
+    /// It is to be asked for again, from when [`Supervisor::has_heard_since`] it came.
     Waits,
 }
 
@@ -174,6 +180,9 @@ impl Supervisor {
         down: &BTreeSet<NodeId>,
         request: &Request,
     ) -> Verdict {
+        if now < self.admit_at {
+            return Verdict::Waits;
+        }
         let map = seat.master.latest();
         if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
             && map.node(node.id).is_none()
@@ -192,7 +201,14 @@ impl Supervisor {
             return Verdict::Waits;
         }
         match verdict {
-            Err(objection) if !request.is_forced => Verdict::Refused(objection),
+            Err(objection) if !request.is_forced => {
+                let Some(leftovers) = hindering_leftovers(facts, seat, &request.command) else {
+                    return Verdict::Refused(objection);
+                };
+                let until = request.at + DELETION_TIMEOUT;
+                self.admit_at = until.min(now + REVIEW_INTERVAL);
+                if now < until { Verdict::Waits } else { Verdict::Refused(leftovers) }
+            }
             _ => Verdict::Admitted(command),
         }
     }
@@ -294,7 +310,7 @@ impl Supervisor {
         let reported = self.heard.iter().map(|(&node, it)| (node, Capacity::of(&it.state)));
         let unmapped = self.heard.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
             let others = it.state.replicas.iter().filter(|it| !members(map, it.0).contains(node));
-            (*node, others.map(|it| it.1).sum())
+            (*node, others.copied().collect())
         });
         Facts {
             weights: self.sizes.weights(map, &fresh),
@@ -360,6 +376,15 @@ impl Supervisor {
             slots: map.slot_counts(),
         }
     }
+}
+
+/// The objection to a command that passes the check only once the nodes hold nothing beside the map.
+fn hindering_leftovers(mut facts: Facts, seat: Seat<'_>, command: &Command) -> Option<Objection> {
+    let sizes = facts.unmapped.keys().map(|&node| (facts.taken(node, 0), node));
+    let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
+    facts.unmapped.clear();
+    let verdict = fit(&facts, seat, command.clone(), Author::Operator).verdict;
+    verdict.is_ok().then_some(Objection::Leftovers { node, bytes })
 }
 
 /// The nodes that are down, and for how many seconds.

@@ -30,6 +30,8 @@ struct World {
     fill_percent: u64,
     /// Groups whose leaders say nothing of them.
     silent: BTreeSet<GroupId>,
+    /// Replicas that nodes hold although the map does not name them, with their bytes, and until which second.
+    leftovers: (Vec<(NodeId, GroupId, u64)>, u64),
     version: ClusterVersion,
     steps: Vec<String>,
     chores: Vec<(NodeId, Chores)>,
@@ -63,6 +65,7 @@ impl World {
             slot,
             fill_percent,
             silent,
+            leftovers: (Vec::new(), 0),
             version,
             steps,
             chores,
@@ -149,8 +152,10 @@ impl World {
                 let groups =
                     usages.iter().filter(|it| it.0 == node).map(|it| it.1.clone()).collect();
                 let held = map.all_groups().filter(|it| it.members.contains(&node));
-                let replicas =
-                    held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0))).collect();
+                let held = held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0)));
+                let (leftovers, until) = &self.leftovers;
+                let leftovers = leftovers.iter().filter(|it| it.0 == node && self.second < *until);
+                let replicas = held.chain(leftovers.map(|it| (it.1, it.2))).collect();
                 let (down, refused) = (down.clone(), self.refused.clone());
                 let state =
                     NodeState { replicas, down, refused, groups, ..self.states[&node].clone() };

@@ -82,6 +82,18 @@ impl World {
         result
     }
 
+    /// Lowers `--replicas` to one. The nodes hold the other replicas for `seconds` more.
+    fn drop_replicas(&mut self, seconds: u64) {
+        let (before, sizes) = (self.master.latest().clone(), self.sizes());
+        self.ask(replicas(1)).unwrap();
+        self.leftovers = (Vec::new(), self.second + seconds);
+        for (&group, &bytes) in &sizes {
+            let [old, new] = [&before, self.master.latest()].map(|it| it.group(group).unwrap());
+            let dropped = old.members.iter().filter(|it| !new.members.contains(it));
+            self.leftovers.0.extend(dropped.map(|&node| (node, group, bytes)));
+        }
+    }
+
     fn mark_away(&mut self, id: u64, is_away: bool) {
         let away = vec![(NodeId(id), is_away)];
         _ = self.apply(&Command::SetPolicy(PolicyChange { away, ..PolicyChange::default() }));
@@ -258,6 +270,30 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
         );
         assert!(world.fullest_percent() < 80, "{:?}", world.held());
     }
+}
+
+#[test]
+fn a_replica_that_is_given_back_before_its_node_has_deleted_it_counts_once() {
+    for mebibytes in [&[1_400; 3][..], &[900; 5]] {
+        let mut world = World::gathered(mebibytes, 0);
+        world.settle();
+        world.drop_replicas(u64::MAX / 2);
+        assert_eq!(world.ask(replicas(3)), Ok(()), "{mebibytes:?}");
+    }
+}
+
+#[test]
+fn a_change_that_fits_once_other_replicas_are_deleted_waits_for_that_or_says_so() {
+    let drain_beside_leftover = |seconds| {
+        let mut world = World::gathered(&[4_096, 4_096, 4_096, 1_400], 0);
+        world.settle();
+        world.leftovers = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.second + seconds);
+        world.ask(Command::Drain(NodeId(1)))
+    };
+    assert_eq!(drain_beside_leftover(5), Ok(()));
+    let objection = drain_beside_leftover(60).unwrap_err();
+    assert!(objection.to_string().starts_with("n4 still holds 512.0 MiB "), "{objection}");
+    assert!(objection.remedy().starts_with("try again"), "{}", objection.remedy());
 }
 
 #[test]
