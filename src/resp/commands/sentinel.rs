@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::{Listener, MASTER_NAMES, SentinelEvent, host_and_port};
 use crate::node_wide::master_of;
-use crate::protocol::{Args, NO_MAJORITY, Verdict};
+use crate::protocol::{Args, Verdict};
 use crate::pubsub::announce;
 
 const NO_PLAIN: &str =
@@ -68,7 +68,7 @@ pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'
         if cx.has_majority() {
             write_master(cx, listener, &name, writer);
         } else {
-            writer.error(NO_MAJORITY);
+            writer.error(cx.why_cut_off());
         }
     })
 }

@@ -89,8 +89,12 @@ impl Context {
             return Err(self.try_later(state));
         }
         state.input.has_ended = true;
-        let error = if self.is_removed() { REMOVED } else { NO_MAJORITY };
-        Err(self.reject_or_abort(state, called, error))
+        Err(self.reject_or_abort(state, called, self.why_cut_off()))
+    }
+
+    /// The error for whoever needs a majority that this node does not have.
+    pub(crate) fn why_cut_off(&self) -> &'static str {
+        if self.is_removed() { REMOVED } else { NO_MAJORITY }
     }
 
     /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `review_service`.
@@ -99,14 +103,16 @@ impl Context {
         !is_cut_off && self.service.cut_off_since.is_none() && !self.view.is_in_minority()
     }
 
-    /// The error for a health check, once the outage has lasted.
+    /// The error for a health check, once the outage has lasted or is for good.
     pub(crate) fn outage(&self, mode: Mode) -> Option<String> {
         let since = match mode {
             Mode::Plain => self.service.plain_out_since,
             Mode::Cluster => self.service.out_since,
         };
-        self.has_lasted(since)
-            .then(|| self.service.loading.map_or_else(|| NO_MAJORITY.to_owned(), Loading::error))
+        let loading = self.service.loading;
+        let is_for_good = since.is_some() && loading.is_none() && self.is_removed();
+        (is_for_good || self.has_lasted(since))
+            .then(|| loading.map_or_else(|| self.why_cut_off().to_owned(), Loading::error))
     }
 
     /// Lets a command pass, unless it is a health check during an outage, would wait for the loading, or needs a majority that

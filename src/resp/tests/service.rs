@@ -130,6 +130,12 @@ fn a_node_that_was_removed_sends_its_clients_away_at_once() {
     assert_eq!(door.closed, [client]);
     let late = door.connect_plain(2);
     assert!(door.say(late, "GET key\r\n").starts_with("-LOADING this node was removed"));
+    let monitor = door.connect_plain(3);
+    for (millis, check) in [(0, "PING"), (0, "ROLE"), (2_000, "PING"), (0, "SENTINEL MASTER a")] {
+        door.pass_millis(millis);
+        let reply = door.say(monitor, &format!("{check}\r\n"));
+        assert!(reply.starts_with("-LOADING this node was removed"), "{check}: {reply}");
+    }
 }
 
 #[test]
