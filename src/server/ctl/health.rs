@@ -36,6 +36,13 @@ const DIGEST_AGE: Duration = Duration::from_secs(5);
 /// Until its cores are loaded, a node answers everything with this and its progress.
 const RECOVERING: &str = "recovering: ";
 
+/// The rules about a node that is running out of memory.
+const MEMORY_RULES: [&str; 2] = ["memory_full", "memory_high"];
+
+/// What comes before the remedy of those rules if other nodes could take data, but get none.
+const BALANCE_IS_OFF: &str =
+    "Balancing is off: `sunstar ctl policy --balance on` moves data to emptier nodes.";
+
 /// What was typed.
 #[derive(Debug)]
 pub(crate) struct HealthCommand {
@@ -63,6 +70,8 @@ struct Findings {
     roster: Roster,
     /// The nodes that are down, and hold nothing because they were drained.
     drained: Vec<NodePlacement>,
+    /// The nodes between which `--balance on` would move data; none if that is on, or the keys spread anyway.
+    unbalanced: Vec<NodeId>,
 }
 
 /// Who belongs where, as far as the shard master and the leaders have said. A node learns seconds later that it has
@@ -132,6 +141,7 @@ impl HealthCommand {
             has_master: true,
             roster: Roster::of(&view),
             drained: down(&view, &liveness).filter(|it| is_drained(&view, it)).cloned().collect(),
+            unbalanced: unbalanced(&view, &liveness),
             ..Findings::default()
         };
         for group in all_groups(&view) {
@@ -235,8 +245,21 @@ impl Findings {
         let drained =
             drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_text(it)));
         problems.extend(drained.map(|it| it.to_problem()));
+        self.advise_balancing(&mut problems);
         self.problems = problems;
         self
+    }
+
+    /// A node knows only its own memory, so its remedy cannot say that others have room.
+    fn advise_balancing(&self, problems: &mut [Problem]) {
+        let mut of_memory: Vec<_> =
+            problems.iter_mut().filter(|it| MEMORY_RULES.contains(&it.rule.as_str())).collect();
+        let has_room = |node| of_memory.iter().all(|it| !it.nodes.contains(node));
+        if self.unbalanced.iter().any(has_room) {
+            for problem in &mut of_memory {
+                problem.remedy = format!("{BALANCE_IS_OFF} {}", problem.remedy);
+            }
+        }
     }
 
     /// Whether the fresh answers would have shown a problem if it still held. Reported ones are a few seconds old.
@@ -373,6 +396,16 @@ fn down<'a>(
     liveness: &[(u64, bool)],
 ) -> impl Iterator<Item = &'a NodePlacement> {
     view.nodes.iter().filter(|it| !liveness.contains(&(it.node.0, true)))
+}
+
+fn unbalanced(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<NodeId> {
+    let hosts =
+        view.nodes.iter().filter(|it| !it.draining && liveness.contains(&(it.node.0, true)));
+    let hosts: Vec<_> = hosts.map(|it| it.node).collect();
+    let would_help = view.outlook.as_ref().is_some_and(|it| {
+        !it.policy.balances && it.spreading.is_none() && hosts.len() > it.policy.replicas.into()
+    });
+    if would_help { hosts } else { Vec::new() }
 }
 
 fn is_drained(view: &PlacementView, node: &NodePlacement) -> bool {
@@ -557,6 +590,29 @@ mod tests {
         assert_eq!(code("catching_up", Severity::Warning), 1);
         assert_eq!(code("no_password", Severity::Warning), 0);
         assert_eq!(code("no_leader", Severity::Critical), 0);
+    }
+
+    #[test]
+    fn a_full_node_is_told_of_balancing_only_where_that_would_move_data() {
+        let advises = |balances, replicas, full: &[u64]| {
+            let mut view = sample();
+            view.nodes[1].draining = false;
+            let policy = &mut view.outlook.get_or_insert_default().policy;
+            (policy.balances, policy.replicas) = (balances, replicas);
+            let rule = rules::all().find(|it| it.name == MEMORY_RULES[1]).expect("a rule");
+            let problem = |&node: &u64| Problem {
+                nodes: vec![NodeId(node)],
+                ..rule.finding(node, "it is full".to_owned()).to_problem()
+            };
+            let unbalanced = unbalanced(&view, &[(1, true), (2, true)]);
+            let findings = Findings { unbalanced, ..Findings::default() };
+            let shown = findings.with(full.iter().map(problem).collect()).shown(false);
+            shown.text.contains("--balance on")
+        };
+        assert!(advises(false, 1, &[1]));
+        assert!(!advises(true, 1, &[1]));
+        assert!(!advises(false, 2, &[1]), "each node holds all keys");
+        assert!(!advises(false, 1, &[1, 2]), "no node has room");
     }
 
     #[test]
