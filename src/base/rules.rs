@@ -222,6 +222,8 @@ rules! {
             keeps_lane_leaders,
             /// Whether `maxmemory` limits only data, and a call's working memory counts only against `--memory`.
             separates_working_memory,
+            /// Whether an entry can renew the locks of pipelines whose commands wait for memory.
+            renews_pipeline_locks,
             /// Whether expiries and large collections count for the memory that they take today, rather than in earlier programs.
             counts_compact_storage,
             /// Whether new entries of a stream share the names of their fields.

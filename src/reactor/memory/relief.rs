@@ -34,7 +34,7 @@ impl Replica {
         let (size, has_spares) = (self.machine.bytes(), self.has_spares(core));
         let in_transit = self.slots.arriving().len() + self.slots.leaving().len();
         let moves = in_transit > 0 || self.slots.epoch() < core.map.epoch;
-        let knows_flags = self.machine.rules().separates_working_memory();
+        let renews_locks = self.machine.rules().renews_pipeline_locks();
         let asking = self.asking();
         asking.data_shortage.take_if(|it| now.since(it.at) >= NEED_STANDS);
         // The need is forgotten when a member takes room back, and the refusal still stands.
@@ -52,7 +52,7 @@ impl Replica {
         if let Some(shortage) = &mut asking.data_shortage {
             shortage.awaits_relief = waits && lacks_data;
         }
-        asking.renews_locks = knows_flags;
+        asking.renews_locks = renews_locks;
         asking.write_frame();
     }
 
