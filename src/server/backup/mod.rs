@@ -1,7 +1,7 @@
 //! `sunstar ctl backup`, `sunstar ctl restore`, `sunstar inspect backup` and `sunstar inspect backups`.
 //!
 //! ```text
-//! cluster ──links──▶ taking ──▶ store ──reading──▶ spool ──▶ rehearsal ──▶ restoring ──native client──▶ cluster
+//! cluster ──links──▶ taking ──▶ store ──reading──▶ spool ──▶ dry_run ──▶ restoring ──native client──▶ cluster
 //! ```
 //!
 //! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
@@ -10,6 +10,7 @@ mod arguments;
 mod capacity;
 mod choosing;
 mod directory;
+mod dry_run;
 mod exporting;
 mod links;
 mod listing;
@@ -17,7 +18,6 @@ mod noting;
 mod outage;
 mod progress;
 mod reading;
-mod rehearsal;
 mod restoring;
 mod retrying;
 mod roster;

@@ -20,9 +20,9 @@ use sunstar_remote::master::Master;
 use sunstar_remote::version;
 
 use super::capacity::Limits;
+use super::dry_run::{self, DryRun};
 use super::progress::wall;
 use super::reading::Unpacked;
-use super::rehearsal::{self, Rehearsal};
 use super::summary::{Summary, describe};
 use super::{arguments, capacity, choosing, links, roster};
 
@@ -51,14 +51,14 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         }
         version::of_data(&mut target.client)?
     };
-    let mut rehearsal = Rehearsal::new(version, wall());
+    let mut dry_run = DryRun::new(version, wall());
     let (mut backup, origin) = choosing::read(matches, &store)?;
     let (id, cut) = (format!("{:016x}", backup.identity.backup), backup.cut.clone());
     let (mut hashes, mut slot_bytes) = (Vec::new(), Vec::new());
     backup.for_each_slot("checking", |content| {
         let export = export_of(content, &cut, Some(&id));
         hashes.push(export.content_hash());
-        slot_bytes.push(rehearsal.load(content, &export, cut.dates.of(content.slot()))?.bytes);
+        slot_bytes.push(dry_run.load(content, &export, cut.dates.of(content.slot()))?.bytes);
         Ok(())
     })?;
     let master = Master::read(matches);
@@ -111,11 +111,11 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
 
 /// What each slot takes for its keys without a lifetime.
 fn lasting_bytes(backup: &mut Unpacked, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
-    let mut rehearsal = Rehearsal::new(version, WallTime(wall().0 + LIFETIME_MAX.0));
+    let mut dry_run = DryRun::new(version, WallTime(wall().0 + LIFETIME_MAX.0));
     let (cut, mut bytes) = (backup.cut.clone(), Vec::new());
     backup.for_each_slot("measuring", |content| {
         let export = export_of(content, &cut, None);
-        bytes.push(rehearsal.load(content, &export, cut.dates.of(content.slot()))?.bytes);
+        bytes.push(dry_run.load(content, &export, cut.dates.of(content.slot()))?.bytes);
         Ok(())
     })?;
     Ok(bytes)
@@ -212,13 +212,12 @@ impl Target {
             return Ok(0);
         };
         let now = WallTime(date_ms.saturating_add(1).saturating_mul(1_000));
-        let (mut rehearsal, mut lost) =
-            (Rehearsal::new(version::of_data(&mut self.client)?, now), 0);
+        let (mut dry_run, mut lost) = (DryRun::new(version::of_data(&mut self.client)?, now), 0);
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
                 let left =
-                    rehearsal.load(content, &export_of(content, &cut, id), cut.dates.of(slot))?;
+                    dry_run.load(content, &export_of(content, &cut, id), cut.dates.of(slot))?;
                 lost += left.keys.saturating_sub(slots[slot.position()].keys);
             }
             Ok(())
@@ -259,7 +258,7 @@ impl Target {
         if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
             return Ok(());
         }
-        for (number, (call, is_last)) in rehearsal::calls(&export, cut.dates.of(slot)).enumerate() {
+        for (number, (call, is_last)) in dry_run::calls(&export, cut.dates.of(slot)).enumerate() {
             let command = Command::CallSlot { slot, call: &call, reads: false };
             let ticket = self.client.submit(command).map_err(unfinished)?;
             let hash = is_last.then_some(hash);

@@ -9,7 +9,7 @@ use sunstar_kv::{Command, Machine, Operation, Place, SlotContent, SlotExport};
 
 const PIECE_BYTES: usize = 512 << 10;
 
-pub(super) struct Rehearsal {
+pub(super) struct DryRun {
     /// Empty between two slots.
     machine: Machine,
     now: WallTime,
@@ -22,7 +22,7 @@ pub(super) struct Contents {
     pub(super) keys: u64,
 }
 
-impl Rehearsal {
+impl DryRun {
     /// `now`: the date by which keys expire.
     pub(super) fn new(version: ClusterVersion, now: WallTime) -> Self {
         Self { machine: Machine::of_version(version, GroupId(1), &SlotSet::full()), now }
