@@ -186,7 +186,7 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Message::Pull { epoch, group, slot, arrival, next: 1, room: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, arrival, bytes: b"piece" }.encode(out));
     add(&|out| {
-        encode_allowance(1 << 20, Excess::Refused, None, [(NodeId(1), 1 << 30)].into_iter(), out)
+        encode_allowance(1 << 20, Excess::Refused, None, [(NodeId(1), 1 << 30)].into_iter(), out);
     });
     let step =
         BackupStep::Fetch(Fetch { index: arrival, bytes: 99, piece: 0, slots: vec![(slot, 7)] });
