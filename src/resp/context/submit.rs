@@ -135,7 +135,8 @@ impl Context {
     }
 
     /// Puts a planned plain call in flight under its ticket, or rejects its command.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+    #[inline(always)]
     pub(crate) fn begin_plain(
         &mut self,
         state: &mut Connection,

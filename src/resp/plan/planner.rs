@@ -50,7 +50,8 @@ pub(crate) struct Situation<'a> {
 }
 
 /// Chooses how work is executed.
-#[inline]
+#[expect(clippy::inline_always, reason = "only the rare routes then build the whole situation")]
+#[inline(always)]
 pub(crate) fn plan(work: Outline<'_>, at: Situation<'_>) -> Plan {
     let needs_more = work.has(Traits::KEYSPACE | Traits::WALKS | Traits::BLOCKS | Traits::TRY)
         || work.has(Traits::ANY_KEYS) && at.follows_scripts();

@@ -16,7 +16,8 @@ impl Router {
     ///
     /// # Errors
     /// [`Verdict::Wait`] if the work must wait for the next burst; [`Verdict::Rejected`] if `command` has got an error.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+    #[inline(always)]
     pub(crate) fn admit(
         &self,
         cx: &mut Context,
@@ -44,7 +45,8 @@ impl Router {
         Ok(plan)
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+    #[inline(always)]
     pub(super) fn plan(&self, cx: &Context, state: &Connection, work: Outline<'_>) -> Plan {
         let is_releasing = work.has(Traits::ANY_KEYS) && self.merger.is_releasing(work.slots);
         plan(work, Situation { is_releasing, ..self.situation(cx, state) })
