@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
 use crate::protocol::{Args, LIMITS};
-use crate::pubsub::Allowance;
+use crate::pubsub::BatchLimits;
 
 /// Answers each request of a batch from the broker. `figures` returns this core's current figures.
 pub(crate) fn serve_batch(
@@ -20,7 +20,7 @@ pub(crate) fn serve_batch(
     batch: &Batch,
     figures: &dyn Fn() -> NodeFigures,
 ) -> Vec<Answer> {
-    let mut left = Allowance::new(&gateway.cx);
+    let mut left = BatchLimits::new(&gateway.cx);
     let answers = batch.requests().map(|request| match request {
         Request::Clients(asker, command) => answer(gateway, asker, command, figures),
         _ => gateway.pubsub.serve(&mut gateway.cx, request, &mut left),

@@ -6,7 +6,7 @@ use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{BatchId, Kind};
 
-use super::serving::{Allowance, LOST, NO_ROOM, STEPS_FREE, copies_max};
+use super::serving::{BatchLimits, LOST, NO_ROOM, STEPS_FREE, copies_max};
 use super::state::{Arrival, PubSub};
 use crate::context::{Context, UNTAKEN};
 use crate::node::Parameter;
@@ -49,7 +49,7 @@ impl PubSub {
         &mut self,
         cx: &mut Context,
         (id, offset, piece): (BatchId, usize, &[u8]),
-        left: &mut Allowance,
+        left: &mut BatchLimits,
     ) -> u32 {
         let Some(arrival) = self.arrivals.get_mut(&id) else { return 0 };
         let is_next = offset == arrival.received && offset + piece.len() <= arrival.length;
@@ -71,7 +71,7 @@ impl PubSub {
         let is_over = |_: &BatchId, it: &mut Arrival| cx.now.since(it.heard_at) >= SILENCE_MAX;
         for (_, arrival) in self.arrivals.extract_if(.., is_over).collect::<Vec<_>>() {
             let subject = (arrival.kind, &arrival.channel[..]);
-            self.publish(cx, subject, Err(LOST), &mut Allowance::new(cx));
+            self.publish(cx, subject, Err(LOST), &mut BatchLimits::new(cx));
         }
     }
 }

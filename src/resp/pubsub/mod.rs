@@ -14,7 +14,7 @@ mod waiter;
 
 pub(crate) use announcing::announce;
 pub(crate) use notifications::{each_letter, letters_of, text_of};
-pub(crate) use serving::Allowance;
+pub(crate) use serving::BatchLimits;
 pub(crate) use state::PubSub;
 pub(crate) use subscriptions::{SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};
 pub(crate) use waiter::Format;

@@ -23,14 +23,14 @@ pub(super) const NO_ROOM: &str =
     "the messages for this core's subscribers exceed a quarter of its memory";
 
 /// What serving one batch of the broker's may still take.
-pub(crate) struct Allowance {
+pub(crate) struct BatchLimits {
     /// The bytes that are left for the subscribers' copies of messages.
     pub(super) room: u64,
     /// The steps that are left for matching patterns.
     pub(super) budget: Budget,
 }
 
-impl Allowance {
+impl BatchLimits {
     pub(crate) fn new(cx: &Context) -> Self {
         Self { room: copies_max(cx), budget: Budget::default() }
     }
@@ -42,7 +42,7 @@ impl PubSub {
         &mut self,
         cx: &mut Context,
         request: Request<'_>,
-        left: &mut Allowance,
+        left: &mut BatchLimits,
     ) -> Answer {
         let mut answer = Answer::default();
         match request {
@@ -83,7 +83,7 @@ impl PubSub {
         cx: &mut Context,
         (kind, channel): (Kind, &[u8]),
         message: Result<&[u8], &'static str>,
-        Allowance { room, budget }: &mut Allowance,
+        BatchLimits { room, budget }: &mut BatchLimits,
     ) -> u32 {
         let limit = cx.stats.parameters.amount(Parameter::PubSubHard);
         let (subscribers, mut count) = (&self.subscribers, 0);
