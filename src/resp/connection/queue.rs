@@ -138,6 +138,10 @@ impl Queue {
         self.commands.iter_mut()
     }
 
+    pub(crate) fn pop(&mut self) -> Option<Queued> {
+        self.commands.pop_front()
+    }
+
     pub(crate) fn pop_if(&mut self, may_go: impl FnOnce(&Queued) -> bool) -> Option<Queued> {
         self.commands.pop_front_if(|it| may_go(it))
     }

@@ -35,7 +35,7 @@ impl Context {
 
     /// Sends the first `count` commands, which are parked, as a new chain.
     fn resume_chain(&mut self, queue: &mut Queue, count: usize) {
-        for command in std::iter::from_fn(|| queue.pop_if(|_| true)).take(count) {
+        for command in std::iter::from_fn(|| queue.pop()).take(count) {
             let Reason::Parked(parked) = command.reason else { unreachable!("{command:?}") };
             self.calls.core.resume(self.now, &parked);
             self.calls.core.chain(true);

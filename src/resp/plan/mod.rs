@@ -21,7 +21,7 @@ mod transaction;
 mod watch;
 mod work;
 
-pub(crate) use outline::{Outline, Traits, block_timeout};
+pub(crate) use outline::{Outline, Traits, block_timeout, is_one_slot};
 pub(crate) use planner::{ENVELOPE_BYTES, Situation, plan};
 pub(crate) use policy::{CrossGroup, Order, Policy};
 pub(crate) use reach::{Reach, Reached, Way};

@@ -135,7 +135,7 @@ impl Traits {
 }
 
 #[inline]
-pub(super) fn is_one_slot(slots: &[Slot]) -> bool {
+pub(crate) fn is_one_slot(slots: &[Slot]) -> bool {
     slots.windows(2).all(|pair| pair[0] == pair[1])
 }
 

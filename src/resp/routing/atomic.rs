@@ -19,7 +19,7 @@ use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{
     Call, ENVELOPE_BYTES, ExecReply, Merged, Plan, Route, Sharing, Step, Steps, Traits, Work,
-    named_head_of,
+    is_one_slot, named_head_of,
 };
 use crate::protocol::{Answered, Failure, Refusal, Rope, UNANSWERED, UNREADABLE};
 
@@ -92,8 +92,7 @@ impl Atomic {
         let lent = if is_staged { Vec::new() } else { work.sources.distinct() };
         let sources = if lent.is_empty() { work.sources.head() } else { named_head_of(&lent) };
         let mut head = [sources, Kind::Local.head(), self.head()].concat();
-        let is_across =
-            work.has(Traits::KEYSPACE) || work.slots.iter().any(|&it| it != work.slots[0]);
+        let is_across = work.has(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
         steps.send(Step { slot: work.slots[0], part: 0 }, work.behind(head), work.reads());
         steps.last_request().expect("sent just now").lent = lent;

@@ -22,7 +22,7 @@ use super::script_places::{Place, Sent};
 use super::state::{InFlight, Router};
 use crate::connection::{Connection, Pending, Shape};
 use crate::context::{Context, rope_of};
-use crate::plan::{Call, Outline, Plan, Route, Source, Step, Traits, Way, Work};
+use crate::plan::{Call, Outline, Plan, Route, Source, Step, Traits, Way, Work, is_one_slot};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
@@ -83,7 +83,7 @@ impl Router {
         call.clear();
         call.extend_from_slice(source.as_ref().map_or(&[], |it| it.named_head()));
         call.extend_from_slice(&self.local_scripts.head);
-        let is_across = place.slots.iter().any(|&other| other != slot);
+        let is_across = !is_one_slot(&place.slots);
         Scope { is_across, ..Scope::default() }.write(call);
         let start = call.len();
         call.extend_from_slice(&cx.calls.buffer);

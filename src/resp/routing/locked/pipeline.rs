@@ -146,7 +146,7 @@ impl Pipeline {
         self.in_flight = count;
         self.sent.reserve(count);
         for at in 0..count {
-            let command = queue.pop_if(|_| true).expect("the round was chosen from the queue");
+            let command = queue.pop().expect("the round was chosen from the queue");
             let call = (head, queue.call_of(&command));
             send(cx, (Sequenced::Command(at), &command), call, stays_out(&command));
             self.sent.push(command.pending);
@@ -192,7 +192,7 @@ impl Pipeline {
                 }
                 _ => bytes,
             });
-            let command = queue.pop_if(|_| true).expect("an aged read stays until it counts");
+            let command = queue.pop().expect("an aged read stays until it counts");
             replies.push((command.pending, reply));
             (self.counted, all_lookups) = (self.counted + 1, all_lookups + lookups);
             if !is_old {
