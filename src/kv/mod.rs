@@ -47,7 +47,8 @@
 //! like any result. The replies to `ONCE` are kept in the slot itself.
 //!
 //! **Code for old cluster versions** stands in modules named `legacy`, each beside its only callers: `calls`, `commands`,
-//! `commands/cross`, `commands/keyspace` and `commands/scripts`. Each says which versions need it.
+//! `commands/cross`, `commands/keyspace` and `commands/scripts`. Each says which versions need it. A cluster of the newest
+//! version enters none of them.
 
 mod api;
 mod calls;

@@ -1,5 +1,5 @@
 //! The guesses that a script across groups got in cluster version 4, in place of replies that other slots had yet to give.
-//! Logs of that version replay by this code for ever. Later versions rehearse such scripts, and only use [`guess_for`].
+//! Logs of that version replay by this code for ever. Later gateways rehearse such scripts, and the Rust client sends none.
 //!
 //! No guess is ever committed, so any would be correct. But with null for a guess, a script that adds it to a number or pops
 //! until it finds nothing would reveal only one request in each round. So earlier replies about the same key serve as *hints*.
@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::decimal;
-use sunstar_commands::{Command, Flags, Id};
+use sunstar_commands::{Command, Flags};
 use sunstar_store::encoding::content_hash;
 
 /// Beyond `HINTS_MAX` hints, all are forgotten. A reply longer than `REPLY_MAX` is not kept.
@@ -94,75 +94,5 @@ impl Request<'_> {
         let seed = content_hash::of_words(self.database.into(), &[words as u64]);
         let key = self.words.get(1).copied().unwrap_or_default();
         content_hash::of_bytes(content_hash::of_bytes(seed, name), key)
-    }
-}
-
-/// The guess without a hint: the reply for a key that does not exist. Empty where null is as good as anything.
-pub(crate) const fn guess_for(id: Id) -> &'static [u8] {
-    match id {
-        Id::DEL
-        | Id::DELEX
-        | Id::DELIFEQ
-        | Id::UNLINK
-        | Id::EXISTS
-        | Id::TOUCH
-        | Id::PERSIST
-        | Id::EXPIRE
-        | Id::PEXPIRE
-        | Id::EXPIREAT
-        | Id::PEXPIREAT
-        | Id::STRLEN
-        | Id::GETBIT
-        | Id::SETBIT
-        | Id::BITCOUNT
-        | Id::HLEN
-        | Id::HDEL
-        | Id::HEXISTS
-        | Id::LLEN
-        | Id::LREM
-        | Id::SCARD
-        | Id::SREM
-        | Id::SISMEMBER
-        | Id::ZCARD
-        | Id::ZCOUNT
-        | Id::ZREM
-        | Id::ZREMRANGEBYRANK
-        | Id::ZREMRANGEBYSCORE
-        | Id::XLEN
-        | Id::XDEL
-        | Id::XACK
-        | Id::PFCOUNT => b":0\r\n",
-        Id::APPEND
-        | Id::INCR
-        | Id::INCRBY
-        | Id::MSETEX
-        | Id::SETNX
-        | Id::HSET
-        | Id::HSETNX
-        | Id::HINCRBY
-        | Id::LPUSH
-        | Id::RPUSH
-        | Id::SADD
-        | Id::ZADD
-        | Id::PFADD => b":1\r\n",
-        Id::INCREX => b"*2\r\n:1\r\n:1\r\n",
-        Id::DECR | Id::DECRBY => b":-1\r\n",
-        Id::TTL | Id::PTTL | Id::EXPIRETIME | Id::PEXPIRETIME => b":-2\r\n",
-        Id::HGETALL
-        | Id::HKEYS
-        | Id::HVALS
-        | Id::HMGET
-        | Id::LRANGE
-        | Id::SMEMBERS
-        | Id::ZRANGE
-        | Id::ZRANGEBYSCORE
-        | Id::ZREVRANGE
-        | Id::ZREVRANGEBYSCORE
-        | Id::ZPOPMIN
-        | Id::ZPOPMAX
-        | Id::XRANGE
-        | Id::XREVRANGE => b"*0\r\n",
-        Id::TYPE => b"+none\r\n",
-        _ => b"",
     }
 }

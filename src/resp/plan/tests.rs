@@ -84,6 +84,18 @@ fn work_that_is_staged_is_exclusive_on_every_route() {
     }
 }
 
+/// A script at the primary slot would need the guesses that groups keep only for cluster version 4.
+#[test]
+fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
+    use sunstar_txn::coordinator::Method;
+
+    for form in [Traits::empty(), Traits::TRANSACTION, Traits::ONCE] {
+        let script = work_of("EVAL script 2 a b", Traits::ANY_KEYS | form);
+        assert_eq!(script.method(ClusterVersion::NEWEST.rules()), Method::Rehearsed);
+        assert_eq!(script.method(ClusterVersion::FOURTH.rules()), Method::Tried);
+    }
+}
+
 fn work_of(line: &str, traits: Traits) -> Work {
     let (mut parser, line) = (RequestParser::default(), format!("{line}\r\n"));
     parser.step(line.as_bytes(), &LIMITS).expect("a command");

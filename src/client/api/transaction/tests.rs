@@ -95,3 +95,22 @@ fn an_unknown_outcome_is_not_retried() {
     assert!(judge(TransactionError::Contended).is_continue());
     assert_eq!(judge(UNKNOWN.into()), ControlFlow::Break(Err(UNKNOWN.into())));
 }
+
+/// A script at the primary slot would need the guesses that groups keep only for cluster version 4.
+#[test]
+fn no_script_gets_into_a_transaction() {
+    for line in [
+        "EVAL source 1 k",
+        "EVALSHA name 1 k",
+        "FCALL name 1 k",
+        "RUN flags grants name source 1 k",
+        "RUN_RO flags grants name source 1 k",
+        "ONCE k token 1 RUN flags grants name source 1 k",
+        "EXEC 1 k sign",
+    ] {
+        let mut attempt = Attempt::default();
+        attempt.queue(call_of(line.split(' ')));
+        assert!(matches!(attempt.failure, Some(TransactionError::Unsupported(_))), "{line}");
+        assert!(attempt.queued.is_empty(), "{line}");
+    }
+}

@@ -6,15 +6,15 @@
 use sunstar_base::Slot;
 use sunstar_commands::Id;
 
-use super::legacy::{combining, values};
+use super::guesses::guess_for;
 use super::replies::{body_of, bulk_in, number_in};
 use super::requests::{ask, ask_at};
 use super::scratch_tables::check_syntax;
 use super::transfers::CARRY;
+use super::{combining, whole_values};
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, WRONG_TYPE};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::legacy::guess_for;
 use crate::calls::reply::Reply;
 use crate::calls::wait::Attempt;
 use crate::calls::{Args, Handler, Outcome};
@@ -38,7 +38,7 @@ pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     match args.id() {
         _ if sorts_here => combining::run(space, args, reply),
         _ if has_one_slot => pass_on(space, (args, keys[0]), &args[1..], reply),
-        Id::RENAME | Id::RENAMENX | Id::COPY => values::copy(space, args, reply),
+        Id::RENAME | Id::RENAMENX | Id::COPY => whole_values::copy(space, args, reply),
         id => taken_apart(id).unwrap_or(combining::run)(space, args, reply),
     }?;
     if reply.len() == start {

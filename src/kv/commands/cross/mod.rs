@@ -8,8 +8,11 @@
 //! their replies had. So the commit does what the replies said, and needs no memory beyond the record's own.
 
 pub(super) mod answers;
+mod combining;
 pub(super) mod elsewhere;
 pub(super) mod everywhere;
+mod guesses;
+pub(super) mod legacy;
 pub(super) mod local;
 pub(crate) mod participant;
 pub(super) mod peeking;
@@ -19,8 +22,7 @@ pub(super) mod primary;
 pub(super) mod proposal;
 pub(super) mod replies;
 mod requests;
-
-pub(super) mod legacy;
 mod scratch_tables;
 pub(crate) mod traces;
 pub(super) mod transfers;
+mod whole_values;

@@ -1,7 +1,7 @@
 //! Commands on the whole keyspace, in a script or a transaction. They need a group that has all slots, or a transaction
 //! across groups that locks them range by range (`cross::everywhere`).
 
-pub(super) mod legacy;
+mod legacy;
 pub(super) mod pages;
 mod reach;
 pub(super) mod slots;
@@ -15,7 +15,7 @@ use sunstar_store::table::Entry;
 
 use self::pages::Page;
 use self::reach::{all_slots, check_entries, entries_in_reach, is_in_reach, write_keys};
-use self::slots::{Search, keys_of, live_keys};
+use self::slots::{SCANNED_MAX, Search, keys_of, live_keys};
 use crate::calls::arguments::is;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, fixed};
@@ -94,12 +94,39 @@ fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !space.rules().scans_within_slots() || space.range.is_some() {
-        return legacy::scan(space, args, reply);
+        return scan_slots(space, args, reply);
     }
     let (cursor, search) = (pages::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
     all_slots(space).map(drop)?;
     let Page { keys, next } = Page::read(space, cursor, &search)?;
     pages::write(next, keys.into_iter().map(|(_, key)| key), reply)
+}
+
+/// `SCAN` by whole slots, as in a range that a primary slot asks, and before cluster version 5. The cursor is the next slot.
+fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (slots, entries) = scanned(space, args)?;
+    check_entries(entries)?;
+    reply.array(2);
+    reply.bulk(
+        slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
+    );
+    write_keys(space, slots.into_iter(), &Search::read(&args[2..], space.rules())?, reply)
+}
+
+/// The slots that a `SCAN` by whole slots takes, and how many entries they have.
+pub(super) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>, u64), Failure> {
+    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
+    let (mut slots, mut entries) = (Vec::new(), 0);
+    // Across groups each step of a scan costs two rounds.
+    let count = if space.range.is_some() { SCANNED_MAX } else { search.count };
+    for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
+        slots.push(slot);
+        entries += space.tables().slot_sums(slot).1 as u64;
+        if entries >= count {
+            break;
+        }
+    }
+    Ok((slots, entries))
 }
 
 fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

@@ -8,7 +8,7 @@ use sunstar_commands::{Flags, Id};
 use crate::calls::failure::{Failure, fixed_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome};
-use crate::commands::keyspace::legacy::scanned;
+use crate::commands::keyspace::scanned;
 
 /// Instructions that take about as long as a simple command.
 pub(super) const COMMAND_COST: u64 = 100;
@@ -21,6 +21,7 @@ const ELEMENT_COST: u64 = 30;
 
 /// Work that shows neither in the arguments nor in the reply, estimated from the content alone.
 pub(super) fn work_of(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
+    debug_assert!(!space.rules().meters_calls());
     // What a collection's element costs, and how many bytes of a string cost one instruction.
     let (element_cost, bytes) = match args.id() {
         Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SCAN => {

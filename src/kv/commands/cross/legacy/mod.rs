@@ -1,13 +1,6 @@
 //! What transactions across groups did in cluster version 4. Logs of that version replay by this code for ever.
-//!
-//! | Module | Needed by |
-//! |---|---|
-//! | `slot_locks`, `commit` | version 4 alone |
-//! | `values`, `combining` | version 4; later, only a Rust client's transaction with a command on whole values of several slots |
 
-pub(super) mod combining;
 pub(crate) mod slot_locks;
-pub(super) mod values;
 
 use sunstar_meter::Terms;
 
@@ -18,6 +11,9 @@ use crate::planted::{PlantedBug, is_planted};
 
 /// Executes a committed write as cluster version 4 did. In a range of slots it has the limits of version 3, and is lost if it meets one.
 pub(super) fn commit(space: &mut Keyspace<'_>, call: Call<'_>) {
+    debug_assert!(
+        !space.rules().commits_without_limits() || is_planted(PlantedBug::CommitMeetsLimit)
+    );
     if space.range.is_none() {
         space.begin_work();
     } else if is_planted(PlantedBug::CommitMeetsLimit) {

@@ -18,6 +18,7 @@ pub(crate) fn lock(
     keys: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
+    debug_assert!(!space.rules().locks_keys());
     let keys = locked_keys_of(keys).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
     // A transaction that has locked a range may remove all records of its slots.

@@ -1,21 +1,23 @@
 //! Commands that combine whole values of several slots, such as `ZUNIONSTORE`, `BITOP` and `SORT`. Copies of the values are
 //! brought into tables of their own, the usual handler runs there, and what it has stored is sent back.
+//!
+//! This is the way of a primary slot, which the Rust client's transactions take. A gateway has its own (`rehearsal/combining`).
 
 use std::collections::BTreeSet;
 
 use sunstar_commands::Id;
 
-use super::values::{fetch, store};
+use super::scratch_tables::run_on;
+use super::whole_values::{fetch, store};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::scratch_tables::run_on;
 use crate::commands::keys::sort;
 use crate::state::State;
 
-pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (sources, targets) = args.roles();
     // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of that time asked for it.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();

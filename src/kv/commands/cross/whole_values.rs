@@ -1,4 +1,4 @@
-//! A whole value on its way from one slot to another, with its lifetime.
+//! A whole value on its way from one slot to another, with its lifetime, in a call that the primary slot runs.
 //!
 //! Groups have clocks of their own. Where those agree a key keeps its date of expiry to the millisecond, as in Redis.
 //! Where they do not, it keeps the time that it has left. So do the fields of a hash.
@@ -8,14 +8,14 @@ use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 use sunstar_rdb::payload;
 
+use super::replies::{bulk_in, number_in};
+use super::requests::ask;
+use super::scratch_tables::check_syntax;
 use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::replies::{bulk_in, number_in};
-use crate::commands::cross::requests::ask;
-use crate::commands::cross::scratch_tables::check_syntax;
 
 /// A later date might overflow in the time of another slot, and so lie in the past.
 const LAST_DATE: i64 = i64::MAX - (1 << 48);
@@ -40,7 +40,7 @@ pub(super) struct Value {
 }
 
 /// `RENAME`, `RENAMENX` and `COPY`.
-pub(crate) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+pub(super) fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to, moves) = (args[1], args[2], args.id() != Id::COPY);
     let (mut replaces, mut database) = (args.id() == Id::RENAME, space.scope.database);
     if !moves {
