@@ -28,7 +28,7 @@ pub(super) fn report(
     match &result {
         Ok(summary) if as_json => println!("{}", summary.json),
         Ok(summary) => println!("{}", summary.text),
-        Err(Failure { text, code }) if as_json => {
+        Err(Failure { text, code, .. }) if as_json => {
             let (message, remedy) = text.rsplit_once("; ").unwrap_or((text, ""));
             let reason = if *code == 3 { "silent" } else { "failed" };
             println!("{}", json!({ "reason": reason, "message": message, "remedy": remedy }));

@@ -33,9 +33,6 @@ const OVERVIEW_TIME: Duration = Duration::from_secs(4);
 /// After so long, what other nodes report was seen by them after this command began.
 const DIGEST_AGE: Duration = Duration::from_secs(5);
 
-/// Until its cores are loaded, a node answers everything with this and its progress.
-const RECOVERING: &str = "recovering: ";
-
 /// The rules about a node that is running out of memory.
 const MEMORY_RULES: [&str; 2] = ["memory_full", "memory_high"];
 
@@ -126,9 +123,7 @@ impl HealthCommand {
         let view = match self.master.view() {
             Ok(view) => view,
             Err(Unanswered::Refused(refusal)) => return Ok(self.without_master(&refusal)),
-            Err(Unanswered::Silent(cause)) if cause.contains(RECOVERING) => {
-                return Ok(self.while_loading(cause));
-            }
+            Err(Unanswered::Starting(cause)) => return Ok(self.while_loading(cause)),
             Err(silent) => return Err(silent),
         };
         let liveness = self.master.liveness()?;
@@ -173,7 +168,7 @@ impl HealthCommand {
     /// The shard master is silent while its disks hang, but the nodes can still say so.
     fn explained(&self, why: Unanswered) -> Unanswered {
         match (why, self.problems().first()) {
-            (Unanswered::Silent(cause), Some(worst)) => {
+            (Unanswered::Silent(cause) | Unanswered::Starting(cause), Some(worst)) => {
                 Unanswered::Silent(format!("{cause}; {}", worst.message))
             }
             (why, _) => why,
@@ -442,15 +437,15 @@ fn troubles_of_group(
 /// What a node says of itself.
 fn troubles_at(
     address: &str,
-    answer: &Result<NodeStatus, String>,
+    answer: &Result<NodeStatus, Unanswered>,
     roster: &Roster,
 ) -> Vec<Finding> {
     let status = match answer {
         Ok(status) => status,
-        Err(cause) if cause.contains(RECOVERING) => {
+        Err(Unanswered::Starting(cause)) => {
             return vec![rules::CATCHING_UP.finding(address, cause.clone())];
         }
-        Err(cause) => return vec![symptom(address, format!("no answer: {cause}"))],
+        Err(why) => return vec![symptom(address, format!("no answer: {}", why.cause()))],
     };
     let node = NodeId(status.json["node"].as_u64().unwrap_or_default());
     if roster.is_removed(node, status) {
@@ -461,7 +456,7 @@ fn troubles_at(
         group["leader"].is_null() && roster.has_left(node, replica.group)
     });
     let mut troubles = Vec::new();
-    if status.reason.contains(" is recovering: ") {
+    if status.is_catching_up() {
         troubles.push(rules::CATCHING_UP.finding(node, status.reason.clone()));
     } else if !left.is_empty() {
         let message = format!(

@@ -22,8 +22,8 @@ pub(crate) fn status(matches: &ArgMatches) -> ExitCode {
 }
 
 fn look(addresses: &[String], with_hash: bool, as_json: bool) -> Shown {
-    let answers: Vec<(&String, Result<NodeStatus, String>)> =
-        addresses.iter().map(|address| (address, ask(address, with_hash))).collect();
+    let answer_of = |address| ask(address, with_hash).map_err(|why| why.cause().to_owned());
+    let answers: Vec<_> = addresses.iter().map(|address| (address, answer_of(address))).collect();
     let text = if as_json {
         let all: Vec<Value> =
             answers.iter().map(|(address, answer)| object(address, answer)).collect();

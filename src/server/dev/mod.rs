@@ -114,7 +114,7 @@ fn unready(node: &Node) -> Option<String> {
             Some(format!("{} knows no leader of some groups", node.plan.id))
         }
         Ok(_) => None,
-        Err(cause) => Some(format!("{}: {cause}", node.plan.id)),
+        Err(why) => Some(format!("{}: {}", node.plan.id, why.cause())),
     }
 }
 

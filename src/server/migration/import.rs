@@ -38,7 +38,7 @@ pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 /// Every remedy ends in another attempt. Adds what that needs because of what this one leaves behind.
 fn with_leftovers(mut failure: Failure, options: &Options, report: &Report) -> Failure {
     let needs_empty_target = !(options.flush || options.merge || options.dry_run);
-    if report.has_begun && needs_empty_target && !failure.text.contains("--flush") {
+    if report.has_begun && needs_empty_target && !failure.covers_leftovers {
         failure.text += ". The target may now hold some of the keys, so also add --flush";
     }
     if let Some(list) = &options.skipped_file {

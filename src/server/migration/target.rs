@@ -7,6 +7,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::scope::Scope;
+use sunstar_base::signal::Signal;
 use sunstar_base::{ClusterVersion, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
@@ -277,7 +278,14 @@ impl Target {
                     next = slot_in(end);
                 }
                 // Before cluster version 3 there is only database 0.
-                Reply::Error(error) if error.starts_with("ERR unknown command") => break,
+                Reply::Error(error)
+                    if matches!(
+                        Signal::read(error.as_bytes()),
+                        Some(Signal::UnknownCommand { .. })
+                    ) =>
+                {
+                    break;
+                }
                 other => return Err(slot_failed(slot, format!("{other:?}"))),
             }
         }

@@ -166,7 +166,7 @@ impl Asking<'_> {
         }
         let waits_for = match self.add() {
             Ok(_) => None,
-            Err(Unanswered::Silent(cause)) => Some(cause),
+            Err(Unanswered::Silent(cause) | Unanswered::Starting(cause)) => Some(cause),
             Err(Unanswered::Refused(refusal)) => match refusal.reason {
                 GroupReason::NoChange => None,
                 GroupReason::NoLeader | GroupReason::NotReady => Some(refusal.message),
@@ -181,7 +181,7 @@ impl Asking<'_> {
     fn add(&self) -> Result<PlacementView, Unanswered> {
         let NodeInfo { id, client_address, peer_address } = self.joining.node.clone();
         let zone = self.joining.zone.clone();
-        let status = status::ask(&self.joining.through, false).map_err(Unanswered::Silent)?;
+        let status = status::ask(&self.joining.through, false)?;
         let memory = status
             .version()
             .is_none_or(|it| it.rules().takes_memory_of_new_nodes())
@@ -228,7 +228,7 @@ impl Asking<'_> {
 
 /// Whether a node is up, as another one sees it.
 fn is_up(node: NodeId, through: &str) -> Result<bool, Failure> {
-    let status = status::ask(through, false).map_err(Failure::unreachable)?;
+    let status = status::ask(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
     let is_it = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
     let is_up = |peer: &serde_json::Value| is_it(peer) && peer["up"].as_bool() == Some(true);
     Ok(is_it(&status.json) || status.peers().any(is_up))

@@ -22,6 +22,8 @@ const ASK_ANOTHER: &str = "see whether the node runs, or name one that does with
 pub enum Unanswered {
     /// Nobody answers, or not what is understood.
     Silent(String),
+    /// The node is starting, and tells only its progress. That counts as silence.
+    Starting(String),
     /// It cannot be done so.
     Refused(GroupRefusal),
 }
@@ -53,13 +55,18 @@ pub fn answer_of<T: DeserializeOwned>(
         return serde_json::from_slice(&response.body)
             .map_err(|error| silent(format!("answered what is not understood: {error}")));
     }
-    Err(serde_json::from_slice(&response.body).map_or_else(
-        |_| silent(format!("answered {}: {}", response.code, response.complaint())),
-        Unanswered::Refused,
-    ))
+    Err(serde_json::from_slice(&response.body)
+        .map_or_else(|_| Unanswered::of_status(address, &response, ""), Unanswered::Refused))
 }
 
 impl Unanswered {
+    /// A response whose status is not 200. `asked` follows that status in the text.
+    pub(crate) fn of_status(address: &str, response: &http::Response, asked: &str) -> Self {
+        let cause =
+            format!("{address}: answered {}{asked}: {}", response.code, response.complaint());
+        if response.is_starting() { Self::Starting(cause) } else { Self::Silent(cause) }
+    }
+
     /// A part of an answer that a cluster has only from version 5 on.
     ///
     /// # Errors
@@ -76,27 +83,32 @@ impl Unanswered {
         })
     }
 
+    /// The cause alone, for people.
+    pub fn cause(&self) -> &str {
+        match self {
+            Self::Silent(cause) | Self::Starting(cause) => cause,
+            Self::Refused(refusal) => &refusal.message,
+        }
+    }
+
     /// Cause and remedy, for people.
     pub fn text(&self) -> String {
-        let (message, remedy) = match self {
-            Self::Silent(cause) => (cause.as_str(), ASK_ANOTHER),
-            Self::Refused(refusal) => (refusal.message.as_str(), refusal.remedy.as_str()),
-        };
-        format!("{message}; {remedy}")
+        let remedy = if let Self::Refused(refusal) = self { &refusal.remedy } else { ASK_ANOTHER };
+        format!("{}; {remedy}", self.cause())
     }
 
     /// 1: refused; 3: nobody answers, and what became of it is not known.
     pub fn code(&self) -> u8 {
         match self {
             Self::Refused(_) => 1,
-            Self::Silent(_) => 3,
+            Self::Silent(_) | Self::Starting(_) => 3,
         }
     }
 
     /// Reason, cause and remedy, for programs.
     pub fn json(&self) -> serde_json::Value {
         match self {
-            Self::Silent(cause) => {
+            Self::Silent(cause) | Self::Starting(cause) => {
                 serde_json::json!({ "reason": "silent", "message": cause, "remedy": ASK_ANOTHER })
             }
             Self::Refused(refusal) => serde_json::json!(refusal),
@@ -106,7 +118,7 @@ impl Unanswered {
 
 impl From<Unanswered> for Failure {
     fn from(why: Unanswered) -> Self {
-        Self { text: why.text(), code: why.code() }
+        Self::new(why.text(), why.code())
     }
 }
 
@@ -147,4 +159,20 @@ impl Pauses {
 #[expect(clippy::disallowed_methods, reason = "people wait, and say how long")]
 pub fn now() -> Instant {
     Instant::now()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starting_node_is_known_by_its_status_and_code() {
+        let starts = |code, body: &str| {
+            let response = http::Response { code, body: body.into() };
+            matches!(answer_of::<u8>("a:1", Ok(response)), Err(Unanswered::Starting(_)))
+        };
+        assert!(starts(503, "recovering: applied 20 of 80 log entries\n"));
+        assert!(!starts(503, "n1 is recovering: 3 log entries left to apply in g1\n"));
+        assert!(!starts(500, "recovering: 1 of 2 cores\n"));
+    }
 }

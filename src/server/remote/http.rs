@@ -32,6 +32,11 @@ pub struct Response {
 }
 
 impl Response {
+    /// Whether the node has not loaded its cores yet. Until then it answers 503 with the code `recovering:` and its progress.
+    pub fn is_starting(&self) -> bool {
+        self.code == 503 && self.body.starts_with(b"recovering:")
+    }
+
     /// The body of a refusal, for people.
     pub fn complaint(&self) -> String {
         match serde_json::from_slice(&self.body) {

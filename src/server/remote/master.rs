@@ -191,7 +191,7 @@ impl Master {
     /// # Errors
     /// If nobody answers.
     pub fn liveness(&self) -> Result<Vec<(u64, bool)>, Unanswered> {
-        let ask = |address: &str| status::ask(address, false).map_err(Unanswered::Silent);
+        let ask = |address: &str| status::ask(address, false);
         let status = self.any(ask, Unanswered::is_silence)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
         let peers = status.peers();
@@ -256,7 +256,7 @@ impl Unanswered {
 
     /// Whether nobody answered, or not in time.
     pub fn is_silence(&self) -> bool {
-        matches!(self, Self::Silent(_))
+        matches!(self, Self::Silent(_) | Self::Starting(_))
     }
 
     /// Whether it was refused for this reason.
@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_recovering_node_does_not_end_the_wait_for_an_election() {
-        let recovering = || Unanswered::Silent("answered 503: recovering".to_owned());
+        let recovering = || Unanswered::Starting("answered 503: recovering".to_owned());
         let (message, remedy) = (String::new(), String::new());
         let refusal = GroupRefusal { reason: GroupReason::NoLeader, message, remedy };
         assert!(recovering().or_earlier(Some(Unanswered::Refused(refusal))).may_pass());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sunstar_base::ClusterVersion;
 
+use super::asking::Unanswered;
 use super::http;
 
 /// One node's answer to `/status`.
@@ -34,16 +35,16 @@ impl NodeStatus {
 /// Asks the node at `address`; `with_hash`: have every replica hash its state.
 ///
 /// # Errors
-/// A text that names address and cause.
-pub fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, String> {
+/// If the node is silent or starting. The cause names the address.
+pub fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, Unanswered> {
     let path = if with_hash { "/status?hash=1" } else { "/status" };
-    let fail = |cause: String| format!("{address}: {cause}");
+    let fail = |cause: String| Unanswered::Silent(format!("{address}: {cause}"));
     let ready =
         http::get(address, "/readyz", ANSWER_TIMEOUT).map_err(|error| fail(error.to_string()))?;
     let status =
         http::get(address, path, ANSWER_TIMEOUT).map_err(|error| fail(error.to_string()))?;
     if status.code != 200 {
-        return Err(fail(format!("answered {} to {path}: {}", status.code, status.complaint())));
+        return Err(Unanswered::of_status(address, &status, &format!(" to {path}")));
     }
     let json = serde_json::from_slice(&status.body)
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;
@@ -106,6 +107,15 @@ impl NodeStatus {
         self.groups().filter(|group| group["role"] == "leader").count()
     }
 
+    /// Whether it is not ready, and its first reason is that it still applies its log.
+    pub fn is_catching_up(&self) -> bool {
+        let is_hindered = !self.knows_all_leaders()
+            || self.cores().iter().any(|core| core["disk_full"] == true)
+            || self.groups().any(|group| group["stalled"] == true);
+        let is_behind = self.groups().any(|group| group["catching_up"].as_u64() > Some(0));
+        !self.is_ready && is_behind && !is_hindered
+    }
+
     /// Whether each of its replicas knows a leader.
     pub fn knows_all_leaders(&self) -> bool {
         self.groups().next().is_some() && self.groups().all(|group| group["leader"].is_u64())
@@ -130,6 +140,18 @@ mod tests {
             }],
         });
         NodeStatus { json, is_ready: led, reason: "group g2 has no leader".to_owned() }
+    }
+
+    #[test]
+    fn a_node_catches_up_if_entries_are_left_and_nothing_graver_is_wrong() {
+        let behind = |led, entries: u64, is_full: bool| {
+            let mut status = NodeStatus { is_ready: false, ..sample(led) };
+            status.json["cores"][0]["groups"][0]["catching_up"] = entries.into();
+            status.json["cores"][0]["disk_full"] = is_full.into();
+            status.is_catching_up()
+        };
+        assert!(behind(true, 3, false));
+        assert!(!behind(true, 0, false) && !behind(false, 3, false) && !behind(true, 3, true));
     }
 
     #[test]

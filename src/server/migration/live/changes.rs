@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn a_write_to_unknown_keys_stops_the_import() {
         for stream in ["SWAPDB 1 0", "EVAL script 0", "KEYLESS", "RESTORE-ASKING a 0 payload"] {
-            assert!(matches!(after(stream), Err(Trouble::Source(_))), "{stream}");
+            assert!(matches!(after(stream), Err(Trouble::Outrun(_))), "{stream}");
         }
     }
 }

@@ -9,6 +9,7 @@ use sunstar_rdb::{Kind, Value, payload};
 
 use super::changes::State;
 use super::connection::{Connection, PAYLOAD_MAX};
+use super::error_code::ErrorCode;
 use super::trouble::{Trouble, is_refusal};
 use crate::report::date_ms;
 use crate::target::BATCH_BYTES_MAX;
@@ -46,8 +47,10 @@ impl Fetcher {
             ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()].map(|it| [it, ANY_KEY]);
         for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
             let reply = self.source.try_call(&command)?;
-            if matches!(&reply, Reply::Error(it) if it.starts_with("NOPERM") || it.starts_with("ERR unknown command"))
-            {
+            if matches!(
+                ErrorCode::in_reply(&reply),
+                Some(ErrorCode::Denied | ErrorCode::UnknownCommand)
+            ) {
                 return Err(Trouble::reply(command[0], &reply));
             }
         }
@@ -191,7 +194,7 @@ impl Fetcher {
 }
 
 fn is_wrong_type(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(error) if error.starts_with("WRONGTYPE"))
+    ErrorCode::in_reply(reply) == Some(ErrorCode::WrongType)
 }
 
 fn is_collection(name: &str) -> bool {

@@ -178,7 +178,11 @@ impl Follower<'_> {
             (Changes::new(self.job.selection.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
-                Err(Trouble::Passing(cause)) if !self.is_silent_for(2 * SILENCE_TIMEOUT) => cause,
+                Err(Trouble::Passing(cause) | Trouble::Orphaned(cause))
+                    if !self.is_silent_for(2 * SILENCE_TIMEOUT) =>
+                {
+                    cause
+                }
                 outcome => return outcome,
             };
             if self.status.phase != Phase::Connecting || cause != last_cause {
@@ -279,7 +283,11 @@ impl Follower<'_> {
     /// Counts a copy of all keys. `complaint`: why there are too many.
     fn begin_copy(&mut self, complaint: &str) -> Result<(), Trouble> {
         self.snapshots += 1;
-        if self.snapshots > SNAPSHOTS_MAX { Err(Trouble::source(complaint)) } else { Ok(()) }
+        if self.snapshots > SNAPSHOTS_MAX {
+            Err(Trouble::Outrun(complaint.to_owned()))
+        } else {
+            Ok(())
+        }
     }
 
     fn copy(&mut self, link: &mut Link) -> Result<(), Trouble> {

@@ -5,6 +5,7 @@ use sunstar_client::Reply;
 use sunstar_commands::{Access, Keys};
 
 use super::connection::{Connection, strings};
+use super::error_code::ErrorCode;
 use super::trouble::Trouble;
 
 /// By command name; `None` where the positions depend on the arguments.
@@ -31,7 +32,7 @@ impl KeyPositions {
         let mut question = vec![&b"COMMAND"[..], b"GETKEYS"];
         question.extend(command.iter().map(Vec::as_slice));
         match source.try_call(&question)? {
-            Reply::Error(error) if !error.starts_with("ERR") => {
+            Reply::Error(error) if !ErrorCode::of(&error).is_general() => {
                 Err(Trouble::reply("COMMAND", &Reply::Error(error)))
             }
             reply => Ok(strings(reply).unwrap_or_default()),

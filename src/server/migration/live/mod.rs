@@ -20,6 +20,7 @@
 mod changes;
 mod connection;
 mod endpoint;
+mod error_code;
 mod fetch;
 mod follower;
 mod key_positions;
@@ -133,7 +134,8 @@ fn supervise(
     if slowest(&statuses) < Phase::Finished {
         return Err(Failure::failed(
             "the source changed during the switch: import again with --flush",
-        ));
+        )
+        .covering_leftovers());
     }
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check()?;

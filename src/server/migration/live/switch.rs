@@ -79,7 +79,7 @@ impl Switch {
         };
         let (goal, theirs) =
             match goal_of(primary).and_then(|goal| Ok((goal, primary.info("replication")?))) {
-                Err(Trouble::Passing(_)) => {
+                Err(Trouble::Passing(_) | Trouble::Orphaned(_)) => {
                     (self.primary, self.has_lost_primary, self.awaited) = (None, true, None);
                     return Ok(Goal::Following);
                 }

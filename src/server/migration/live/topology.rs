@@ -7,6 +7,7 @@ use sunstar_client::Reply;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
+use super::error_code::ErrorCode;
 use super::trouble::Trouble;
 
 pub(super) struct Topology {
@@ -56,8 +57,10 @@ impl Topology {
         let is_cluster = match role {
             // Unless it says that it is none, it may hold only some of the slots.
             Role::Unknown if is_standalone(&mut connection)? => false,
-            Role::Unknown => !matches!(connection.try_call(&["CLUSTER", "NODES"])?,
-                Reply::Error(error) if error.contains("cluster support disabled")),
+            Role::Unknown => {
+                let reply = connection.try_call(&["CLUSTER", "NODES"])?;
+                ErrorCode::in_reply(&reply) != Some(ErrorCode::NoCluster)
+            }
             _ => field(&info, "cluster_enabled") == Some("1"),
         };
         if is_cluster {

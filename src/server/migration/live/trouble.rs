@@ -7,14 +7,19 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::Reply;
 
 use super::endpoint::Endpoint;
+use super::error_code::ErrorCode;
 
 /// Why talking to Redis ended.
 #[derive(Debug)]
 pub(super) enum Trouble {
     /// A new connection may help.
     Passing(String),
+    /// Like `Passing`, from a replica that has lost its primary. The remedy names `--flush`.
+    Orphaned(String),
     /// The source cannot be followed.
     Source(String),
+    /// The source has changed in a way that the import cannot follow. The remedy names `--flush`.
+    Outrun(String),
     /// The fault lies elsewhere.
     Other(Failure),
 }
@@ -26,7 +31,7 @@ impl Trouble {
 
     /// The source is no longer the one that was copied.
     pub(super) fn changed(how: &str) -> Self {
-        Self::Source(format!(
+        Self::Outrun(format!(
             "{how}, so the target is incomplete: once the source is stable, import again with --flush"
         ))
     }
@@ -40,13 +45,15 @@ impl Trouble {
         let Reply::Error(error) = reply else {
             return Self::Source(format!("its reply to {command} is not what Redis sends"));
         };
-        match error.split(' ').next().unwrap_or_default() {
-            "LOADING" | "BUSY" | "CLUSTERDOWN" | "MASTERDOWN" => Self::Passing(error.clone()),
-            "NOMASTERLINK" => Self::Passing(format!(
+        match ErrorCode::of(error) {
+            ErrorCode::Unavailable => Self::Passing(error.clone()),
+            ErrorCode::NoPrimary => Self::Orphaned(format!(
                 "{error} (if its primary is gone for good, import what it holds with --scan --once --flush)"
             )),
-            "MOVED" | "ASK" | "TRYAGAIN" => Self::resharded(),
-            "NOAUTH" => Self::source("it needs a password: put it in REDISCLI_AUTH or in the URL"),
+            ErrorCode::Redirected => Self::resharded(),
+            ErrorCode::NeedsPassword => {
+                Self::source("it needs a password: put it in REDISCLI_AUTH or in the URL")
+            }
             _ => Self::Source(format!(
                 "it refuses {command} ({error}): allow the command, or import an RDB file"
             )),
@@ -55,19 +62,23 @@ impl Trouble {
 
     /// Ends the import.
     pub(super) fn at(self, endpoint: &Endpoint) -> Failure {
-        match self {
-            Self::Passing(cause) => Failure::unreachable(format!(
+        let names_flush = matches!(self, Self::Orphaned(_) | Self::Outrun(_));
+        let failure = match self {
+            Self::Passing(cause) | Self::Orphaned(cause) => Failure::unreachable(format!(
                 "Redis at {endpoint}: {cause}; check that it runs, its address, and whether it uses TLS (rediss://)"
             )),
-            Self::Source(cause) => Failure::failed(format!("Redis at {endpoint}: {cause}")),
+            Self::Source(cause) | Self::Outrun(cause) => {
+                Failure::failed(format!("Redis at {endpoint}: {cause}"))
+            }
             Self::Other(failure) => failure,
-        }
+        };
+        if names_flush { failure.covering_leftovers() } else { failure }
     }
 }
 
 /// Whether a reply says that the command is denied, renamed or switched off.
 pub(super) fn is_refusal(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(error) if error.starts_with("NOPERM") || error.starts_with("ERR"))
+    ErrorCode::in_reply(reply).is_some_and(|code| code == ErrorCode::Denied || code.is_general())
 }
 
 impl From<io::Error> for Trouble {

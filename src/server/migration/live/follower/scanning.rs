@@ -15,6 +15,7 @@ use super::{Event, Follower, GATHERING, Pass, Phase};
 use crate::libraries::Libraries;
 use crate::live::changes::{Changes, State};
 use crate::live::connection::{Connection, SILENCE_TIMEOUT, strings};
+use crate::live::error_code::ErrorCode;
 use crate::live::fetch::Fetcher;
 use crate::live::notifications::{Coverage, Notice, Subscription};
 use crate::live::switch::{Goal, Switch};
@@ -278,7 +279,7 @@ impl Follower<'_> {
             Reply::Error(error) if is_refusal(&Reply::Error(error.clone())) => {
                 let has_any = match field(&source.info("memory")?, "number_of_libraries") {
                     Some(count) => count != "0",
-                    None => error.starts_with("NOPERM"),
+                    None => ErrorCode::of(&error) == ErrorCode::Denied,
                 };
                 if has_any && !std::mem::replace(&mut self.lacks_libraries, true) {
                     let reason = Reason::Library("the source refuses FUNCTION LIST".to_owned());
@@ -306,7 +307,7 @@ fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, Trouble> {
     for database in 1..DATABASES_MAX {
         match fetcher.select(database) {
             Ok(()) => all.push(database),
-            Err(Trouble::Source(_)) => break,
+            Err(Trouble::Source(_) | Trouble::Outrun(_)) => break,
             Err(trouble) => return Err(trouble),
         }
     }
