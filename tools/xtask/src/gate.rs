@@ -108,7 +108,8 @@ fn offered(context: &Context) -> Result<()> {
 }
 
 fn dev(context: &Context) -> Result<()> {
-    let text = cmd!(context.shell, "cargo run --release -- dev --once --output json").read()?;
+    let arguments = first_command(include_str!("../../../README.md"))?.split_whitespace();
+    let text = cmd!(context.shell, "cargo {arguments...} --once --output json").read()?;
     println!("{text}");
     let report: Value = serde_json::from_str(&text)?;
     for field in ["nodes", "ops", "ops_per_s", "p50_us", "p99_us", "p999_us", "errors", "unknown"] {
@@ -117,4 +118,13 @@ fn dev(context: &Context) -> Result<()> {
     ensure!(report["errors"] == 0, "commands failed");
     ensure!(report["ops"].as_u64() > Some(0), "no command ran");
     Ok(())
+}
+
+/// The arguments that the README's first command gives Cargo.
+fn first_command(readme: &str) -> Result<&str> {
+    let line = readme.lines().find_map(|line| line.strip_prefix("$ "));
+    let arguments = line.and_then(|line| line.strip_prefix("cargo "));
+    arguments
+        .filter(|it| it.starts_with("run --release -- dev"))
+        .context("the README does not begin with `dev`")
 }
