@@ -22,19 +22,15 @@ pub(super) fn load(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let date_ahead = number::integer(args[1]).filter(|ms| ms.unsigned_abs() <= DATE_AHEAD_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
     // The text is that of the programs that know no later version, because replies are part of the state.
-    let unknown = match format_of(args[2]) {
-        Some(format @ (..2 | 4..)) if !space.rules().loads_piece_format_4() => {
-            Some((format, "2 and 3"))
-        }
-        Some(format @ (..2 | 5..)) if !space.rules().loads_piece_format_5() => {
-            Some((format, "2 to 4"))
-        }
-        Some(format @ (..2 | 6..)) if !space.rules().loads_piece_format_6() => {
-            Some((format, "2 to 5"))
-        }
+    let known = match space.rules() {
+        rules if !rules.loads_piece_format_4() => Some((2..=3, "2 and 3")),
+        rules if !rules.loads_piece_format_5() => Some((2..=4, "2 to 4")),
+        rules if !rules.loads_piece_format_6() => Some((2..=5, "2 to 5")),
         _ => None,
     };
-    if let Some((format, known)) = unknown {
+    if let Some((format, (range, known))) = format_of(args[2]).zip(known)
+        && !range.contains(&format)
+    {
         let text = format!("it has format {format}; this version reads formats {known}");
         return Err(worded(format!("ERR bad piece: {text}")));
     }

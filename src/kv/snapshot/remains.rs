@@ -32,16 +32,14 @@ impl Remains {
 
     /// Queues a partly restored state to be freed.
     pub fn add_restore(&mut self, restore: Restore) {
-        let (tables, sessions) = restore.into_parts();
-        self.reclaimer.add_tables(tables);
-        self.sessions.extend(sessions.into_list());
+        self.reclaimer.add_tables(restore.state.tables);
+        self.sessions.extend(restore.sessions.into_list());
     }
 
     /// Queues a snapshot's pages and sessions to be freed, unless something else still refers to them.
     pub fn add_snapshot(&mut self, snapshot: Snapshot) {
-        let (sessions, pages) = snapshot.into_parts();
-        self.reclaimer.add_pages(pages);
-        self.sessions.extend(sessions);
+        self.reclaimer.add_pages(snapshot.pages);
+        self.sessions.extend(snapshot.sessions);
     }
 
     /// Frees about `keys_max` keys, or all there are. Returns whether more can be freed now. Keys of dropped slots may stay

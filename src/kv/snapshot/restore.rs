@@ -6,7 +6,7 @@ use sunstar_base::{
 };
 use sunstar_store::collection::Form;
 use sunstar_store::encoding::{CutShort, Reader};
-use sunstar_store::slots::{Arrival, SlotState, SlotTables};
+use sunstar_store::slots::{Arrival, SlotState};
 use sunstar_store::table::{Meta, Name, VERSION_END};
 
 use super::writer::{FIRST_FORMAT, FORMAT, flag, kind};
@@ -108,9 +108,9 @@ pub struct Restore {
     /// The last applied entry, from the header, which comes first.
     applied: Option<Applied>,
     /// The parts of the metadata so far, which come next.
-    metadata: MetadataParts,
-    sessions: Sessions,
-    state: State,
+    metadata: Vec<u8>,
+    pub(super) sessions: Sessions,
+    pub(super) state: State,
     /// The last slot of the run of served slots that was read last; ascends.
     served: Option<Slot>,
     /// The frozen or arriving slot that was read last; ascends. Once there is one, no run follows.
@@ -129,7 +129,7 @@ impl Restore {
         Self {
             group,
             applied: None,
-            metadata: MetadataParts::default(),
+            metadata: Vec::new(),
             sessions: Sessions::default(),
             state: State::new(&SlotSet::new()),
             served: None,
@@ -149,7 +149,6 @@ impl Restore {
         let mut reader = Reader(bytes);
         while !reader.0.is_empty() {
             let kind = u8::from_le_bytes(reader.array()?);
-            self.check_place(kind)?;
             self.record(kind, &mut reader)?;
         }
         Ok(())
@@ -160,11 +159,6 @@ impl Restore {
         self.state.tables.bytes() + self.sessions.bytes()
     }
 
-    /// The parts of the unfinished machine that take memory, to be freed.
-    pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
-        (self.state.tables, self.sessions)
-    }
-
     /// The machine, once all pieces were taken in.
     ///
     /// # Errors
@@ -173,50 +167,34 @@ impl Restore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         let applied = self.applied.ok_or(RestoreError::Incomplete)?;
         let expected = self.ended.ok_or(RestoreError::Incomplete)?;
-        let parts = (self.sessions, self.state, self.metadata.finish());
+        let parts = (self.sessions, self.state, Metadata::new(Bytes::copy_of(&self.metadata)));
         let machine = Machine::from_parts(self.group, applied, parts);
         let found = machine.state_hash();
         if found == expected { Ok(machine) } else { Err(RestoreError::BadHash { expected, found }) }
     }
 
-    /// Whether a record of this kind may come now.
-    fn check_place(&self, kind: u8) -> Result<(), RestoreError> {
-        let begun = self.applied.is_some() && self.ended.is_none();
-        let offsets = begun && self.slot.is_none() && self.sessions.len() == 0;
-        let states = offsets && self.state.tables.offsets().first_from(Slot::default()).is_none();
-        let in_place = match kind {
-            kind::HEADER => self.applied.is_none(),
-            kind::ANNEX => states && self.served.is_none() && self.moving.is_none(),
-            kind::SERVED => states && self.moving.is_none(),
-            kind::FROZEN | kind::ARRIVING => states,
-            kind::OFFSET => offsets,
-            kind::SESSION => begun && self.slot.is_none(),
-            kind::RESULT => begun && self.slot.is_none() && self.sessions.len() > 0,
-            kind::REPLY => begun && self.slot.is_none() && self.result.is_some(),
-            kind::SLOT | kind::END => begun,
-            kind::SOURCE => {
-                begun && self.applied.is_some_and(|it| it.version.rules().keeps_scripts())
-            }
-            kind::ENTRY => begun && self.slot.is_some(),
-            _ => return Err(RestoreError::UnknownRecord(kind)),
-        };
-        if in_place { Ok(()) } else { Err(RestoreError::Misplaced(kind)) }
-    }
-
+    /// Reads a record, if one of its kind may come now.
     fn record(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let begun = self.applied.is_some() && self.ended.is_none();
+        let sessions = begun && self.slot.is_none();
+        let offsets = sessions && self.sessions.len() == 0;
+        let states = offsets && self.state.tables.offsets().first_from(Slot::default()).is_none();
+        let keeps_scripts = self.applied.is_some_and(|it| it.version.rules().keeps_scripts());
         match kind {
-            kind::HEADER => self.header(reader),
-            kind::ANNEX => self.metadata(reader),
-            kind::SERVED => self.served(reader),
-            kind::FROZEN | kind::ARRIVING => self.moving(kind, reader),
-            kind::OFFSET => self.offset(reader),
-            kind::SESSION => self.session(reader),
-            kind::RESULT => self.result(reader),
-            kind::REPLY => self.reply(reader),
-            kind::SLOT => self.slot(reader),
-            kind::ENTRY => self.entry(reader),
-            kind::SOURCE => self.source(reader),
-            _ => self.end(reader),
+            kind::HEADER if self.applied.is_none() => self.header(reader),
+            kind::ANNEX if states && self.served.or(self.moving).is_none() => self.metadata(reader),
+            kind::SERVED if states && self.moving.is_none() => self.served(reader),
+            kind::FROZEN | kind::ARRIVING if states => self.moving(kind, reader),
+            kind::OFFSET if offsets => self.offset(reader),
+            kind::SESSION if sessions => self.session(reader),
+            kind::RESULT if sessions && self.sessions.len() > 0 => self.result(reader),
+            kind::REPLY if sessions && self.result.is_some() => self.reply(reader),
+            kind::SLOT if begun => self.slot(reader),
+            kind::ENTRY if begun && self.slot.is_some() => self.entry(reader),
+            kind::SOURCE if begun && keeps_scripts => self.source(reader),
+            kind::END if begun => self.end(reader),
+            kind::HEADER..=kind::SOURCE => Err(RestoreError::Misplaced(kind)),
+            _ => Err(RestoreError::UnknownRecord(kind)),
         }
     }
 
@@ -243,9 +221,16 @@ impl Restore {
         Ok(())
     }
 
+    /// Reads a part of the metadata. There is one way to cut it, since replicas at one entry write the same records.
     fn metadata(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let length = u32::from_le_bytes(reader.array()?);
-        self.metadata.push(reader.take(length as usize)?)
+        let (at, bytes) = (self.metadata.len(), u32::from_le_bytes(reader.array()?) as usize);
+        let part = reader.take(bytes)?;
+        let fits = (1..=PART_BYTES).contains(&bytes) && at + bytes <= ANNEX_MAX;
+        if !(fits && at.is_multiple_of(PART_BYTES)) {
+            return Err(RestoreError::BadAnnex { at, bytes });
+        }
+        self.metadata.extend_from_slice(part);
+        Ok(())
     }
 
     /// Reads a script's source. One that cannot be kept is left out, and the state's hash shows that.
@@ -261,17 +246,12 @@ impl Restore {
         let last = u16::from_le_bytes(reader.array()?);
         // Runs of slots are as long as can be: a run that touches the one before it would have been merged with it.
         let is_above = self.served.is_none_or(|served| first > served.number() + 1);
-        match Slot::new(last) {
-            Some(last_slot) if is_above && first <= last => {
-                let slots = (first..=last).filter_map(Slot::new);
-                for slot in slots {
-                    self.state.tables.ownership_mut().set(slot, SlotState::Served);
-                }
-                self.served = Some(last_slot);
-                Ok(())
-            }
-            _ => Err(RestoreError::BadSlot(first)),
+        let last_slot = Slot::new(last).filter(|_| is_above && first <= last);
+        self.served = Some(last_slot.ok_or(RestoreError::BadSlot(first))?);
+        for slot in (first..=last).filter_map(Slot::new) {
+            self.state.tables.ownership_mut().set(slot, SlotState::Served);
         }
+        Ok(())
     }
 
     fn moving(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
@@ -329,9 +309,9 @@ impl Restore {
         let index = Index(reader.word()?);
         let position = u32::from_le_bytes(reader.array()?);
         let status = Status::from_code(u8::from_le_bytes(reader.array()?));
-        let session = self.sessions.highest().expect("checked by check_place");
+        let session = self.sessions.highest().expect("checked by `record`");
         let bad = RestoreError::BadResult { session, sequence };
-        let (session, sums) = self.sessions.newest_mut().expect("checked by check_place");
+        let (session, sums) = self.sessions.newest_mut().expect("checked by `record`");
         // Results ascend: each is above the span so far, and within the window.
         let above = sequence.0.checked_sub(session.lowest().0) >= Some(session.span() as u64);
         if !above || !matches!(session.recall(sequence), Recall::New) {
@@ -344,7 +324,7 @@ impl Restore {
     }
 
     fn reply(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let sequence = self.result.take().expect("checked by check_place");
+        let sequence = self.result.take().expect("checked by `record`");
         let length = u32::from_le_bytes(reader.array()?);
         let reply = reader.take(length as usize)?;
         let (session, sums) = self.sessions.newest_mut().expect("it has a result");
@@ -354,13 +334,9 @@ impl Restore {
 
     fn slot(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let number = u16::from_le_bytes(reader.array()?);
-        match Slot::new(number) {
-            Some(slot) if Some(slot) > self.slot && self.is_here(slot) => {
-                self.slot = Some(slot);
-                Ok(())
-            }
-            _ => Err(RestoreError::BadSlot(number)),
-        }
+        let slot = Slot::new(number).filter(|&slot| Some(slot) > self.slot && self.is_here(slot));
+        self.slot = Some(slot.ok_or(RestoreError::BadSlot(number))?);
+        Ok(())
     }
 
     fn is_here(&self, slot: Slot) -> bool {
@@ -368,7 +344,7 @@ impl Restore {
     }
 
     fn entry(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let slot = self.slot.expect("checked by check_place");
+        let slot = self.slot.expect("checked by `record`");
         let flags = u8::from_le_bytes(reader.array()?);
         let key_length = u32::from_le_bytes(reader.array()?);
         let value_length = u32::from_le_bytes(reader.array()?);
@@ -397,32 +373,6 @@ impl Restore {
         }
         self.ended = Some(reader.word()?);
         Ok(())
-    }
-}
-
-/// The parts of the metadata that a snapshot has brought so far.
-#[derive(Default)]
-pub(crate) struct MetadataParts(Vec<u8>);
-
-impl MetadataParts {
-    /// Takes in the next part.
-    ///
-    /// # Errors
-    /// If the part is empty or too long, follows one that was not full, or the metadata exceeds `ANNEX_MAX`:
-    /// there is one way to cut it, since replicas at one entry write the same records.
-    pub(crate) fn push(&mut self, part: &[u8]) -> Result<(), RestoreError> {
-        let follows = self.0.len().is_multiple_of(PART_BYTES);
-        let fits = (1..=PART_BYTES).contains(&part.len()) && self.0.len() + part.len() <= ANNEX_MAX;
-        if !(follows && fits) {
-            return Err(RestoreError::BadAnnex { at: self.0.len(), bytes: part.len() });
-        }
-        self.0.extend_from_slice(part);
-        Ok(())
-    }
-
-    /// Joins the parts.
-    pub(crate) fn finish(&self) -> Metadata {
-        Metadata::new(Bytes::copy_of(&self.0))
     }
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
-use sunstar_base::{GroupId, Index, Sequence, Slot, Term, WallTime};
+use sunstar_base::{GroupId, Index, Slot, Term, WallTime};
 use sunstar_store::collection::{Form, Progress};
 use sunstar_store::indexes::{Offsets, hash_of_offset};
 use sunstar_store::slots::{
@@ -20,7 +20,7 @@ use crate::machine::Machine;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
-use crate::state::session::{Remembered, SessionList};
+use crate::state::session::SessionList;
 use crate::state::sources;
 
 /// The snapshot format of cluster version 1, which programs that know only that version can read.
@@ -70,10 +70,10 @@ pub struct Snapshot {
     /// The times of slots that came from other groups.
     offsets: Offsets,
     /// The tables. Each page is released once written.
-    pages: Pages,
+    pub(super) pages: Pages,
     overwritten: Overwritten,
     /// The sessions, released together once written.
-    sessions: SessionList,
+    pub(super) sessions: SessionList,
     /// The sources of scripts that are not written yet.
     sources: VecDeque<Rc<[u8]>>,
     /// How many sessions there were, for the end record.
@@ -115,11 +115,6 @@ enum Next {
 }
 
 impl Snapshot {
-    /// The sessions and pages that the snapshot still refers to, to be freed.
-    pub(crate) fn into_parts(self) -> (SessionList, Pages) {
-        (self.sessions, self.pages)
-    }
-
     /// Finds out how much of these pages `machine` has written over.
     pub fn measure(&mut self, machine: &Machine, pages: Range<usize>) {
         self.overwritten.measure(&self.pages, machine.tables(), pages);
@@ -203,9 +198,7 @@ impl Snapshot {
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
             self.written = self.written.wrapping_add(hash_of_state(slot, SlotState::Served));
         }
-        out.push(kind::SERVED);
-        out.extend_from_slice(&first.number().to_le_bytes());
-        out.extend_from_slice(&last.number().to_le_bytes());
+        encode(out, kind::SERVED, &[first.number(), last.number()], &[]);
         Slot::new(last.number() + 1).map_or(Next::Moving(Slot::default()), Next::Served)
     }
 
@@ -214,16 +207,21 @@ impl Snapshot {
             return Next::Offset(Slot::default());
         };
         self.written = self.written.wrapping_add(hash_of_state(slot, state));
-        encode_moving(out, slot, state);
+        match state {
+            SlotState::Absent | SlotState::Served => {}
+            SlotState::Frozen { since } => encode(out, kind::FROZEN, &[slot.number()], &[since.0]),
+            SlotState::Arriving(Arrival { since, next, target, is_final, is_whole }) => {
+                encode(out, kind::ARRIVING, &[slot.number()], &[since.0, next, target]);
+                out.push((u8::from(is_final) * flag::FINAL) | (u8::from(is_whole) * flag::WHOLE));
+            }
+        }
         Slot::new(slot.number() + 1).map_or(Next::Offset(Slot::default()), Next::Moving)
     }
 
     fn write_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
         let Some((slot, offset)) = self.offsets.first_from(from) else { return Next::Session(0) };
         self.written = self.written.wrapping_add(hash_of_offset(slot, offset));
-        out.push(kind::OFFSET);
-        out.extend_from_slice(&slot.number().to_le_bytes());
-        out.extend_from_slice(&offset.to_le_bytes());
+        encode(out, kind::OFFSET, &[slot.number()], &[offset.cast_unsigned()]);
         Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::Offset)
     }
 
@@ -233,10 +231,7 @@ impl Snapshot {
             return Next::Slot(0, 0);
         };
         self.written = self.written.wrapping_add(session.recomputed_content_hash());
-        out.push(kind::SESSION);
-        for word in [id.0, session.last_use().0, session.lowest().0] {
-            out.extend_from_slice(&word.to_le_bytes());
-        }
+        encode(out, kind::SESSION, &[], &[id.0, session.last_use().0, session.lowest().0]);
         if is_planted(PlantedBug::SnapshotWithoutResults) {
             Next::Session(at + 1)
         } else {
@@ -245,17 +240,23 @@ impl Snapshot {
     }
 
     fn write_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> Next {
-        match self.sessions[at].1.result_from(from) {
-            Some((position, sequence, result)) => {
-                encode_result(out, sequence, &result);
-                if let Some(reply) = self.sessions[at].1.reply(sequence) {
-                    out.push(kind::REPLY);
-                    push_argument(out, reply);
-                }
-                Next::Results(at, position + 1)
-            }
-            None => Next::Session(at + 1),
+        let session = &self.sessions[at].1;
+        let Some((place, sequence, result)) = session.result_from(from) else {
+            return Next::Session(at + 1);
+        };
+        encode(
+            out,
+            kind::RESULT,
+            &[],
+            &[sequence.0, result.number.cast_unsigned(), result.index.0],
+        );
+        out.extend_from_slice(&result.position.to_le_bytes());
+        out.push(result.status.code());
+        if let Some(reply) = session.reply(sequence) {
+            out.push(kind::REPLY);
+            push_argument(out, reply);
         }
+        Next::Results(at, place + 1)
     }
 
     fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> Next {
@@ -264,7 +265,8 @@ impl Snapshot {
         match page.as_deref().and_then(|page| page.entry(place, from)) {
             Some(entry) => {
                 if from == 0 && self.progress == Progress::default() {
-                    encode_slot(out, slot);
+                    let slot = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
+                    encode(out, kind::SLOT, &[slot], &[]);
                 }
                 // Each part repeats the key.
                 let key_bytes = entry.key().len();
@@ -296,46 +298,16 @@ impl Snapshot {
     fn write_end(&self, out: &mut Vec<u8>) -> Next {
         let (written, held) = (self.written, self.content);
         assert!(written == held, "{}: content changed by itself in memory", self.group);
-        out.push(kind::END);
-        out.extend_from_slice(&self.session_count.to_le_bytes());
-        out.extend_from_slice(&self.keys.to_le_bytes());
-        out.extend_from_slice(&self.state_hash.to_le_bytes());
+        encode(out, kind::END, &[], &[self.session_count, self.keys, self.state_hash]);
         Next::Nothing
     }
 }
 
-fn encode_result(out: &mut Vec<u8>, sequence: Sequence, result: &Remembered) {
-    out.push(kind::RESULT);
-    out.extend_from_slice(&sequence.0.to_le_bytes());
-    out.extend_from_slice(&result.number.to_le_bytes());
-    out.extend_from_slice(&result.index.0.to_le_bytes());
-    out.extend_from_slice(&result.position.to_le_bytes());
-    out.push(result.status.code());
-}
-
-fn encode_moving(out: &mut Vec<u8>, slot: Slot, state: SlotState) {
-    let mut begin = |kind: u8, since: Index| {
-        out.push(kind);
-        out.extend_from_slice(&slot.number().to_le_bytes());
-        out.extend_from_slice(&since.0.to_le_bytes());
-    };
-    match state {
-        SlotState::Absent | SlotState::Served => {}
-        SlotState::Frozen { since } => begin(kind::FROZEN, since),
-        SlotState::Arriving(Arrival { since, next, target, is_final, is_whole }) => {
-            begin(kind::ARRIVING, since);
-            out.extend_from_slice(&next.to_le_bytes());
-            out.extend_from_slice(&target.to_le_bytes());
-            let (is_final, is_whole) = (u8::from(is_final), u8::from(is_whole));
-            out.push((is_final * flag::FINAL) | (is_whole * flag::WHOLE));
-        }
-    }
-}
-
-fn encode_slot(out: &mut Vec<u8>, slot: usize) {
-    let number = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
-    out.push(kind::SLOT);
-    out.extend_from_slice(&number.to_le_bytes());
+/// Begins a record with its kind, the numbers of its slots, and its words.
+fn encode(out: &mut Vec<u8>, kind: u8, slots: &[u16], words: &[u64]) {
+    out.push(kind);
+    out.extend(slots.iter().flat_map(|slot| slot.to_le_bytes()));
+    out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
 }
 
 fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Form, value: &[u8]) {

@@ -4,7 +4,8 @@ use sunstar_commands::Id;
 use sunstar_store::string::Text;
 use sunstar_store::table::Entry;
 
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
+use crate::calls::arguments::integer;
+use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
@@ -102,10 +103,6 @@ impl Operation {
     const fn end(&self) -> usize {
         self.offset + self.width.bits as usize
     }
-
-    const fn writes(&self) -> bool {
-        !matches!(self.action, Action::Get)
-    }
 }
 
 /// Parses an integer's offset: in bits or, after a `#`, in integers of its width.
@@ -115,10 +112,8 @@ fn offset_of(text: &[u8], width: Width) -> Result<usize, Failure> {
         None => (text, 1),
     };
     let offset = number::natural(text).and_then(|number| number.checked_mul(unit));
-    let end = offset.and_then(|offset| offset.checked_add(u64::from(width.bits)));
-    let offset = offset.filter(|_| end.is_some_and(|end| end <= BITS_END));
-    let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    offset.ok_or(BAD_OFFSET)
+    let offset = offset.filter(|&offset| offset <= BITS_END - u64::from(width.bits));
+    offset.and_then(|offset| usize::try_from(offset).ok()).ok_or(BAD_OFFSET)
 }
 
 fn operations_of(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
@@ -142,11 +137,10 @@ fn operations_of(words: &[&[u8]]) -> Result<Vec<Operation>, Failure> {
         let by = if name == b"GET" { None } else { Some(words.next().ok_or(SYNTAX)?) };
         let width = Width::read(width)?;
         let offset = offset_of(offset, width)?;
-        let by = by.map(|by| number::integer(by).ok_or(NOT_AN_INTEGER)).transpose()?;
         let action = match by {
             None => Action::Get,
-            Some(number) if name == b"SET" => Action::Set(number),
-            Some(by) => Action::Increment(by),
+            Some(number) if name == b"SET" => Action::Set(integer(number)?),
+            Some(by) => Action::Increment(integer(by)?),
         };
         operations.push(Operation { width, offset, action, overflow });
     }
@@ -161,14 +155,10 @@ fn bits_of(value: Text<'_>, operation: &Operation) -> u64 {
 
 pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let operations = operations_of(&args[2..])?;
-    let writes = operations.iter().filter(|operation| operation.writes());
+    let writes = operations.iter().filter(|it| !matches!(it.action, Action::Get));
     let end = writes.map(Operation::end).max();
     if end.is_some() && args.id() == Id::BITFIELD_RO {
         return Err(fixed("ERR BITFIELD_RO only supports the GET subcommand"));
-    }
-    if end.is_none() {
-        // The command only reads, so it counts as a hit or a miss.
-        space.look_up_value(args[1])?;
     }
     if let Some(end) = end {
         // The string grows as far as the furthest write needs, even if that write overflows and fails.
@@ -177,10 +167,12 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
             return Err(BAD_OFFSET);
         }
         space.check_length(bytes)?;
-        let held = space.length(args[1])?;
-        if bytes > held {
+        if bytes > space.length(args[1])? {
             space.lengthen(args[1], bytes);
         }
+    } else {
+        // The command only reads, so it counts as a hit or a miss.
+        space.look_up_value(args[1])?;
     }
     reply.array(operations.len());
     for operation in &operations {

@@ -17,7 +17,7 @@ use crate::calls::{Args, Outcome, float, work};
 const SCAN_COUNT_MAX: usize = 10_000;
 const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 8;
 
-fn kind_of(id: Id) -> Kind {
+pub(super) fn kind_of(id: Id) -> Kind {
     match id {
         Id::Hash(_) => Kind::Hash,
         Id::List(_) => Kind::List,
@@ -141,9 +141,19 @@ pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Outco
 pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (kind, cursor) = (kind_of(args.id()), cursor_of(args[2], space.rules())?);
     let all = space.look_up_collection(args[1], kind)?;
-    let options = if all.is_empty() { &[] } else { &args[3..] };
-    let ScanOptions { count, pattern, names_only } =
-        ScanOptions::read(options, kind, space.rules())?;
+    let mut options = if all.is_empty() { &[] } else { &args[3..] };
+    let (mut count, mut pattern, mut names_only) = (10, None, kind == Kind::Set);
+    while let Some(word) = options.split_off_first() {
+        if omits_values(word, Some(kind), space.rules())? {
+            names_only = true;
+            continue;
+        }
+        match *options.split_off_first().ok_or(SYNTAX)? {
+            given if is(word, "COUNT") && integer(given)? > 0 => count = magnitude(integer(given)?),
+            given if is(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
+            _ => return Err(SYNTAX),
+        }
+    }
     let (mut found, mut visited, mut bytes) = (Vec::new(), 0, 0);
     let cursor = all.scan(cursor, |element| {
         visited += 1;
@@ -153,7 +163,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             }
             bytes += element.name.len() + element.value.len();
         }
-        visited >= count || bytes >= SCAN_BYTES_MAX
+        visited >= count.min(SCAN_COUNT_MAX) || bytes >= SCAN_BYTES_MAX
     });
     work::check(0)?;
     reply.array(2);
@@ -175,28 +185,4 @@ fn cursor_of(text: &[u8], rules: Rules) -> Result<u64, Failure> {
     work::charge_parsing(text);
     let read = if rules.follows_redis_7_4() { cursor::read } else { cursor::read_loosely };
     read(text).ok_or(fixed("ERR invalid cursor"))
-}
-
-struct ScanOptions<'a> {
-    count: usize,
-    pattern: Option<&'a [u8]>,
-    names_only: bool,
-}
-
-impl<'a> ScanOptions<'a> {
-    fn read(mut words: &[&'a [u8]], kind: Kind, rules: Rules) -> Result<Self, Failure> {
-        let (mut count, mut pattern, mut names_only) = (10, None, kind == Kind::Set);
-        while let Some(word) = words.split_off_first() {
-            if omits_values(word, Some(kind), rules)? {
-                names_only = true;
-                continue;
-            }
-            match *words.split_off_first().ok_or(SYNTAX)? {
-                given if is(word, "COUNT") && integer(given)? > 0 => count = integer(given)?,
-                given if is(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
-                _ => return Err(SYNTAX),
-            }
-        }
-        Ok(Self { count: magnitude(count).min(SCAN_COUNT_MAX), pattern, names_only })
-    }
 }

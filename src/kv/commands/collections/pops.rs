@@ -48,26 +48,22 @@ pub(super) fn sorted(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 
 /// `BLPOP`, `BRPOP`, `BZPOPMIN` and `BZPOPMAX`.
 pub(super) fn one_of_any(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (kind, fields) =
-        if matches!(args.id(), Id::SortedSet(_)) { (SortedSet, 3) } else { (List, 2) };
+    let kind = elements::kind_of(args.id());
     let end = End::last_if(matches!(args.id(), Id::BRPOP | Id::BZPOPMAX));
     let (timeout, keys) = args[1..].split_last().expect("the arity is checked");
     let Some(key) = source(space, kind, keys, Some(timeout))? else {
         reply.null_array();
         return Ok(());
     };
-    reply.array(fields);
+    reply.array(if kind == List { 2 } else { 3 });
     reply.bulk(key);
     space.edit(key, kind, |collection| take(collection, end, None, reply))?
 }
 
 /// `LMPOP`, `BLMPOP`, `ZMPOP` and `BZMPOP`.
 pub(super) fn many_of_any(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (kind, ends) = if matches!(args.id(), Id::SortedSet(_)) {
-        (SortedSet, ["MIN", "MAX"])
-    } else {
-        (List, SIDES)
-    };
+    let kind = elements::kind_of(args.id());
+    let ends = if kind == List { SIDES } else { ["MIN", "MAX"] };
     let (timeout, rest) = if args.command.has(Flags::BLOCKING) {
         (Some(args[1]), &args[2..])
     } else {

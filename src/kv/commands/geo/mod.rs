@@ -10,6 +10,7 @@ use sunstar_store::indexes::LockMode;
 use self::query::{Query, read_point, read_unit};
 use self::sphere::Point;
 use super::collections::sorted_sets;
+use crate::calls::arguments::is;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
@@ -39,13 +40,12 @@ struct Found<'a> {
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
 fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_option =
-        |word: &[u8]| [b"NX", b"XX", b"CH"].iter().any(|it| word.eq_ignore_ascii_case(*it));
+    let is_option = |word: &[u8]| ["NX", "XX", "CH"].iter().any(|it| is(word, it));
     let (options, places) =
         args[2..].split_at(args[2..].iter().take_while(|it| is_option(it)).count());
-    let has = |option: &[u8]| options.iter().any(|word| word.eq_ignore_ascii_case(option));
+    let has = |option| options.iter().any(|word| is(word, option));
     let (places, rest) = places.as_chunks::<3>();
-    if !rest.is_empty() || has(b"NX") && has(b"XX") {
+    if !rest.is_empty() || has("NX") && has("XX") {
         return Err(SYNTAX);
     }
     let scores = places.iter().map(|place| Ok(read_point(place[0], place[1])?.hash().to_string()));

@@ -8,7 +8,7 @@ use sunstar_commands::HyperLogLogCommand;
 use sunstar_meter as meter;
 use sunstar_store::string::Text;
 
-use self::sketch::{Flaw, REGISTERS, Sketch, describe_runs};
+use self::sketch::{REGISTERS, Sketch, describe_runs};
 use crate::calls::failure::{Failure, fixed, worded};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -127,8 +127,5 @@ fn decode(value: Option<Text<'_>>) -> Result<Sketch<'_>, Failure> {
     // Runs are decoded one by one.
     let runs = if sketch.as_ref().is_ok_and(Sketch::is_dense) { 0 } else { length as u64 };
     meter::charge_bytes(runs, length);
-    sketch.map_err(|flaw| match flaw {
-        Flaw::Foreign => fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
-        Flaw::Corrupt => fixed("INVALIDOBJ Corrupted HLL object detected"),
-    })
+    sketch
 }

@@ -10,6 +10,8 @@
 
 use std::borrow::Cow;
 
+use crate::calls::failure::{Failure, fixed};
+
 const INDEX_BITS: u32 = 14;
 pub(super) const REGISTERS: u16 = 1 << INDEX_BITS;
 /// The bits of a hash that remain for counting zeros.
@@ -23,14 +25,9 @@ const STALE: u64 = 1 << 63;
 const SPARSE_BYTES_MAX: usize = 3_000;
 const SPARSE_VALUE_MAX: u8 = 32;
 
-/// Why a string cannot be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flaw {
-    /// The string has no valid header.
-    Foreign,
-    /// The string's runs do not add up to all registers.
-    Corrupt,
-}
+const NO_HEADER: Failure = fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
+/// The runs of a sparse string do not add up to all registers.
+const CORRUPT: Failure = fixed("INVALIDOBJ Corrupted HLL object detected");
 
 /// The registers.
 #[derive(Debug)]
@@ -43,15 +40,15 @@ pub(super) enum Sketch<'a> {
 impl<'a> Sketch<'a> {
     pub(super) const EMPTY: Self = Self::Sparse(Vec::new());
 
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Flaw> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Failure> {
         match bytes.split_first_chunk::<HEADER>() {
             Some(([b'H', b'Y', b'L', b'L', 0, ..], body)) if body.len() == DENSE_BYTES => {
                 Ok(Self::Dense(Cow::Borrowed(body)))
             }
             Some(([b'H', b'Y', b'L', b'L', 1, ..], body)) => {
-                decode_runs(body).map(Self::Sparse).ok_or(Flaw::Corrupt)
+                decode_runs(body).map(Self::Sparse).ok_or(CORRUPT)
             }
-            _ => Err(Flaw::Foreign),
+            _ => Err(NO_HEADER),
         }
     }
 
@@ -290,7 +287,7 @@ mod tests {
         let bytes = sketch.encode();
         assert!((0..bytes.len()).all(|cut| Sketch::decode(&bytes[..cut]).is_err()));
         let overlong = [&bytes[..HEADER], &b"\x7f\xfe".repeat(9)].concat();
-        assert_eq!(Sketch::decode(&overlong).err(), Some(Flaw::Corrupt));
+        assert_eq!(Sketch::decode(&overlong).unwrap_err().text(), CORRUPT.text());
         for value in [33, 51, 63] {
             let mut sketch = Sketch::EMPTY;
             (0..REGISTERS).for_each(|index| _ = sketch.raise(index, value));

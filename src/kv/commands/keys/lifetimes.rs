@@ -30,21 +30,23 @@ impl Until {
         })
     }
 
-    const fn in_seconds(self) -> bool {
-        matches!(self, Self::InSeconds | Self::AtSeconds)
-    }
-
-    const fn is_relative(self) -> bool {
-        matches!(self, Self::InSeconds | Self::InMillis)
+    /// The unit of the time that this command takes.
+    pub(crate) const fn of_command(id: Id) -> Self {
+        match id {
+            Id::EXPIRE | Id::HEXPIRE | Id::SETEX => Self::InSeconds,
+            Id::PEXPIRE | Id::HPEXPIRE | Id::PSETEX => Self::InMillis,
+            Id::EXPIREAT | Id::HEXPIREAT => Self::AtSeconds,
+            _ => Self::AtMillis,
+        }
     }
 
     /// The moment that `number` means, in milliseconds of log time; `None` if that overflows.
     pub(crate) fn moment(self, number: i64, space: &Keyspace<'_>) -> Option<i64> {
-        let millis = if self.in_seconds() { number.checked_mul(1_000)? } else { number };
-        if self.is_relative() {
-            millis.checked_add(space.now())
-        } else {
-            Some(millis.saturating_sub(space.date_ahead()))
+        match self {
+            Self::InSeconds => number.checked_mul(1_000)?.checked_add(space.now()),
+            Self::InMillis => number.checked_add(space.now()),
+            Self::AtSeconds => Some(number.checked_mul(1_000)?.saturating_sub(space.date_ahead())),
+            Self::AtMillis => Some(number.saturating_sub(space.date_ahead())),
         }
     }
 }
@@ -65,16 +67,10 @@ pub(crate) fn expiry_of(
 
 /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`.
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let until = match args.id() {
-        Id::EXPIRE => Until::InSeconds,
-        Id::PEXPIRE => Until::InMillis,
-        Id::EXPIREAT => Until::AtSeconds,
-        _ => Until::AtMillis,
-    };
     let conditions = Conditions::read(&args[3..])?;
     let number = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
+    let (key, until) = (args[1], Until::of_command(args.id()));
     let moment = until.moment(number, space).ok_or_else(|| invalid_expiry(args[0]))?;
-    let key = args[1];
     if space.entry(key).is_none_or(|it| !conditions.allow(it.expiry().cast_signed(), moment)) {
         reply.integer(0);
         return Ok(());

@@ -71,13 +71,16 @@ pub(crate) fn execute_at(
     if is_wrong_type(operation, || cursor.entry()) {
         return (Status::WrongType, 0);
     }
-    let (outcome, change) =
-        judge(operation, value_max, || cursor.entry().map(|it| it.text().unwrap_or_default()));
+    let held = || cursor.entry().map(|it| it.text().unwrap_or_default());
+    let (number, change) = match judge(operation, value_max, held) {
+        Ok(done) => done,
+        Err(status) => return (status, 0),
+    };
     if has_events {
         change.record(&mut cursor);
     }
     change.make(&mut cursor);
-    outcome
+    (Status::Ok, number)
 }
 
 /// Whether `operation` needs a string, and its key holds a collection.
@@ -87,30 +90,36 @@ fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&
         && entry().is_some_and(|entry| entry.kind().is_some())
 }
 
-/// What `operation` finds and does, given what its key holds.
+/// The number that `operation` answers and what it does, given what its key holds; or why it does nothing.
 #[inline]
 fn judge<'a, 'h>(
     operation: &Operation<'a>,
     value_max: usize,
     held: impl Fn() -> Option<Text<'h>>,
-) -> (Outcome, Change<'a>) {
-    let refused = |status| ((status, 0), Change::Keep);
+) -> Result<(i64, Change<'a>), Status> {
+    let checked = |length| if length > value_max { Err(Status::ValueTooLarge) } else { Ok(length) };
     match *operation {
-        Operation::Append { value, .. } => append(held(), value, value_max),
-        Operation::Delete { .. } if held().is_none() => refused(Status::NotFound),
-        Operation::Delete { .. } => ((Status::Ok, 1), Change::Remove),
+        Operation::Append { value, .. } => {
+            let length = checked(held().map_or(0, Text::len) + value.len())?;
+            Ok((i64::try_from(length).expect("at most `value_max`"), Change::Append(value)))
+        }
+        Operation::Delete { .. } => held().map(|_| (1, Change::Remove)).ok_or(Status::NotFound),
         Operation::CompareAndSet { expected, .. } | Operation::Compare { expected, .. }
             if !is_expected(held(), expected) =>
         {
-            refused(Status::CompareFailed)
+            Err(Status::CompareFailed)
         }
         Operation::Put { value, .. } | Operation::CompareAndSet { value, .. } => {
-            put(value, value_max)
+            checked(value.len()).map(|_| (0, Change::Put(value)))
         }
-        Operation::Compare { .. } => ((Status::Ok, 0), Change::Keep),
-        Operation::Increment { delta, .. } => increment(held(), delta),
+        Operation::Compare { .. } => Ok((0, Change::Keep)),
+        Operation::Increment { delta, .. } => {
+            let old = held().map_or(Some(0), |text| decimal::read(text.short()?));
+            let new = old.ok_or(Status::NotANumber)?.checked_add(delta).ok_or(Status::Overflow)?;
+            Ok((new, Change::PutNumber(new)))
+        }
         // Calls are carried out by `calls`, and are part of no atomic batch.
-        Operation::Call { .. } => refused(Status::UnknownCommand),
+        Operation::Call { .. } => Err(Status::UnknownCommand),
     }
 }
 
@@ -118,33 +127,6 @@ fn is_expected(held: Option<Text<'_>>, expected: Option<&[u8]>) -> bool {
     match (held, expected) {
         (Some(held), Some(expected)) => held.is(expected),
         (held, expected) => held.is_none() && expected.is_none(),
-    }
-}
-
-#[inline]
-const fn put(value: &[u8], value_max: usize) -> (Outcome, Change<'_>) {
-    if value.len() > value_max {
-        return ((Status::ValueTooLarge, 0), Change::Keep);
-    }
-    ((Status::Ok, 0), Change::Put(value))
-}
-
-fn append<'a>(held: Option<Text<'_>>, tail: &'a [u8], value_max: usize) -> (Outcome, Change<'a>) {
-    let length = held.map_or(0, Text::len) + tail.len();
-    if length > value_max {
-        return ((Status::ValueTooLarge, 0), Change::Keep);
-    }
-    let number = i64::try_from(length).expect("at most `value_max`");
-    ((Status::Ok, number), Change::Append(tail))
-}
-
-fn increment(held: Option<Text<'_>>, delta: i64) -> (Outcome, Change<'static>) {
-    let Some(old) = held.map_or(Some(0), |text| decimal::read(text.short()?)) else {
-        return ((Status::NotANumber, 0), Change::Keep);
-    };
-    match old.checked_add(delta) {
-        Some(new) => ((Status::Ok, new), Change::PutNumber(new)),
-        None => ((Status::Overflow, 0), Change::Keep),
     }
 }
 

@@ -5,7 +5,7 @@ use sunstar_store::collection::{ConsumerId, Delivery, Update};
 
 use super::ids;
 use super::lookup::{self, shown};
-use super::options::natural;
+use super::options::{natural, value_of};
 use crate::calls::arguments::{at_least, is};
 use crate::calls::failure::{Failure, fixed, worded};
 use crate::calls::keyspace::Keyspace;
@@ -70,16 +70,12 @@ impl<'a> Release<'a> {
             _ => return Err(fixed("ERR mode must be SILENT, FAIL, or FATAL")),
         }
         while let Some(word) = rest.split_off_first() {
-            if is(word, "IDS")
-                && let Some(count) = rest.split_off_first()
-            {
+            if let Some(count) = value_of(word, "IDS", &mut rest) {
                 let count = at_least(1, count, "ERR numids must be a positive integer")?;
                 release.ids = rest
                     .split_off(..count)
                     .ok_or(fixed("ERR number of IDs doesn't match numids"))?;
-            } else if is(word, "RETRYCOUNT")
-                && let Some(count) = rest.split_off_first()
-            {
+            } else if let Some(count) = value_of(word, "RETRYCOUNT", &mut rest) {
                 release.count =
                     Some(natural(count, "ERR Invalid RETRYCOUNT value, must be >= 0")? as u64);
             } else if is(word, "FORCE") {

@@ -6,6 +6,7 @@ use sunstar_store::collection::{Collection, Delivery, Update};
 
 use super::lookup::{self, shown};
 use super::member::{Member, is_idle, redelivered};
+use super::options::value_of;
 use super::{ids, replies};
 use crate::calls::arguments::{End, at_least, is};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
@@ -96,19 +97,17 @@ impl Claim {
                 .ok_or_else(|| worded(format!("ERR Invalid {option} option argument for XCLAIM")))
         };
         while let Some(word) = rest.split_off_first() {
-            let mut value_of =
-                |option| if is(word, option) { rest.split_off_first() } else { None };
             if is(word, "FORCE") {
                 self.is_forced = true;
             } else if is(word, "JUSTID") {
                 self.omits_fields = true;
-            } else if let Some(idle) = value_of("IDLE") {
+            } else if let Some(idle) = value_of(word, "IDLE", &mut rest) {
                 self.time_ms = date_ms.cast_signed().checked_sub(integer("IDLE", idle)?);
-            } else if let Some(time) = value_of("TIME") {
+            } else if let Some(time) = value_of(word, "TIME", &mut rest) {
                 self.time_ms = Some(integer("TIME", time)?);
-            } else if let Some(count) = value_of("RETRYCOUNT") {
+            } else if let Some(count) = value_of(word, "RETRYCOUNT", &mut rest) {
                 self.count = integer("RETRYCOUNT", count)?.try_into().ok();
-            } else if let Some(id) = value_of("LASTID") {
+            } else if let Some(id) = value_of(word, "LASTID", &mut rest) {
                 self.last = ids::read(id, 0)?;
             } else {
                 return Err(worded(format!("ERR Unrecognized XCLAIM option '{}'", shown(word))));
@@ -122,9 +121,7 @@ impl Claim {
         const BAD_COUNT: &str = "ERR COUNT must be > 0";
         let mut count = DEFAULT_COUNT;
         while let Some(word) = rest.split_off_first() {
-            if is(word, "COUNT")
-                && let Some(given) = rest.split_off_first()
-            {
+            if let Some(given) = value_of(word, "COUNT", &mut rest) {
                 count = Some(at_least(1, given, BAD_COUNT)?)
                     .filter(|&it| it <= COUNT_MAX)
                     .ok_or(fixed(BAD_COUNT))?;

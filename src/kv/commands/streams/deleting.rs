@@ -1,14 +1,15 @@
 //! The commands that remove single entries.
 
+use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Header};
 
 use super::ids;
 use super::lookup::announce;
-use super::options::Policy;
+use super::options::{Policy, value_of};
 use super::references::References;
-use crate::calls::arguments::{at_least, is};
+use crate::calls::arguments::at_least;
 use crate::calls::failure::{Failure, SYNTAX, fixed};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -31,32 +32,10 @@ pub(super) fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     })?
 }
 
-/// `XDELEX key [policy] IDS count id …`.
-pub(super) fn delete_by_policy(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
-    delete_each(space, (args[1], None), &args[2..], reply)
-}
-
-/// `XACKDEL key group [policy] IDS count id …`.
-pub(super) fn acknowledge_and_delete(
-    space: &mut Keyspace<'_>,
-    args: Args<'_>,
-    reply: &mut Reply,
-) -> Outcome {
-    delete_each(space, (args[1], Some(args[2])), &args[3..], reply)
-}
-
-/// Removes entries by a policy. With the name of a consumer group, only the IDs that are pending there count as found.
-fn delete_each(
-    space: &mut Keyspace<'_>,
-    (key, name): (&[u8], Option<&[u8]>),
-    options: &[&[u8]],
-    reply: &mut Reply,
-) -> Outcome {
-    let mut deleted = Vec::new();
+/// `XDELEX key [policy] IDS count id …`, and `XACKDEL key group …`, to which only the IDs that are pending in the group count as found.
+pub(super) fn by_policy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (key, name) = (args[1], (args.id() == Id::XACKDEL).then(|| args[2]));
+    let (options, mut deleted) = (&args[2 + usize::from(name.is_some())..], Vec::new());
     space.edit(key, Stream, |stream| -> Outcome {
         let ((policy, texts), own) = (read_options(options)?, name.and_then(|it| stream.group(it)));
         reply.array(texts.len());
@@ -92,9 +71,7 @@ fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(Policy, &'a [&'a [u8]])
         fixed("ERR The `numids` parameter must match the number of arguments");
     let (mut policy, mut ids) = (None, None);
     while let Some(word) = rest.split_off_first() {
-        if is(word, "IDS")
-            && let Some(count) = rest.split_off_first()
-        {
+        if let Some(count) = value_of(word, "IDS", &mut rest) {
             let count = at_least(1, count, "ERR Number of IDs must be a positive integer")?;
             ids = Some(rest.split_off(..count).ok_or(MISCOUNTED)?);
         } else {

@@ -40,7 +40,8 @@ struct Share<'a> {
     /// Pending entries that are delivered again, and new ones.
     again: Vec<StreamId>,
     new: Vec<StreamId>,
-    /// How many entries the reply has. A history also shows those that were deleted.
+    /// The entries of the reply while they are chosen, and their count. A history also shows those that were deleted.
+    entries: Reply,
     count: usize,
     /// In how many milliseconds the next pending entry can be claimed.
     idle_in_ms: Option<u64>,
@@ -121,15 +122,8 @@ impl<'a> Reader<'a> {
 
     fn share(&self, space: &Keyspace<'_>, key: &'a [u8], id: &[u8]) -> Result<Share<'a>, Failure> {
         let (group, history) = (self.group_in(space, key)?, history_after(id)?);
-        Ok(Share {
-            key,
-            group,
-            history,
-            again: Vec::new(),
-            new: Vec::new(),
-            count: 0,
-            idle_in_ms: None,
-        })
+        let (again, new, entries) = (Vec::new(), Vec::new(), Reply::default());
+        Ok(Share { key, group, history, again, new, entries, count: 0, idle_in_ms: None })
     }
 
     fn group_in(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Group, Failure> {
@@ -150,19 +144,19 @@ impl<'a> Reader<'a> {
                 stream.put_group(self.group, &share.group);
             })?;
         }
-        let (stream, mut entries) =
-            (space.collection(share.key, Stream)?, space.inner_reply(Vec::new()));
+        let stream = space.collection(share.key, Stream)?;
+        share.entries = space.inner_reply(Vec::new());
         if let Some(after) = share.history {
-            self.choose_history(&stream, after, share, &mut entries)?;
+            self.choose_history(&stream, after, share)?;
         } else {
-            self.choose_idle(&stream, share, &mut entries)?;
-            self.choose_new(&stream, share, &mut entries)?;
+            self.choose_idle(&stream, share)?;
+            self.choose_new(&stream, share)?;
         }
         let is_shown = share.count > 0 || share.history.is_some();
         if is_shown {
             found.bulk(share.key);
             found.array(share.count);
-            found.encoded(&entries.since(0));
+            found.encoded(&std::mem::take(&mut share.entries).since(0));
         }
         found.check().map(|()| is_shown)
     }
@@ -172,32 +166,26 @@ impl<'a> Reader<'a> {
         stream: &Collection<'_>,
         after: StreamId,
         share: &mut Share<'_>,
-        reply: &mut Reply,
     ) -> Outcome {
         let Some((consumer, first)) = share.group.consumer(stream, self.consumer).zip(after.next())
         else {
             return Ok(());
         };
         let mut owned = share.group.owned_from(stream, consumer.id, first);
-        while self.takes_more(share, reply)
+        while self.takes_more(share)
             && let Some(id) = owned.next()
         {
             let fields = stream.entry(id);
-            share.write((id, fields), None, reply)?;
+            share.write((id, fields), None)?;
             share.again.extend(fields.map(|_| id));
         }
         Ok(())
     }
 
-    fn choose_idle(
-        &self,
-        stream: &Collection<'_>,
-        share: &mut Share<'_>,
-        reply: &mut Reply,
-    ) -> Outcome {
+    fn choose_idle(&self, stream: &Collection<'_>, share: &mut Share<'_>) -> Outcome {
         let Some(idle_min) = self.query.idle_ms else { return Ok(()) };
         let mut oldest = share.group.oldest(stream);
-        while self.takes_more(share, reply)
+        while self.takes_more(share)
             && let Some((id, time_ms)) = oldest.next()
         {
             work::check(0)?;
@@ -208,28 +196,19 @@ impl<'a> Reader<'a> {
             }
             if let Some(fields) = stream.entry(id) {
                 let count = share.group.delivery(stream, id).map_or(0, |it| it.count);
-                share.write((id, Some(fields)), Some([idle_ms, count]), reply)?;
+                share.write((id, Some(fields)), Some([idle_ms, count]))?;
                 share.again.push(id);
             }
         }
         Ok(())
     }
 
-    fn choose_new(
-        &self,
-        stream: &Collection<'_>,
-        share: &mut Share<'_>,
-        reply: &mut Reply,
-    ) -> Outcome {
+    fn choose_new(&self, stream: &Collection<'_>, share: &mut Share<'_>) -> Outcome {
         let mut newer = stream.entries_in(stream.entries_above(share.group.last), false);
-        while self.takes_more(share, reply)
+        while self.takes_more(share)
             && let Some(entry) = newer.next()
         {
-            share.write(
-                (entry.id, Some(entry.fields)),
-                self.query.idle_ms.map(|_| [0, 0]),
-                reply,
-            )?;
+            share.write((entry.id, Some(entry.fields)), self.query.idle_ms.map(|_| [0, 0]))?;
             share.new.push(entry.id);
         }
         Ok(())
@@ -237,8 +216,8 @@ impl<'a> Reader<'a> {
 
     /// Whether another entry fits the share. Free memory has a say only through `room`: a transaction across groups runs
     /// the command twice, and needs the same result.
-    fn takes_more(&self, share: &Share<'_>, entries: &Reply) -> bool {
-        share.count < self.query.count && entries.len() < self.query.bytes_max(self.room)
+    fn takes_more(&self, share: &Share<'_>) -> bool {
+        share.count < self.query.count && share.entries.len() < self.query.bytes_max(self.room)
     }
 
     /// Records that the share is delivered.
@@ -270,8 +249,8 @@ impl Share<'_> {
         &mut self,
         (id, fields): (StreamId, Option<EntryFields<'_>>),
         past: Option<[u64; 2]>,
-        reply: &mut Reply,
     ) -> Outcome {
+        let reply = &mut self.entries;
         self.count += 1;
         reply.array(if past.is_some() { 4 } else { 2 });
         replies::id(id, reply);

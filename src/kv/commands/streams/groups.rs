@@ -6,6 +6,7 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Header};
 
 use super::lookup::{bad_subcommand, check_name, group_of_subcommand};
+use super::options::value_of;
 use super::{ids, replies};
 use crate::calls::arguments::{integer, is};
 use crate::calls::failure::{Failure, fixed};
@@ -136,9 +137,7 @@ impl Options {
         while let Some(word) = rest.split_off_first() {
             if is(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
                 options.makes_stream = true;
-            } else if is(word, "ENTRIESREAD")
-                && let Some(count) = rest.split_off_first()
-            {
+            } else if let Some(count) = value_of(word, "ENTRIESREAD", &mut rest) {
                 options.entries_read = match integer(count)? {
                     ..-1 => return Err(fixed("ERR value for ENTRIESREAD must be positive or -1")),
                     count => count.try_into().ok(),

@@ -37,12 +37,11 @@ use crate::calls::failure::unknown_subcommand;
 pub(super) const fn handler(id: StreamCommand) -> Handler {
     match id {
         StreamCommand::XACK => acknowledging::acknowledge,
-        StreamCommand::XACKDEL => deleting::acknowledge_and_delete,
+        StreamCommand::XACKDEL | StreamCommand::XDELEX => deleting::by_policy,
         StreamCommand::XADD => adding::add,
         StreamCommand::XAUTOCLAIM => claiming::claim_idle,
         StreamCommand::XCLAIM => claiming::claim,
         StreamCommand::XDEL => deleting::delete,
-        StreamCommand::XDELEX => deleting::delete_by_policy,
         StreamCommand::XGROUP_CREATE => groups::create,
         StreamCommand::XGROUP_CREATECONSUMER => groups::create_consumer,
         StreamCommand::XGROUP_DELCONSUMER => groups::delete_consumer,

@@ -59,9 +59,7 @@ impl Options {
         {
             if (is(word, "MAXLEN") || is(word, "MINID")) && !rest.is_empty() {
                 options.read_threshold(word, &mut rest)?;
-            } else if is(word, "LIMIT")
-                && let Some(limit) = rest.split_off_first()
-            {
+            } else if let Some(limit) = value_of(word, "LIMIT", &mut rest) {
                 options.limit = Some(natural(limit, "ERR The LIMIT argument must be >= 0.")?);
             } else if options.policy.is_none()
                 && rules.trims_like_redis()
@@ -109,4 +107,9 @@ pub(super) fn natural(text: &[u8], if_negative: &'static str) -> Result<usize, F
 
 fn syntax(reason: &str) -> Failure {
     worded(format!("ERR syntax error, {reason}"))
+}
+
+/// Takes the option's value from `rest`, if `word` is that option and a value follows.
+pub(super) fn value_of<'a>(word: &[u8], option: &str, rest: &mut &[&'a [u8]]) -> Option<&'a [u8]> {
+    if is(word, option) { rest.split_off_first().copied() } else { None }
 }

@@ -2,10 +2,11 @@
 
 use sunstar_commands::Id;
 
+use super::options::value_of;
 use crate::calls::arguments::{integer, is, magnitude};
 use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::{Args, number};
+use crate::calls::{Args, Outcome, number};
 use crate::commands::collections::pops::deadline_after;
 
 /// Without `COUNT`, the streams share about this many bytes. Otherwise a reader that is far behind could never catch up.
@@ -30,7 +31,7 @@ impl<'a> Query<'a> {
     pub(super) fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let (mut query, mut rest) = (Self { count: usize::MAX, ..Self::default() }, &args.all[1..]);
         while !matches!(rest, [word, _, ..] if is(word, "STREAMS")) {
-            rest = &rest[query.read_option(space, args.id(), rest)?..];
+            query.read_option(space, args.id(), &mut rest)?;
         }
         (query.keys, query.ids) = rest[1..].split_at((rest.len() - 1) / 2);
         if query.keys.len() != query.ids.len() {
@@ -51,50 +52,38 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// Parses one option, and returns how many words it has.
-    fn read_option(
-        &mut self,
-        space: &Keyspace<'_>,
-        id: Id,
-        words: &[&'a [u8]],
-    ) -> Result<usize, Failure> {
+    /// Takes one option from `rest`.
+    fn read_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
         let check_grouped = |option: &str| match id {
             Id::XREAD => Err(worded(format!(
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             ))),
             _ => Ok(()),
         };
-        match *words {
-            [word, given, ..] if is(word, "COUNT") => {
-                self.count =
-                    Some(integer(given)?).filter(|&it| it > 0).map_or(usize::MAX, magnitude);
-                Ok(2)
-            }
-            [word, timeout, ..] if is(word, "BLOCK") => {
-                let millis = number::integer(timeout)
-                    .ok_or(fixed("ERR timeout is not an integer or out of range"))?;
-                self.deadline = Some(deadline_after(millis, space.now())?);
-                Ok(2)
-            }
-            [word, group, consumer, ..] if is(word, "GROUP") => {
-                check_grouped("GROUP")?;
-                self.reader = Some([group, consumer]);
-                Ok(3)
-            }
-            [word, ..] if is(word, "NOACK") => {
-                check_grouped("NOACK")?;
-                self.forgets = true;
-                Ok(1)
-            }
-            [word, idle, ..] if is(word, "CLAIM") && space.rules().has_consumer_groups() => {
-                check_grouped("CLAIM")?;
-                let idle = number::integer(idle)
-                    .ok_or(fixed("ERR min-idle-time is not an integer or out of range"))?;
-                let negative = |_| fixed("ERR min-idle-time must be a positive integer");
-                self.idle_ms = Some(idle.try_into().map_err(negative)?);
-                Ok(2)
-            }
-            _ => Err(SYNTAX),
+        let word = rest.split_off_first().ok_or(SYNTAX)?;
+        if let Some(given) = value_of(word, "COUNT", rest) {
+            self.count = Some(integer(given)?).filter(|&it| it > 0).map_or(usize::MAX, magnitude);
+        } else if let Some(timeout) = value_of(word, "BLOCK", rest) {
+            let millis = number::integer(timeout)
+                .ok_or(fixed("ERR timeout is not an integer or out of range"))?;
+            self.deadline = Some(deadline_after(millis, space.now())?);
+        } else if let Some(group) = value_of(word, "GROUP", rest) {
+            self.reader = Some([group, rest.split_off_first().ok_or(SYNTAX)?]);
+            check_grouped("GROUP")?;
+        } else if is(word, "NOACK") {
+            check_grouped("NOACK")?;
+            self.forgets = true;
+        } else if space.rules().has_consumer_groups()
+            && let Some(idle) = value_of(word, "CLAIM", rest)
+        {
+            check_grouped("CLAIM")?;
+            let idle = number::integer(idle)
+                .ok_or(fixed("ERR min-idle-time is not an integer or out of range"))?;
+            let negative = |_| fixed("ERR min-idle-time must be a positive integer");
+            self.idle_ms = Some(idle.try_into().map_err(negative)?);
+        } else {
+            return Err(SYNTAX);
         }
+        Ok(())
     }
 }

@@ -9,12 +9,12 @@ pub(super) mod several;
 mod storing;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
-use sunstar_commands::{Id, StringCommand};
+use sunstar_commands::StringCommand;
 use sunstar_store::slots::AHEAD;
 use sunstar_store::string::Text;
 
 use self::options::{Condition, Options};
-use self::storing::{put_until, store};
+use self::storing::store;
 use super::keys::lifetimes::{Until, expiry_of};
 use crate::calls::failure::{NOT_AN_INTEGER, fixed, fixed_limit};
 use crate::calls::keyspace::Keyspace;
@@ -89,10 +89,9 @@ fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let until = if args.id() == Id::SETEX { Until::InSeconds } else { Until::InMillis };
-    let expiry = expiry_of(space, until, args[2], args[0])?;
+    let expiry = expiry_of(space, Until::of_command(args.id()), args[2], args[0])?;
     space.check_length(args[3].len())?;
-    put_until(space, (args[1], args[3]), expiry);
+    store(space, (args[1], args[3]), Some(expiry), false);
     reply.ok();
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::calls::keyspace::Keyspace;
 
-/// Sets a key until `expiry`. Without one, the key `keeps` the expiry that it has, or gets none.
+/// Sets a key until `expiry`, or removes it if that has passed. Without one, the key `keeps` the expiry that it has, or gets none.
 #[inline]
 pub(super) fn store(
     space: &mut Keyspace<'_>,
@@ -11,18 +11,12 @@ pub(super) fn store(
     keeps: bool,
 ) {
     match expiry {
-        Some(expiry) => put_until(space, (key, value), expiry),
+        Some(expiry) if expiry <= space.now_ms() => {
+            space.remove(key);
+            space.unmark(key);
+        }
+        Some(expiry) => space.put(key, value, expiry),
         None if keeps => space.put_keeping(key, value),
         None => space.put(key, value, 0),
-    }
-}
-
-/// Sets a key with an expiry, or removes it if that has passed.
-pub(super) fn put_until(space: &mut Keyspace<'_>, (key, value): (&[u8], &[u8]), expiry: u64) {
-    if expiry <= space.now_ms() {
-        space.remove(key);
-        space.unmark(key);
-    } else {
-        space.put(key, value, expiry);
     }
 }

@@ -81,9 +81,8 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     if record.is_closed {
         return Err(CLOSED);
     }
-    if let Some((_, response)) = record.response.iter().find(|(response, _)| *response == sequence)
-    {
-        reply.encoded(response);
+    if let Some((_, first)) = record.replies.iter().find(|it| it.0 == sequence) {
+        reply.encoded(first);
         return Ok(());
     }
     if sequence <= record.floor {
@@ -183,8 +182,8 @@ fn info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     reply.bulk(b"floor");
     reply.integer(record.floor.cast_signed());
     reply.bulk(b"sequences");
-    reply.array(record.response.len());
-    for (sequence, _) in record.response {
+    reply.array(record.replies.len());
+    for (sequence, _) in record.replies {
         reply.integer(sequence.cast_signed());
     }
     Ok(())
@@ -196,7 +195,7 @@ pub(crate) fn is_settled(space: &Keyspace<'_>, token: &[u8], sequence: &[u8]) ->
         let record = Record::of(space, token);
         record.is_closed
             || sequence <= record.floor
-            || record.response.iter().any(|(response, _)| *response == sequence)
+            || record.replies.iter().any(|it| it.0 == sequence)
     })
 }
 
@@ -240,7 +239,7 @@ struct Record {
     /// No sequence at or below the floor is executed any more.
     floor: u64,
     /// Sequences, ascending, each with its first reply.
-    response: Vec<(u64, Vec<u8>)>,
+    replies: Vec<(u64, Vec<u8>)>,
 }
 
 impl Record {
@@ -251,13 +250,11 @@ impl Record {
 
     /// Remembers a reply, and drops the lowest sequences for which there is no room any more.
     fn remember(&mut self, sequence: u64, reply: &[u8]) {
-        let at = self.response.partition_point(|(response, _)| *response < sequence);
-        self.response.insert(at, (sequence, reply.to_vec()));
-        let bytes = |response: &[(u64, Vec<u8>)]| {
-            response.iter().map(|(_, response)| response.len()).sum::<usize>()
-        };
-        while self.response.len() > SEQUENCES_MAX || bytes(&self.response) > REPLIES_MAX {
-            let (lowest, _) = self.response.remove(0);
+        let at = self.replies.partition_point(|it| it.0 < sequence);
+        self.replies.insert(at, (sequence, reply.to_vec()));
+        let bytes = |record: &Self| record.replies.iter().map(|it| it.1.len()).sum::<usize>();
+        while self.replies.len() > SEQUENCES_MAX || bytes(self) > REPLIES_MAX {
+            let (lowest, _) = self.replies.remove(0);
             self.floor = self.floor.max(lowest);
         }
     }
@@ -265,7 +262,7 @@ impl Record {
     fn encode(&self) -> Vec<u8> {
         let mut out = vec![RECORD_FORMAT, u8::from(self.is_closed)];
         out.extend_from_slice(&self.floor.to_le_bytes());
-        for (sequence, reply) in &self.response {
+        for (sequence, reply) in &self.replies {
             out.extend_from_slice(&sequence.to_le_bytes());
             push_argument(&mut out, reply);
         }
@@ -275,13 +272,13 @@ impl Record {
     fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
         let mut reader = Reader(bytes);
         let [_format, state] = reader.array()?;
-        let (floor, mut response) = (reader.word()?, Vec::new());
+        let (floor, mut replies) = (reader.word()?, Vec::new());
         while !reader.0.is_empty() {
             let sequence = reader.word()?;
             let length = u32::from_le_bytes(reader.array()?);
-            response.push((sequence, reader.take(length as usize)?.to_vec()));
+            replies.push((sequence, reader.take(length as usize)?.to_vec()));
         }
-        Ok(Self { is_closed: state == 1, floor, response })
+        Ok(Self { is_closed: state == 1, floor, replies })
     }
 }
 
@@ -299,11 +296,11 @@ mod tests {
                 record.remember(sequence, b":1\r\n");
             }
         }
-        assert_eq!((record.response.len(), record.floor), (SEQUENCES_MAX, 72));
+        assert_eq!((record.replies.len(), record.floor), (SEQUENCES_MAX, 72));
         // The late one came within the window that was left, and took the place of the lowest.
-        assert!(record.response.iter().all(|(sequence, _)| *sequence > record.floor));
+        assert!(record.replies.iter().all(|(sequence, _)| *sequence > record.floor));
         assert_eq!(Record::decode(&record.encode()), Ok(record.clone()));
         record.remember(300, &vec![b'x'; REPLIES_MAX]);
-        assert_eq!((record.response.len(), record.floor), (1, 200));
+        assert_eq!((record.replies.len(), record.floor), (1, 200));
     }
 }

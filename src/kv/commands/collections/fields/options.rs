@@ -66,13 +66,7 @@ impl Lifetime {
 
 impl<'a> Expire<'a> {
     pub(super) fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
-        let until = match args.id() {
-            Id::HEXPIRE => Until::InSeconds,
-            Id::HPEXPIRE => Until::InMillis,
-            Id::HEXPIREAT => Until::AtSeconds,
-            _ => Until::AtMillis,
-        };
-        let moment = moment_of(space, until, args[2], args[0])?;
+        let moment = moment_of(space, Until::of_command(args.id()), args[2], args[0])?;
         let before = Conditions::of_word(args[3]);
         let [label, count, rest @ ..] = &args.all[3 + usize::from(before.is_some())..] else {
             unreachable!("the arity is checked")
