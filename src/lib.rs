@@ -55,16 +55,24 @@ pub use sunstar_io as io;
 #[cfg(feature = "load")]
 #[doc(hidden)]
 pub use sunstar_load_engine as load;
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use sunstar_simulation as sim;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use sunstar_tls as tls;
 #[doc(hidden)]
 pub use {
-    sunstar_acl as acl, sunstar_commands as commands, sunstar_history as history, sunstar_kv as kv,
-    sunstar_peering as peering, sunstar_placement as placement, sunstar_rdb as rdb,
-    sunstar_reactor as reactor, sunstar_resp as resp, sunstar_simulation as sim,
-    sunstar_wal as wal, sunstar_wire as wire,
+    sunstar_acl as acl, sunstar_history as history, sunstar_kv as kv, sunstar_peering as peering,
+    sunstar_placement as placement, sunstar_rdb as rdb, sunstar_reactor as reactor,
+    sunstar_resp as resp, sunstar_wal as wal, sunstar_wire as wire,
 };
+#[doc(hidden)]
+pub mod commands {
+    pub use sunstar_commands::*;
+    #[cfg(feature = "simulation")]
+    pub use sunstar_generator as generator;
+}
 #[doc(hidden)]
 pub mod planted;
 // Not hidden from clippy, because the lints that require documentation skip hidden modules.

@@ -22,8 +22,6 @@ pub mod cursor;
 mod event;
 mod families;
 mod flags;
-#[doc(hidden)]
-pub mod generator;
 pub mod grants;
 mod index;
 mod keys;

@@ -15,6 +15,7 @@
 //!
 //! Only this module sees sockets, files, threads and clocks on the server's side.
 
+#[cfg(feature = "bench")]
 pub mod bench;
 mod config;
 mod data_dir;

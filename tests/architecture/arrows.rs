@@ -237,3 +237,19 @@ fn the_map_has_no_cycle() {
         }
     }
 }
+
+/// The README's first command builds the package `sunstar` with the features that all default members ask for together.
+#[test]
+fn the_server_is_built_without_what_only_tests_and_benchmarks_need() {
+    let arguments = "tree --locked --edges=normal,build --prefix=none --format={p}[{f}]";
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    let output = cargo.args(arguments.split(' ')).current_dir(repository()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let trees = String::from_utf8(output.stdout).unwrap();
+    // Only the first tree is whole: later ones leave out what was shown.
+    let server = trees.split("\n\n").next().filter(|tree| tree.starts_with("sunstar v")).unwrap();
+    let line_of = |name| server.lines().find(|line| line.split(' ').next() == Some(name));
+    assert_eq!([line_of("sunstar-simulation"), line_of("sunstar-generator")], [None, None]);
+    let io = line_of("sunstar-io").unwrap();
+    assert!(io.ends_with("[]"), "{io}");
+}

@@ -1,9 +1,9 @@
 //! What the keys of a drawn command hold.
 
 use fastrand::Rng;
+use sunstar_commands::Command;
 
 use super::values::{FIRST_KEY, LONG};
-use crate::Command;
 
 /// A value: the commands that make it, without their key unless they say where, and with `;` between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,9 +17,9 @@ mod values;
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use sunstar_commands::{Command, InScripts};
 
 pub use self::content::Content;
-use crate::{Command, InScripts};
 
 /// Different keys of one command, at most: a destination and three sources.
 pub const KEYS_MAX: usize = 4;

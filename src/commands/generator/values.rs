@@ -1,8 +1,7 @@
 //! Values for the names in synopses. They are chosen to meet what a `Content` holds.
 
 use fastrand::Rng;
-
-use crate::{Command, Id};
+use sunstar_commands::{Command, Id};
 
 /// Stands for the command's first key.
 pub(super) const FIRST_KEY: &str = "<key>";

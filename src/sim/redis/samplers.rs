@@ -12,8 +12,8 @@ use sunstar_base::resp::{Protocol, convert};
 use sunstar_base::scope::Scope;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, Term, Time, WallTime};
 use sunstar_client::Reply;
-use sunstar_commands::generator::{self, Sample};
 use sunstar_commands::{Flags, Tip};
+use sunstar_generator::{self as generator, Sample};
 use sunstar_kv::{Command, Machine, Operation, Place};
 
 use super::bank::{RUSH_PAUSES, TOO_EARLY};

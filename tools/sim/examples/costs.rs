@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use clap::Parser;
 use sunstar::base::limits::NODES_MAX;
-use sunstar::sim::{NodeCosts, Shape, costs};
+use sunstar_simulation::{NodeCosts, Shape, costs};
 
 /// Counts messages and memory in clusters with ten groups a node.
 #[derive(Parser)]

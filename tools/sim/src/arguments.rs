@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::ops::Range;
 
 use clap::{Parser, ValueEnum};
-use sunstar::sim::{Limits, Siege};
+use sunstar_simulation::{Limits, Siege};
 
 /// Runs simulated clusters under faults and checks what they promise.
 ///

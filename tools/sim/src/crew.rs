@@ -5,7 +5,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc;
 
-use sunstar::sim::{Failure, Limits, Report};
+use sunstar_simulation::{Failure, Limits, Report};
 
 use crate::worker::Order;
 

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Parser;
-use sunstar::sim::{self, Limits, Report, Seen, Watch, shrink};
+use sunstar_simulation::{self as sim, Limits, Report, Seen, Watch, shrink};
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::planted;
-use sunstar::sim::{Limits, Report, Siege, crosses_groups};
+use sunstar_simulation::{Limits, Report, Siege, crosses_groups};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;

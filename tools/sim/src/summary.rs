@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use sunstar::base::Micros;
-use sunstar::sim::{Commands, Report};
+use sunstar_simulation::{Commands, Report};
 
 /// What all runs together were like.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -144,7 +144,7 @@ pub(crate) fn grouped(number: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use sunstar::sim::Failure;
+    use sunstar_simulation::Failure;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sunstar::base::Micros;
-use sunstar::sim::{self, Failure, Limits, Report, Seen, Watch};
+use sunstar_simulation::{self as sim, Failure, Limits, Report, Seen, Watch};
 
 /// What is asked of a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -20,8 +20,8 @@ use std::ops::Range;
 
 use fastrand::Rng;
 use sunstar_base::resp::{Protocol, convert};
-use sunstar_commands::generator::{self, KEYS_MAX, Sample};
 use sunstar_commands::{Categories, Command, Flags, Id, Tip};
+use sunstar_generator::{self as generator, KEYS_MAX, Sample};
 
 use self::gateway::{Form, Request, Route};
 use self::groups::{Fill, Groups, Keys, OBSTACLES, Obstacle, Shortage};

@@ -6,8 +6,8 @@ use fastrand::Rng;
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_commands::generator::{KEYS_MAX, Sample};
 use sunstar_commands::{Command, Flags, InScripts};
+use sunstar_generator::{KEYS_MAX, Sample};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
 use super::groups::{Fill, Groups, KEYS, SLOTS, START_MS};

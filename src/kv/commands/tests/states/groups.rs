@@ -10,7 +10,7 @@ use sunstar_base::stage::Owner;
 use sunstar_base::{
     ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
 };
-use sunstar_commands::generator::{Content, KEYS_MAX};
+use sunstar_generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
 use sunstar_txn::locks::TAKEN;

@@ -5,7 +5,7 @@
 
 use fastrand::Rng;
 use sunstar_base::ClusterVersion;
-use sunstar_commands::generator::{Content, KEYS_MAX, Sample};
+use sunstar_generator::{Content, KEYS_MAX, Sample};
 
 use super::gateway::{Form, Request, Route};
 use super::groups::{self, Fill, Groups, Shortage};

@@ -2,8 +2,8 @@
 
 use fastrand::Rng;
 use sunstar_base::call::call_of;
-use sunstar_commands::generator::KEYS_MAX;
 use sunstar_commands::{Flags, Id};
+use sunstar_generator::KEYS_MAX;
 
 use super::gateway::{Form, Request, Route, block};
 use super::groups::{Fill, Groups, KEYS, SLOTS};
