@@ -26,6 +26,7 @@ impl Bell {
     }
 
     /// Silences the bell. Returns whether it was rung.
+    #[cfg(any(test, feature = "bench"))]
     pub(crate) fn silence(&self) -> bool {
         rustix::io::read(&self.0, &mut [0; 8]).is_ok()
     }
