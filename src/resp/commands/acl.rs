@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use sunstar_acl::{Edit, Selector, User};
-use sunstar_base::decimal::read as integer;
 use sunstar_commands::{Categories, Command};
 use sunstar_wire::resp::Writer;
 
@@ -12,37 +11,28 @@ use crate::access::check;
 use crate::connection::Connection;
 use crate::context::{Part, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many, wrong_arity};
+use crate::protocol::{Args, Handled, Verdict, wrong_arity};
 
 /// The default number of bits of `ACL GENPASS`.
 const PASSWORD_BITS: i64 = 256;
 
-const PASSWORD_BITS_MAX: i64 = 4_096;
+const PASSWORD_BITS_MAX: usize = 4_096;
+
+const BAD_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive \
+    number up to 4096";
 
 pub(super) fn who_am_i(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let name = state.user_name().to_vec();
     state.reply(|writer| writer.bulk(&name))
 }
 
-pub(super) fn set_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    edit_users(
-        gateway,
-        state,
-        Edit::Set(args.at(2).to_vec(), args.from(3).map(Vec::from).collect()),
-    )
+pub(super) fn set_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let rules = args.from(3).map(Vec::from).collect();
+    edit_users(gateway, state, Edit::Set(args.at(2).to_vec(), rules))
 }
 
-pub(super) fn delete_users(
-    gateway: &mut Gateway,
-    state: &mut Connection,
-    args: Args<'_>,
-) -> Verdict {
+pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     edit_users(gateway, state, Edit::Delete(args.from(2).map(Vec::from).collect()))
-}
-
-/// `ACL SAVE` does nothing. Deployment scripts call it after `SETUSER`, which has stored the users already.
-pub(super) fn save(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.ok()
 }
 
 pub(super) fn load(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -92,74 +82,55 @@ fn describe_selector(selector: &Selector, writer: &mut Writer<'_>) {
     writer.text_field("channels", selector.channel_rules().join(&b' '));
 }
 
-pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let shown: Vec<String> = match args.len() {
-        2 => Categories::all().names().collect(),
-        3 => {
-            let Some(category) = Categories::named(args.at(2)) else {
-                return state.fail(&format!("ERR Unknown category '{}'", args.text(2)));
-            };
-            let all = Command::all_with_subcommands();
-            all.filter(|it| it.categories().contains(category)).map(|it| it.name.into()).collect()
-        }
-        _ => return state.fail(&too_many(args)),
+pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.at_most(3)?;
+    let Some(name) = args.get(2) else {
+        return Ok(
+            state.reply(|writer| writer.texts(Categories::all().names().collect::<Vec<_>>()))
+        );
     };
-    state.reply(|writer| writer.texts(shown))
+    let category = Categories::named(name)
+        .ok_or_else(|| format!("ERR Unknown category '{}'", args.text(2)))?;
+    let shown = Command::all_with_subcommands().filter(|it| it.categories().contains(category));
+    Ok(state.reply(|writer| writer.texts(shown.map(|it| it.name).collect::<Vec<_>>())))
 }
 
-pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let Some(user) = gateway.access.guard().users().get(args.at(2)).cloned() else {
-        return state.fail(&format!("ERR User '{}' not found", args.text(2)));
-    };
-    let tried: Vec<_> = args.from(3).collect();
-    let Some(called) = Command::called_by(&tried) else {
-        return state.fail(&format!("ERR Command '{}' not found", args.text(3)));
-    };
+pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let missing = |what, at| format!("ERR {what} '{}' not found", args.text(at));
+    let (guard, tried) = (gateway.access.guard(), args.from(3).collect::<Vec<_>>());
+    let user = guard.users().get(args.at(2)).ok_or_else(|| missing("User", 2))?;
+    let called = Command::called_by(&tried).ok_or_else(|| missing("Command", 3))?;
     if !called.accepts(tried.len()) {
-        return state.fail(&wrong_arity(called.name));
+        return Err(wrong_arity(called.name).into());
     }
-    match check(&user, called, &tried) {
+    Ok(match check(user, called, &tried) {
         Ok(()) => state.ok(),
-        Err(refusal) => state.reply(|writer| writer.text(&refusal.explanation(&user))),
-    }
+        Err(refusal) => state.reply(|writer| writer.text(&refusal.explanation(user))),
+    })
 }
 
-pub(super) fn password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let bits = match args.len() {
-        2 => Some(PASSWORD_BITS),
-        3 => integer(args.at(2)),
-        _ => return state.fail(&too_many(args)),
-    };
-    let digits = match bits {
-        None => return state.fail(NOT_AN_INTEGER),
-        Some(bits @ 1..=PASSWORD_BITS_MAX) => usize::try_from(bits).expect("few").div_ceil(4),
-        Some(_) => {
-            return state.fail(
-                "ERR ACL GENPASS argument must be the number of bits for the output password, a \
-                 positive number up to 4096",
-            );
-        }
-    };
+pub(super) fn password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.at_most(3)?;
+    let bits = if args.len() == 3 { args.integer(2)? } else { PASSWORD_BITS };
+    let bits = usize::try_from(bits).ok().filter(|bits| (1..=PASSWORD_BITS_MAX).contains(bits));
+    let digits = bits.ok_or(BAD_BITS)?.div_ceil(4);
     let mut secret = vec![0; digits.div_ceil(2)];
     (gateway.cx.settings.unguessable)(&mut secret);
     let mut text = String::new();
     for byte in secret {
         write!(text, "{byte:02x}").expect("a string takes everything");
     }
-    text.truncate(digits);
-    state.reply(|writer| writer.text(&text))
+    Ok(state.reply(|writer| writer.text(&text[..digits])))
 }
 
 /// Has the cluster's users edited, and answers once that is in force.
-pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Verdict {
-    if let Err(verdict) = gateway.access.await_users(&mut gateway.cx, state, state.called()) {
-        return verdict;
-    }
+pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Handled {
+    gateway.access.await_users(&mut gateway.cx, state, state.called())?;
     let counts = matches!(edit, Edit::Delete(_));
     let question = Question::EditUsers(Box::new((state.author(), edit)));
-    gateway.ask(state, question, move |_, parts, writer| match &parts[0] {
+    Ok(gateway.ask(state, question, move |_, parts, writer| match &parts[0] {
         Part::Edited(Err(error)) => writer.error(error),
         Part::Edited(Ok(deleted)) if counts => writer.amount(*deleted),
         _ => writer.ok(),
-    })
+    }))
 }

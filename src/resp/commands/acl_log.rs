@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use sunstar_acl::LogEntry;
 use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
-use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Writer;
 
 use super::fields::WriteFields;
@@ -13,21 +12,17 @@ use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
+use crate::protocol::{Args, Handled};
 
-const SHOWN_BY_DEFAULT: usize = 10;
+const SHOWN_BY_DEFAULT: i64 = 10;
 
-pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let count = match args.get(2).map(integer) {
-        _ if args.len() > 3 => return state.fail(&too_many(args)),
-        _ if args.is(2, "reset") => {
-            return gateway.broadcast(state, Question::ForgetRefusals);
-        }
-        None => SHOWN_BY_DEFAULT,
-        Some(Some(count)) => usize::try_from(count).unwrap_or(0),
-        Some(None) => return state.fail(NOT_AN_INTEGER),
-    };
-    gateway.ask(state, Question::Refusals, move |cx, parts, writer| {
+pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.at_most(3)?;
+    if args.is(2, "reset") {
+        return Ok(gateway.broadcast(state, Question::ForgetRefusals));
+    }
+    let count = if args.len() == 3 { args.integer(2)? } else { SHOWN_BY_DEFAULT };
+    Ok(gateway.ask(state, Question::Refusals, move |cx, parts, writer| {
         // As in Redis, a lower limit drops entries only when the next one comes.
         let (mut entries, mut kept) =
             (Vec::new(), cx.stats.parameters.size(Parameter::RefusalsMax));
@@ -38,12 +33,12 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
             }
         }
         entries.cold_sort_by_key(|entry| Reverse(entry.updated));
-        entries.truncate(count.min(kept));
+        entries.truncate(usize::try_from(count).unwrap_or(0).min(kept));
         writer.array(entries.len());
         for entry in &entries {
             describe_refusal(cx, entry, writer);
         }
-    })
+    }))
 }
 
 fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {

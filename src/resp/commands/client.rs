@@ -6,14 +6,12 @@ use sunstar_base::decimal::read as integer;
 use crate::connection::{Connection, ReplyMode};
 use crate::context::{Pause, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, SYNTAX, Verdict, too_many};
+use crate::protocol::{Args, Handled, SYNTAX, Verdict};
 
-pub(super) const BAD_NAME: &str =
-    "ERR Client names cannot contain spaces, newlines or special characters.";
-
-/// Whether `name` is a valid name for a client: printable ASCII without spaces.
-pub(super) fn is_plain_name(name: &[u8]) -> bool {
-    name.iter().all(|byte| (b'!'..=b'~').contains(byte))
+/// Copies a name that a client has given, which must be printable ASCII without spaces. The error calls it `subject`.
+pub(super) fn plain_name(name: &[u8], subject: &str) -> Result<Vec<u8>, String> {
+    let error = || format!("ERR {subject} cannot contain spaces, newlines or special characters.");
+    name.iter().all(u8::is_ascii_graphic).then(|| name.to_vec()).ok_or_else(error)
 }
 
 pub(super) fn id(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -26,30 +24,21 @@ pub(super) fn get_name(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> 
     state.reply(|writer| if name.is_empty() { writer.null() } else { writer.bulk(&name) })
 }
 
-pub(super) fn set_name(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if !is_plain_name(args.at(2)) {
-        return state.fail(BAD_NAME);
-    }
-    state.client.name = args.at(2).to_vec();
-    state.ok()
+pub(super) fn set_name(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    state.client.name = plain_name(args.at(2), "Client names")?;
+    Ok(state.ok())
 }
 
-pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let text = if args.is(2, "lib-name") {
         &mut state.client.library
     } else if args.is(2, "lib-ver") {
         &mut state.client.library_version
     } else {
-        let error = format!("ERR Unrecognized option '{}'", args.text(2));
-        return state.fail(&error);
+        return Err(format!("ERR Unrecognized option '{}'", args.text(2)).into());
     };
-    if !is_plain_name(args.at(3)) {
-        let field = args.text(2);
-        let error = format!("ERR {field} cannot contain spaces, newlines or special characters.");
-        return state.fail(&error);
-    }
-    *text = args.at(3).to_vec();
-    state.ok()
+    *text = plain_name(args.at(3), &args.text(2))?;
+    Ok(state.ok())
 }
 
 /// `CLIENT CAPA`. As in Valkey, unknown capabilities are ignored.
@@ -58,55 +47,43 @@ pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
     state.ok()
 }
 
-fn switch(args: Args<'_>) -> Option<bool> {
-    if args.is(2, "on") { Some(true) } else { args.is(2, "off").then_some(false) }
+/// Whether the word behind a subcommand is `ON` or `OFF`.
+pub(super) fn switch(args: Args<'_>) -> Result<bool, &'static str> {
+    if args.is(2, "on") || args.is(2, "off") { Ok(args.is(2, "on")) } else { Err(SYNTAX) }
 }
 
 /// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.
-pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let Some(wish) = switch(args) else { return state.fail(SYNTAX) };
-    state.modes.no_evict = wish;
-    state.ok()
+pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    state.modes.no_evict = switch(args)?;
+    Ok(state.ok())
 }
 
-pub(super) fn no_touch(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let Some(wish) = switch(args) else { return state.fail(SYNTAX) };
-    state.modes.no_touch = wish;
-    state.ok()
+pub(super) fn no_touch(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    state.modes.no_touch = switch(args)?;
+    Ok(state.ok())
 }
 
-pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.is(2, "on") {
-        state.replies.mode = ReplyMode::On;
-        state.ok();
-    } else if args.is(2, "off") {
-        state.replies.mode = ReplyMode::Off;
-    } else if args.is(2, "skip") {
+pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    if args.is(2, "skip") {
         state.replies.skips_next = state.replies.mode != ReplyMode::Off;
-    } else {
-        return state.fail(SYNTAX);
+        return Ok(Verdict::Done);
     }
-    Verdict::Done
+    state.replies.mode = if switch(args)? { ReplyMode::On } else { ReplyMode::Off };
+    Ok(state.ok())
 }
 
-pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.at_most(4)?;
     let writes_only = args.is(3, "write");
-    if args.len() > 4 {
-        return state.fail(&too_many(args));
-    }
     if args.len() == 4 && !writes_only && !args.is(3, "all") {
-        return state.fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
+        return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
-    let millis = match integer(args.at(2)).map(u64::try_from) {
-        Some(Ok(millis)) => millis,
-        Some(Err(_)) => return state.fail("ERR timeout is negative"),
-        None => return state.fail("ERR timeout is not an integer or out of range"),
-    };
-    let until = gateway.cx.now + Micros(millis.saturating_mul(1_000));
-    let question = Question::Pause(Some(Pause { until, writes_only }));
-    gateway.broadcast(state, question)
+    let until = gateway.cx.now + timeout_of(args.at(2))?;
+    Ok(gateway.broadcast(state, Question::Pause(Some(Pause { until, writes_only }))))
 }
 
-pub(super) fn unpause(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.broadcast(state, Question::Pause(None))
+/// Parses a timeout that is given in milliseconds.
+pub(super) fn timeout_of(text: &[u8]) -> Result<Micros, &'static str> {
+    let millis = integer(text).ok_or("ERR timeout is not an integer or out of range")?;
+    Ok(Micros(u64::try_from(millis).or(Err("ERR timeout is negative"))?.saturating_mul(1_000)))
 }

@@ -4,7 +4,6 @@
 //! brokers of Pub/Sub carry its command to every gateway, which reads it anew.
 
 use sunstar_acl::Users;
-use sunstar_base::decimal::read as integer;
 use sunstar_commands::Id;
 use sunstar_wire::pubsub::{Answer, Request};
 
@@ -12,7 +11,7 @@ use crate::blocking::unblock_clients;
 use crate::connection::{Connection, Ending, Filter};
 use crate::context::{Part, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, NOT_AN_INTEGER, Verdict, too_many};
+use crate::protocol::{Args, Handled, Verdict};
 use crate::pubsub::Format;
 
 pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -21,18 +20,13 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 }
 
 /// `CLIENT LIST`, `KILL` and `UNBLOCK`. `UNBLOCK` does not release a client that `CLIENT PAUSE` holds back.
-pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let question = match question_of(args, state.client.id, gateway.access.guard().users()) {
-        Ok(question) => question,
-        Err(error) => return state.fail(&error),
-    };
+pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let question = question_of(args, state.client.id, gateway.access.guard().users())?;
     let (format, is_wide) = match &question {
         Question::Clients(_) => (Format::Clients, true),
         // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
-        Question::Kill(filter) => (
-            if args.len() == 3 { Format::Killed } else { Format::Receivers },
-            filter.is_particular(),
-        ),
+        Question::Kill(filter) if args.len() == 3 => (Format::Killed, filter.is_particular()),
+        Question::Kill(filter) => (Format::Receivers, filter.is_particular()),
         _ => (Format::Receivers, true),
     };
     let cx = &gateway.cx;
@@ -42,15 +36,15 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         && cx.rules.lists_all_clients()
     {
         let batch = Request::Clients(state.client.id, &args.to_request()).into();
-        return gateway.pubsub.query(&mut gateway.cx, state, batch, format);
+        return Ok(gateway.pubsub.query(&mut gateway.cx, state, batch, format));
     }
-    gateway.ask(state, question, move |_, parts, writer| {
+    Ok(gateway.ask(state, question, move |_, parts, writer| {
         let mut sum = Answer::default();
         for part in parts {
             sum.add(answer_of(part));
         }
         format.write(&[sum], writer);
-    })
+    }))
 }
 
 fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, String> {
@@ -63,15 +57,12 @@ fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, Strin
     if args.is(1, "kill") {
         return Filter::read(Id::CLIENT_KILL, args, me, users).map(Question::Kill);
     }
-    if args.len() > 4 {
-        return Err(too_many(args));
-    }
+    args.at_most(4)?;
     if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
     }
-    let client = args.get(2).and_then(integer).ok_or(NOT_AN_INTEGER)?;
     let ending = if args.is(3, "error") { Ending::Error } else { Ending::Timeout };
-    Ok(Question::Unblock(client.cast_unsigned(), ending))
+    Ok(Question::Unblock(args.integer(2)?.cast_unsigned(), ending))
 }
 
 /// This core's answer to a `CLIENT LIST`, `KILL` or `UNBLOCK` of the client `asker`, whose node has checked it.

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
+use sunstar_commands::Id;
 use sunstar_wire::resp::Writer;
 
 use super::fields::WriteFields;
@@ -229,32 +230,19 @@ fn line_of(view: &View, node: NodeId, listener: usize, text: &mut String) {
     text.push('\n');
 }
 
-/// Answers a command that names a node, or fails if that is unknown.
-fn node_reply(
-    gateway: &mut Gateway,
-    state: &mut Connection,
-    name: &str,
-    write: impl FnOnce(&mut Writer<'_>),
-) -> Verdict {
-    let view = &gateway.cx.view;
+/// `CLUSTER REPLICAS` lists none, because every node is presented as a master. `CLUSTER COUNT-FAILURE-REPORTS` is always
+/// 0, because each node finds out for itself who is up.
+pub(super) fn about_node(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let (view, name) = (&gateway.cx.view, args.text(2));
     if !state.mode().forwards() && view.map.nodes.iter().all(|node| view.name(node.id) != name) {
         return state.fail(&format!("ERR Unknown node {name}"));
     }
-    cluster_reply(gateway, state, |_, writer| write(writer))
-}
-
-/// `CLUSTER REPLICAS` lists none, because every node is presented as a master.
-pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    node_reply(gateway, state, &args.text(2), |writer| writer.array(0))
-}
-
-/// `CLUSTER COUNT-FAILURE-REPORTS` is always 0, because each node finds out for itself who is up.
-pub(super) fn failure_reports(
-    gateway: &mut Gateway,
-    state: &mut Connection,
-    args: Args<'_>,
-) -> Verdict {
-    node_reply(gateway, state, &args.text(2), |writer| writer.integer(0))
+    let counts = state.called().id == Id::CLUSTER_COUNT_FAILURE_REPORTS;
+    cluster_reply(
+        gateway,
+        state,
+        |_, writer| if counts { writer.integer(0) } else { writer.array(0) },
+    )
 }
 
 /// `CLUSTER LINKS` lists the failure detector's connections to the nodes that are up, with empty buffers.

@@ -7,43 +7,37 @@ use super::fields::WriteFields;
 use super::synopsis::Synopsis;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, SYNTAX, Verdict, patterns, write_names};
+use crate::protocol::{Args, Handled, SYNTAX, Verdict, patterns, write_names};
 
 /// Names in one `COMMAND INFO` or `DOCS`, at most: more than Redis has commands. A name of a few bytes is answered
 /// with kilobytes, so a command full of them would take gigabytes.
 const NAMES_MAX: usize = 1_024;
 
-const TOO_MANY_NAMES: &str = "ERR at most 1024 commands can be named: name none to get all";
+/// The names that follow `COMMAND INFO` or `DOCS`; those of all commands if none does.
+fn names_in(args: Args<'_>) -> Result<Vec<&[u8]>, &'static str> {
+    match args.len().saturating_sub(2) {
+        0 => Ok(Command::all().map(|it| it.name.as_bytes()).collect()),
+        1..=NAMES_MAX => Ok(args.from(2).collect()),
+        _ => Err("ERR at most 1024 commands can be named: name none to get all"),
+    }
+}
 
 pub(super) fn count(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| writer.integer(Command::all().len().try_into().unwrap_or(i64::MAX)))
+    state.reply(|writer| writer.amount(Command::all().len()))
 }
 
-pub(super) fn all(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| {
-        writer.array(Command::all().len());
-        for command in Command::all() {
-            describe(command, writer);
-        }
-    })
-}
-
-pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() == 2 {
-        return all(gateway, state, args);
-    }
-    if args.len() - 2 > NAMES_MAX {
-        return state.fail(TOO_MANY_NAMES);
-    }
-    state.reply(|writer| {
-        writer.array(args.len() - 2);
-        for name in args.from(2) {
+/// `COMMAND INFO`, and `COMMAND` by itself.
+pub(super) fn info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let names = names_in(args)?;
+    Ok(state.reply(|writer| {
+        writer.array(names.len());
+        for name in names {
             match Command::listed_as(name) {
                 Some(called) => describe(called, writer),
                 None => writer.null_array(),
             }
         }
-    })
+    }))
 }
 
 fn describe(command: &'static Command, writer: &mut Writer<'_>) {
@@ -133,16 +127,9 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
 }
 
 /// `COMMAND DOCS`. Unknown names are left out of the reply.
-pub(super) fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() - 2 > NAMES_MAX {
-        return state.fail(TOO_MANY_NAMES);
-    }
-    let shown: Vec<_> = if args.len() == 2 {
-        Command::all().collect()
-    } else {
-        args.from(2).filter_map(Command::listed_as).collect()
-    };
-    state.reply(|writer| document(&shown, writer))
+pub(super) fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let shown: Vec<_> = names_in(args)?.into_iter().filter_map(Command::listed_as).collect();
+    Ok(state.reply(|writer| document(&shown, writer)))
 }
 
 fn document(all: &[&Command], writer: &mut Writer<'_>) {
@@ -166,23 +153,20 @@ fn document(all: &[&Command], writer: &mut Writer<'_>) {
     }
 }
 
-pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let all = Command::all_with_subcommands();
     let is_filtered_by = |what| args.len() == 5 && args.is(2, "filterby") && args.is(3, what);
-    let wanted: Result<Vec<&Command>, _> = if args.len() == 2 {
-        Ok(all.collect())
+    let wanted: Vec<&Command> = if args.len() == 2 {
+        all.collect()
     } else if is_filtered_by("module") {
-        Ok(Vec::new())
+        Vec::new()
     } else if is_filtered_by("aclcat") {
         let category = Categories::named(args.at(4)).unwrap_or_default();
-        Ok(all.filter(|command| command.categories().intersects(category)).collect())
+        all.filter(|command| command.categories().intersects(category)).collect()
     } else if is_filtered_by("pattern") {
-        patterns::select([args.at(4)], all, |command| command.name)
+        patterns::select([args.at(4)], all, |command| command.name)?
     } else {
-        Err(SYNTAX)
+        return Err(SYNTAX.into());
     };
-    match wanted {
-        Ok(wanted) => state.reply(|writer| writer.texts(wanted.iter().map(|it| it.name))),
-        Err(error) => state.fail(error),
-    }
+    Ok(state.reply(|writer| writer.texts(wanted.iter().map(|it| it.name))))
 }

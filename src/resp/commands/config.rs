@@ -16,47 +16,41 @@ use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
 use crate::node::{Assignment, LOG_LEVELS, Listener, Parameter, Stamp};
-use crate::protocol::{Args, SYNTAX, Verdict, patterns};
+use crate::protocol::{Args, Handled, SYNTAX, patterns};
 use crate::pubsub::letters_of;
 
 const TOO_OLD: &str =
     "ERR storing a setting needs cluster version 5: finish the upgrade of all nodes";
 
-pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let found = match patterns::select(args.from(2), names(), |(name, _)| *name) {
-        Ok(found) => found,
-        Err(error) => return state.fail(error),
-    };
+pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let found = patterns::select(args.from(2), names(), |(name, _)| *name)?;
     let listener = state.client.listener;
-    state.reply(|writer| {
+    Ok(state.reply(|writer| {
         writer.map(found.len());
         for (name, setting) in found {
             writer.text_field(name, value_of(gateway, listener, setting));
         }
-    })
+    }))
 }
 
 /// `CONFIG SET` changes all the settings that it names, or none.
-pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     if !args.len().is_multiple_of(2) {
-        return state.fail(SYNTAX);
+        return Err(SYNTAX.into());
     }
     let password = (2..args.len()).step_by(2).find(|&at| args.is(at, "requirepass"));
     let is_open = gateway.access.guard().users().default_user().needs_no_password();
     if password.is_some_and(|at| !is_open || !args.at(at + 1).is_empty()) {
         return set_password(gateway, state, args);
     }
-    let Changes { parameters, stored } = match read_changes(gateway, state.client.listener, args) {
-        Ok(changes) => changes,
-        Err(error) => return state.fail(&error),
-    };
+    let Changes { parameters, stored } = read_changes(gateway, state.client.listener, args)?;
     let question = assignments(gateway, parameters, true);
     if !can_store(gateway) {
         set_without_storing(gateway, state, &stored, question)
     } else if password.is_some() {
         store(gateway, state, Edit::Unlock(stored), question)
     } else if stored.is_empty() {
-        gateway.broadcast(state, question)
+        Ok(gateway.broadcast(state, question))
     } else {
         store(gateway, state, Edit::Configure(stored), question)
     }
@@ -68,12 +62,10 @@ fn can_store(gateway: &Gateway) -> bool {
 }
 
 /// Has the cluster store an edit, and then this node's cores take `question`.
-fn store(gateway: &mut Gateway, state: &mut Connection, edit: Edit, question: Question) -> Verdict {
-    let verdict = edit_users(gateway, state, edit);
-    if verdict == Verdict::Begun {
-        gateway.inquiries.asked.back_mut().expect("it was just asked").then = Some(question);
-    }
-    verdict
+fn store(gateway: &mut Gateway, state: &mut Connection, edit: Edit, question: Question) -> Handled {
+    let verdict = edit_users(gateway, state, edit)?;
+    gateway.inquiries.asked.back_mut().expect("it was just asked").then = Some(question);
+    Ok(verdict)
 }
 
 /// Before cluster version 5, the classes of keyspace events pass from node to node, and the cluster's other settings have
@@ -83,20 +75,20 @@ fn set_without_storing(
     state: &mut Connection,
     named: &ClusterSettings,
     question: Question,
-) -> Verdict {
+) -> Handled {
     let differs = |setting @ (name, _): Setting| {
         let present = || value_of(gateway, state.client.listener, setting);
         *name != KEYSPACE_EVENTS && named.get(name).is_some_and(|value| value != present())
     };
     if settings().any(differs) {
-        return state.fail(TOO_OLD);
+        return Err(TOO_OLD.into());
     }
     let verdict = gateway.broadcast(state, question);
     if let Some(text) = named.get(KEYSPACE_EVENTS) {
         let letters = letters_of(text).expect("it was read");
         gateway.pubsub.set_notifications(&mut gateway.cx, &mut gateway.inquiries, letters);
     }
-    verdict
+    Ok(verdict)
 }
 
 fn assignments(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_own: bool) -> Question {
@@ -111,10 +103,11 @@ fn stamp(gateway: &Gateway) -> Stamp {
 }
 
 /// `CONFIG SET requirepass`, which sets the default user's only password.
-fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     if args.len() > 4 {
-        return state
-            .fail("ERR requirepass concerns the whole cluster: set it in a command of its own");
+        return Err(
+            "ERR requirepass concerns the whole cluster: set it in a command of its own".into()
+        );
     }
     let rule = if args.at(3).is_empty() { b"nopass".to_vec() } else { [b">", args.at(3)].concat() };
     edit_users(gateway, state, Edit::Set(DEFAULT_USER.to_vec(), vec![b"resetpass".to_vec(), rule]))
@@ -123,12 +116,13 @@ fn set_password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -
 fn read_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Result<Changes, String> {
     let mut found = Vec::new();
     for at in (2..args.len()).step_by(2) {
-        let Some((name, setting)) = names().find(|(name, _)| args.is(at, name)) else {
-            let name = args.text(at);
-            return Err(format!(
-                "ERR Unknown option or number of arguments for CONFIG SET - '{name}'"
-            ));
-        };
+        let known = names().find(|(name, _)| args.is(at, name));
+        let (name, setting) = known.ok_or_else(|| {
+            format!(
+                "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
+                args.text(at)
+            )
+        })?;
         found.push((name, setting, args.text(at + 1)));
     }
     let failed = |name: &str, why: &str| {
@@ -144,16 +138,8 @@ fn read_changes(gateway: &Gateway, listener: Listener, args: Args<'_>) -> Result
     Ok(changes)
 }
 
-pub(super) fn reset_statistics(
-    gateway: &mut Gateway,
-    state: &mut Connection,
-    _: Args<'_>,
-) -> Verdict {
-    gateway.broadcast(state, Question::ForgetStatistics)
-}
-
 /// Has the cluster store what was set on this node. What the node has only taken from the cluster may be outdated.
-pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
     let Changes { mut parameters, mut stored } = Changes::default();
     for setting @ (name, kind) in settings().filter(|(_, kind)| kind.is_set_here(gateway)) {
         let value = value_of(gateway, state.client.listener, setting);
@@ -161,10 +147,10 @@ pub(super) fn rewrite(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
         stored.set(name, &value);
     }
     if !can_store(gateway) && (!stored.is_empty() || gateway.pubsub.notifications.letters != 0) {
-        return state.fail(TOO_OLD);
+        return Err(TOO_OLD.into());
     }
     if stored.is_empty() {
-        return state.ok();
+        return Ok(state.ok());
     }
     let question = assignments(gateway, parameters, false);
     store(gateway, state, Edit::Configure(stored), question)
@@ -225,12 +211,11 @@ impl Gateway {
     /// The settings that were made before the cluster could store them, if it now can and has not.
     pub fn unstored_settings(&self) -> Option<ClusterSettings> {
         let Notifications { letters, spread, .. } = self.pubsub.notifications;
-        (letters != 0 && can_store(self) && self.cx.stored.get(KEYSPACE_EVENTS).is_none()).then(
-            || {
-                let mut changes = Changes::default();
-                changes.add_events(letters, spread);
-                changes.stored
-            },
-        )
+        if letters == 0 || !can_store(self) || self.cx.stored.get(KEYSPACE_EVENTS).is_some() {
+            return None;
+        }
+        let mut changes = Changes::default();
+        changes.add_events(letters, spread);
+        Some(changes.stored)
     }
 }

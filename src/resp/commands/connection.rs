@@ -4,13 +4,13 @@ use sunstar_acl::DEFAULT_USER;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Protocol;
 
-use super::client::{BAD_NAME, is_plain_name};
+use super::client::plain_name;
 use super::fields::WriteFields;
 use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
 use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD};
 use crate::node_wide::followed_address;
-use crate::protocol::{Args, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, SYNTAX, Verdict};
 
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
     sure your configuration is correct?";
@@ -54,68 +54,52 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     state.reply(|writer| writer.simple("RESET"))
 }
 
-pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let name = match args.len() {
         2 if gateway.access.guard().users().default_user().needs_no_password() => {
-            let waited = gateway.access.await_users(&mut gateway.cx, state, state.called());
-            return waited.err().unwrap_or_else(|| state.fail(NO_PASSWORD));
+            gateway.access.await_users(&mut gateway.cx, state, state.called())?;
+            return Err(NO_PASSWORD.into());
         }
         2 => DEFAULT_USER,
         3 => args.at(1),
-        _ => return state.fail(SYNTAX),
+        _ => return Err(SYNTAX.into()),
     };
-    if let Err(verdict) =
-        gateway.access.log_in(&mut gateway.cx, state, name, args.at(args.len() - 1))
-    {
-        return verdict;
-    }
-    state.ok()
+    gateway.access.log_in(&mut gateway.cx, state, name, args.at(args.len() - 1))?;
+    Ok(state.ok())
 }
 
-pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let protocol = match args.get(1).map(integer) {
         None => state.replies.protocol,
         Some(Some(2)) => Protocol::Resp2,
         Some(Some(3)) => Protocol::Resp3,
-        Some(Some(_)) => return state.fail("NOPROTO unsupported protocol version"),
-        Some(None) => {
-            let error = "ERR Protocol version is not an integer or out of range";
-            return state.fail(error);
-        }
+        Some(Some(_)) => return Err("NOPROTO unsupported protocol version".into()),
+        Some(None) => return Err("ERR Protocol version is not an integer or out of range".into()),
     };
-    let (mut name, mut credentials) = (None, None);
-    let mut at = 2;
-    while at < args.len() {
-        if args.is(at, "auth") && at + 2 < args.len() {
-            credentials = Some((args.at(at + 1), args.at(at + 2)));
-            at += 3;
-        } else if args.is(at, "setname") && at + 1 < args.len() {
-            name = Some(args.at(at + 1));
-            at += 2;
-        } else {
-            let error = format!("ERR Syntax error in HELLO option '{}'", args.text(at));
-            return state.fail(&error);
+    let (mut name, mut credentials, mut words) = (None, None, args.from(2));
+    while let Some(word) = words.next() {
+        let option = String::from_utf8_lossy(word);
+        match &option.to_ascii_lowercase()[..] {
+            "auth" if let Some(given) = words.next().zip(words.next()) => credentials = Some(given),
+            "setname" if let Some(given) = words.next() => name = Some(given),
+            _ => return Err(format!("ERR Syntax error in HELLO option '{option}'").into()),
         }
     }
-    if name.is_some_and(|name| !is_plain_name(name)) {
-        return state.fail(BAD_NAME);
-    }
-    if let Some(Err(verdict)) = credentials
-        .map(|(user, password)| gateway.access.log_in(&mut gateway.cx, state, user, password))
-    {
-        return verdict;
+    let name = name.map(|name| plain_name(name, "Client names")).transpose()?;
+    if let Some((user, password)) = credentials {
+        gateway.access.log_in(&mut gateway.cx, state, user, password)?;
     }
     if state.auth.login.is_none() && !gateway.cx.is_on(WITHOUT_PASSWORD) {
-        return state.fail(HELLO_UNKNOWN);
+        return Err(HELLO_UNKNOWN.into());
     }
     if let Some(name) = name {
-        state.client.name = name.to_vec();
+        state.client.name = name;
     }
     state.replies.protocol = protocol;
     let client = i64::try_from(state.client.id).unwrap_or(i64::MAX);
     let mode = state.mode().name();
     let is_replica = followed_address(&gateway.cx, state.client.listener).is_some();
-    state.reply(|writer| {
+    Ok(state.reply(|writer| {
         writer.map(7);
         writer.text_field("server", "redis");
         writer.text_field("version", REDIS_VERSION);
@@ -125,5 +109,5 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         writer.text_field("role", if is_replica { "replica" } else { "master" });
         writer.text("modules");
         writer.array(0);
-    })
+    }))
 }

@@ -8,30 +8,25 @@ use sunstar_client::Reply;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{CrossGroup, ExecReply, Step, Steps};
-use crate::protocol::{Answered, Args, Extent, Failure, UNREADABLE, Verdict};
+use crate::protocol::{Answered, Args, Extent, Failure, Handled, UNREADABLE};
 use crate::routing::MultiStep;
 
-pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match database_of(args.at(1)) {
-        Ok(database) => state.modes.database = database,
-        Err(error) => return state.fail(error),
-    }
-    state.ok()
+pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    state.modes.database = database_of(args.at(1))?;
+    Ok(state.ok())
 }
 
 /// `SWAPDB` swaps in the whole cluster, also for a cluster client. Unless that is atomic, it goes one run of slots at a time.
-pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if let Err(error) = databases_to_swap(args.at(1), args.at(2)) {
-        return state.fail(error);
-    }
+pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    databases_to_swap(args.at(1), args.at(2))?;
     // `ACROSS` has the group refuse unless it still has all slots.
     let is_strict = gateway.router.policy.cross_group == CrossGroup::Refuse;
     let words = [b"SWAPSLOTS", args.at(1), args.at(2)];
     let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
     let job = Swap { call: call.clone() };
-    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.send(Step { slot: Slot::default(), part: 0 }, call, false);
-    })
+    }))
 }
 
 #[derive(Debug)]

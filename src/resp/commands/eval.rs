@@ -20,7 +20,7 @@ use super::script::{script_by_sha, script_by_source};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{Source, Traits, Way};
-use crate::protocol::{Args, NOT_AN_INTEGER, Unresolved, Verdict, declared_keys, keys};
+use crate::protocol::{Args, Handled, NOT_AN_INTEGER, Unresolved, declared_keys, keys};
 use crate::scripts::Program;
 
 /// A source up to this length is hardly longer than its name, and stands in its place.
@@ -34,28 +34,24 @@ pub(crate) struct Script {
     pub(crate) source: Option<Rc<Source>>,
 }
 
-pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.called().container();
-    let script = match write_script_call(gateway, state, state.modes.database, command, args) {
-        Ok(script) => script,
-        Err(unresolved) => return state.give_up(unresolved),
-    };
+    let script = write_script_call(gateway, state, state.modes.database, command, args)?;
     let (way, now) = (script.way, gateway.cx.now);
     if gateway.cx.postponed.pause.is_some_and(|pause| pause.holds(way == Way::Write, now)) {
-        return gateway.cx.postpone(state);
+        return Ok(gateway.cx.postpone(state));
     }
     let Gateway { router, cx, scripts, .. } = gateway;
     let slots = &mut scripts.slots;
-    if let Err(unfit) = keys::list_slots(declared_keys(command, args), slots) {
-        return cx.reject(state, command, &unfit.text());
-    }
+    keys::list_slots(declared_keys(command, args), slots)
+        .map_err(|unfit| cx.reject(state, command, &unfit.text()))?;
     let traits = Traits::ANY_KEYS
         | Traits::READS.when(way == Way::Read)
         | Traits::KEYLESS.when(slots.is_empty());
     if slots.is_empty() {
         slots.push(cx.any_slot(state.mode()));
     }
-    router.run_script(cx, state, (command, script.source), (slots, traits), args.within(2))
+    Ok(router.run_script(cx, state, (command, script.source), (slots, traits), args.within(2)))
 }
 
 /// Writes the head of the call for an `EVAL`, `EVALSHA` or `FCALL` into the submitter's buffer.
@@ -117,7 +113,7 @@ pub(crate) fn write_queued_script<'a>(
 ) -> Option<(Script, Args<'a>)> {
     match write_script_call(gateway, state, database, command, args) {
         Ok(script) => Some((script, args.within(2))),
-        Err(Unresolved::Wait) => None,
+        Err(Unresolved::Wait | Unresolved::Answered(_)) => None,
         Err(Unresolved::Failed(failure)) => {
             let error = failure.to_string();
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");

@@ -50,7 +50,7 @@ fn current_libraries(
     match outcome {
         Ok(None) | Err(Unresolved::Failed(Failure::Refused(Refusal::NoRegistry))) => {}
         Ok(Some(record)) => known.libraries = adopt_libraries(gateway, state, &record)?,
-        Err(Unresolved::Failed(failure)) => return Err(failure.into()),
+        Err(it @ (Unresolved::Failed(_) | Unresolved::Answered(_))) => return Err(it),
         Err(Unresolved::Wait) => {
             state.libraries = Some(KnownLibraries { are_current: was_idle, ..known });
             return Err(Unresolved::Wait);

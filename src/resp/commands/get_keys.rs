@@ -6,41 +6,30 @@
 use std::ops::Range;
 
 use sunstar_base::decimal;
-use sunstar_commands::{Access, Command, Search};
+use sunstar_commands::{Access, Command, Id, Search};
 
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict, write_names};
+use crate::protocol::{Args, Handled, write_names};
 
 /// A key's position, and what is done to it.
 type Found = (usize, Access);
 
-pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let args = args.within(2);
-    match keys_of(args) {
-        Ok(keys) => state.reply(|writer| writer.texts(keys.iter().map(|&(at, _)| args.at(at)))),
-        Err(error) => state.fail(error),
-    }
-}
-
-pub(super) fn get_keys_and_flags(
-    _: &mut Gateway,
-    state: &mut Connection,
-    args: Args<'_>,
-) -> Verdict {
-    let args = args.within(2);
-    match keys_of(args) {
-        Ok(keys) => state.reply(|writer| {
-            writer.array(keys.len());
-            for (at, access) in keys {
+pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let (args, has_flags) = (args.within(2), state.called().id == Id::COMMAND_GETKEYSANDFLAGS);
+    let keys = keys_of(args)?;
+    Ok(state.reply(|writer| {
+        writer.array(keys.len());
+        for (at, access) in keys {
+            if has_flags {
                 writer.array(2);
                 writer.bulk(args.at(at));
                 write_names(access.names(), writer);
+            } else {
+                writer.bulk(args.at(at));
             }
-        }),
-        Err(error) => state.fail(error),
-    }
+        }
+    }))
 }
 
 fn keys_of(args: Args<'_>) -> Result<Vec<Found>, &'static str> {

@@ -1,15 +1,6 @@
 //! `HELP` of every container: what Redis says there, of the commands that are served.
 
-use sunstar_commands::Id;
-
-use crate::connection::Connection;
-use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict};
-
-/// The lines about each container's commands, between a first and a last that all have.
-const TEXTS: &[(Id, &str)] = &[
-    (Id::ACL,
-        "\
+pub(super) const ACL: &str = "\
 CAT [<category>]
     List all commands that belong to <category>, or all command categories
     when no category is specified.
@@ -35,10 +26,9 @@ SETUSER <username> [<rule> ...]
 USERS
     List all the registered usernames.
 WHOAMI
-    Return the current connection username.",
-    ),
-    (Id::CLIENT,
-        "\
+    Return the current connection username.";
+
+pub(super) const CLIENT: &str = "\
 CACHING (YES|NO)
     Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.
 CAPA <capability> [<capability> ...]
@@ -98,10 +88,9 @@ TRACKINGINFO
 NO-EVICT (ON|OFF)
     Protect current client connection from eviction.
 NO-TOUCH (ON|OFF)
-    Will not touch LRU/LFU stats when this mode is on.",
-    ),
-    (Id::CLUSTER,
-        "\
+    Will not touch LRU/LFU stats when this mode is on.";
+
+pub(super) const CLUSTER: &str = "\
 COUNT-FAILURE-REPORTS <node-id>
     Return number of failure reports for <node-id>.
 COUNTKEYSINSLOT <slot>
@@ -128,10 +117,9 @@ SHARDS
     Return information about slot range mappings and the nodes associated with them.
 LINKS
     Return information about all network links between this node and its peers.
-    Output format is an array where each array element is a map containing attributes of a link",
-    ),
-    (Id::COMMAND,
-        "\
+    Output format is an array where each array element is a map containing attributes of a link";
+
+pub(super) const COMMAND: &str = "\
 (no subcommand)
     Return details about all Redis commands.
 COUNT
@@ -149,10 +137,9 @@ DOCS [<command-name> ...]
 GETKEYS <full-command>
     Return the keys from a full Redis command.
 GETKEYSANDFLAGS <full-command>
-    Return the keys and the access flags from a full Redis command.",
-    ),
-    (Id::CONFIG,
-        "\
+    Return the keys and the access flags from a full Redis command.";
+
+pub(super) const CONFIG: &str = "\
 GET <pattern>
     Return parameters matching the glob-like <pattern> and their values.
 SET <directive> <value>
@@ -160,10 +147,9 @@ SET <directive> <value>
 RESETSTAT
     Reset statistics reported by the INFO command.
 REWRITE
-    Rewrite the configuration file.",
-    ),
-    (Id::FUNCTION,
-        "\
+    Rewrite the configuration file.";
+
+pub(super) const FUNCTION: &str = "\
 LOAD [REPLACE] <code>
     Store a library for the whole cluster.
 DELETE <library>
@@ -179,10 +165,9 @@ FLUSH [ASYNC|SYNC]
 DUMP
     Serialize all libraries.
 RESTORE <payload> [FLUSH|APPEND|REPLACE]
-    Store the libraries of a DUMP.",
-    ),
-    (Id::LATENCY,
-        "\
+    Store the libraries of a DUMP.";
+
+pub(super) const LATENCY: &str = "\
 DOCTOR
     Return a human readable latency analysis report.
 GRAPH <event>
@@ -196,10 +181,9 @@ RESET [<event> ...]
     (default: reset all data for all event classes)
 HISTOGRAM [COMMAND ...]
     Return a cumulative distribution of latencies in the format of a histogram for the specified command names.
-    If no commands are specified then all histograms are replied.",
-    ),
-    (Id::MEMORY,
-        "\
+    If no commands are specified then all histograms are replied.";
+
+pub(super) const MEMORY: &str = "\
 DOCTOR
     Return memory problems reports.
 MALLOC-STATS
@@ -210,15 +194,13 @@ STATS
     Return information about the memory usage of the server.
 USAGE <key> [SAMPLES <count>]
     Return memory in bytes used by <key> and its value. Nested values are
-    sampled up to <count> times (default: 5, 0 means sample all).",
-    ),
-    (Id::MODULE,
-        "\
+    sampled up to <count> times (default: 5, 0 means sample all).";
+
+pub(super) const MODULE: &str = "\
 LIST
-    Return a list of loaded modules.",
-    ),
-    (Id::OBJECT,
-        "\
+    Return a list of loaded modules.";
+
+pub(super) const OBJECT: &str = "\
 ENCODING <key>
     Return the kind of internal representation used in order to store the value
     associated with a <key>.
@@ -230,10 +212,9 @@ IDLETIME <key>
     seconds elapsed since the last access to the key.
 REFCOUNT <key>
     Return the number of references of the value associated with the specified
-    <key>.",
-    ),
-    (Id::PUBSUB,
-        "\
+    <key>.";
+
+pub(super) const PUBSUB: &str = "\
 CHANNELS [<pattern>]
     List the channels that have subscribers, all or those matching <pattern>.
 NUMPAT
@@ -243,10 +224,9 @@ NUMSUB [<channel> ...]
 SHARDCHANNELS [<pattern>]
     Like CHANNELS, for shard channels.
 SHARDNUMSUB [<shardchannel> ...]
-    Like NUMSUB, for shard channels.",
-    ),
-    (Id::SCRIPT,
-        "\
+    Like NUMSUB, for shard channels.";
+
+pub(super) const SCRIPT: &str = "\
 DEBUG NO
     Does nothing: there is no debugger.
 EXISTS <sha1> [<sha1> ...]
@@ -258,10 +238,9 @@ KILL
 LOAD <script>
     Store a script for the whole cluster.
 SHOW <sha1>
-    Return the source of a script.",
-    ),
-    (Id::SENTINEL,
-        "\
+    Return the source of a script.";
+
+pub(super) const SENTINEL: &str = "\
 CKQUORUM <master-name>
     Check that this node reaches a majority.
 GET-MASTER-ADDR-BY-NAME <master-name>
@@ -275,19 +254,17 @@ MYID
 REPLICAS <master-name>
     Describe the nodes other than the master, which serve reads too.
 SENTINELS <master-name>
-    Describe the other nodes.",
-    ),
-    (Id::SESSION,
-        "\
+    Describe the other nodes.";
+
+pub(super) const SESSION: &str = "\
 OPEN
     Open a session for ONCE, which is good for 24 hours.
 INFO <key> <session>
     Return what is remembered of a session in the slot of <key>.
 CLOSE <key> <session>
-    Forget a session in the slot of <key>, and refuse it there from then on.",
-    ),
-    (Id::SLOWLOG,
-        "\
+    Forget a session in the slot of <key>, and refuse it there from then on.";
+
+pub(super) const SLOWLOG: &str = "\
 GET [<count>]
     Return top <count> entries from the slowlog (default: 10, -1 mean all).
     Entries are made of:
@@ -296,10 +273,9 @@ GET [<count>]
 LEN
     Return the length of the slowlog.
 RESET
-    Reset the slowlog.",
-    ),
-    (Id::XGROUP,
-        "\
+    Reset the slowlog.";
+
+pub(super) const XGROUP: &str = "\
 CREATE <key> <groupname> <id|$> [MKSTREAM] [ENTRIESREAD <count>]
     Add a consumer group that reads after the ID. MKSTREAM also creates the stream.
 CREATECONSUMER <key> <groupname> <consumer>
@@ -309,59 +285,12 @@ DELCONSUMER <key> <groupname> <consumer>
 DESTROY <key> <groupname>
     Remove the group, with its consumers and its list of pending entries.
 SETID <key> <groupname> <id|$> [ENTRIESREAD <count>]
-    Have the group read after the ID.",
-    ),
-    (Id::XINFO,
-        "\
+    Have the group read after the ID.";
+
+pub(super) const XINFO: &str = "\
 CONSUMERS <key> <groupname>
     List the consumers of a group.
 GROUPS <key>
     List the consumer groups of a stream.
 STREAM <key> [FULL [COUNT <count>]]
-    Describe a stream. FULL adds its entries, groups and pending entries.",
-    ),
-];
-
-pub(super) fn help(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let container = state.called().container();
-    let found = TEXTS.iter().find(|(id, _)| *id == container.id);
-    let (_, text) = found.expect("every container has its text");
-    let first = format!(
-        "{} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        container.name.to_ascii_uppercase()
-    );
-    let lines: Vec<&str> = [&first[..]]
-        .into_iter()
-        .chain(text.lines())
-        .chain(["HELP", "    Print this help."])
-        .collect();
-    state.reply(|writer| {
-        writer.array(lines.len());
-        for line in lines {
-            writer.simple(line);
-        }
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use sunstar_commands::Command;
-
-    use super::*;
-
-    #[test]
-    fn every_subcommand_of_every_container_is_explained() {
-        for command in Command::all().filter(|command| command.is_container()) {
-            let text = TEXTS.iter().find(|(id, _)| *id == command.id);
-            let (_, text) = text.unwrap_or_else(|| panic!("{command:?}"));
-            let names = text.lines().filter(|line| !line.starts_with(' '));
-            let names: Vec<String> =
-                names.filter_map(|line| Some(line.split(' ').next()?.to_lowercase())).collect();
-            for own in command.subcommands().map(Command::own_name).filter(|own| *own != "help") {
-                let is_named = names.iter().any(|name| name == own);
-                // `SLAVES` is the old name of `REPLICAS`, and told by nobody.
-                assert!(is_named || own == "slaves", "{command:?} {own}");
-            }
-        }
-    }
-}
+    Describe a stream. FULL adds its entries, groups and pending entries.";

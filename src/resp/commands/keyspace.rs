@@ -7,7 +7,6 @@
 //! kept for it.
 
 use sunstar_base::call::call_of;
-use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::Scope;
 use sunstar_base::{SLOT_COUNT, Slot};
@@ -18,7 +17,7 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
-    Answered, Args, Extent, Failure, NOT_AN_INTEGER, Refusal, Rope, Shared, UNREADABLE, Verdict,
+    Answered, Args, Extent, Failure, Handled, Refusal, Rope, Shared, UNREADABLE, Verdict,
 };
 use crate::routing::MultiStep;
 
@@ -31,7 +30,7 @@ const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 const CROWDED_KEYS_MAX: usize = 1 << 20;
 
 /// Calls that one `SCAN` makes where there are few keys, at most.
-const SCAN_CALLS_MAX: u32 = 16;
+const SCAN_CALLS_MAX: usize = 16;
 
 /// A group's reply to `SCANSLOTS` or `COUNTSLOTS`.
 struct Page {
@@ -53,42 +52,18 @@ impl Page {
         else {
             return Err(UNREADABLE);
         };
-        let (next, items) = (
-            u16::try_from(next).unwrap_or(SLOT_COUNT),
-            reply.slice(reader.position()..reply.len()),
-        );
-        Ok(Self { next, number, count, items })
+        let items = reply.slice(reader.position()..reply.len());
+        Ok(Self { next: u16::try_from(next).unwrap_or(SLOT_COUNT), number, count, items })
     }
 
     /// The slots with keys that `COUNTSLOTS` has named.
     fn slots(&self) -> Result<Vec<Slot>, Failure> {
         let mut reader = Reader::new(&self.items);
         let slots = (0..self.count).map(|_| match reader.token() {
-            Ok(Token::Integer(number)) => Slot::new(u16::try_from(number).ok()?),
+            Ok(Token::Integer(number)) => slot_of(number),
             _ => None,
         });
         slots.collect::<Option<_>>().ok_or(UNREADABLE)
-    }
-}
-
-/// The keys that `SCAN` or `KEYS` has found so far, as the groups have encoded them.
-#[derive(Debug, Default)]
-struct Found {
-    count: usize,
-    keys: Rope,
-}
-
-impl Found {
-    fn add(&mut self, page: &Page) {
-        self.count += page.count;
-        self.keys.push(page.items.clone());
-    }
-
-    /// The reply that is `head` and the array of the keys.
-    fn behind(&self, head: &str) -> ExecReply {
-        let mut reply = Rope::from(format!("{head}*{}\r\n", self.count).into_bytes());
-        reply.append(&self.keys);
-        ExecReply::Reply(reply)
     }
 }
 
@@ -96,10 +71,8 @@ impl Steps<'_> {
     /// Asks how many keys there are from a slot on, and for the first `slots` that have any.
     fn count_from(&mut self, from: u16, slots: u16) {
         if let Some(slot) = self.served_from(from) {
-            self.read(
-                Step { slot, part: self.database.into() },
-                ["COUNTSLOTS", &slots.to_string()],
-            );
+            let part = self.database.into();
+            self.read(Step { slot, part }, ["COUNTSLOTS", &slots.to_string()]);
         }
     }
 
@@ -112,44 +85,56 @@ impl Steps<'_> {
     }
 }
 
-pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let Some(cursor) = sunstar_commands::cursor::read(args.at(1)) else {
-        return state.fail("ERR invalid cursor");
-    };
+pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let cursor = sunstar_commands::cursor::read(args.at(1)).ok_or("ERR invalid cursor")?;
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
     // A cursor that this server never returned may have any bits set.
     let place = (cursor >> SLOT_BITS & u64::from(u32::MAX)).cast_signed();
     let words: Vec<Vec<u8>> = args.from(2).map(<[u8]>::to_vec).collect();
-    let count = words.iter().position(|word| word.eq_ignore_ascii_case(b"count"));
-    let count = count.and_then(|at| integer(words.get(at + 1)?)).unwrap_or(10);
-    let count = usize::try_from(count).unwrap_or(0);
-    let (calls_left, found) = (SCAN_CALLS_MAX, Found::default());
-    let job = Scan { words: words.clone(), count, calls_left, cursor: 0, found };
-    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+    let count = (2..args.len()).find(|&at| args.is(at, "count"));
+    let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
+    let wanted = Some(usize::try_from(count).unwrap_or(0));
+    let job = Scan { words: words.clone(), wanted, ..Scan::default() };
+    Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         steps.scan_from((slot, place), &words);
+    }))
+}
+
+pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
+    let job = Scan { words: words.to_vec(), ..Scan::default() };
+    gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
+        steps.scan_from((0, 0), &words);
     })
 }
 
-#[derive(Debug)]
+/// A `SCAN` or `KEYS` in flight.
+#[derive(Debug, Default)]
 struct Scan {
     words: Vec<Vec<u8>>,
-    /// Roughly how many keys the client wants (`COUNT`).
-    count: usize,
-    calls_left: u32,
+    /// Roughly how many keys a `SCAN` wants (`COUNT`); `None` for `KEYS`, which goes on to the end.
+    wanted: Option<usize>,
+    calls: usize,
     /// The cursor to return; 0 when the scan is complete.
     cursor: i64,
-    found: Found,
+    /// How many keys were found so far, and those as the groups have encoded them.
+    count: usize,
+    keys: Rope,
 }
 
 impl MultiStep for Scan {
     fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
         let page = Page::read(&outcome?)?;
-        self.found.add(&page);
-        self.calls_left -= 1;
+        if self.wanted.is_none() && steps.room == 0 && self.keys.len() > CROWDED_KEYS_MAX {
+            return Err(Refusal::NoRoom.into());
+        }
+        self.calls += 1;
+        self.count += page.count;
+        self.keys.push(page.items);
         let next = steps.served_from(page.next);
         let cursor = if next.map(Slot::number) == Some(page.next) { page.number } else { 0 };
         self.cursor = next.map_or(0, |next| cursor << SLOT_BITS | i64::from(next.number()));
-        if self.found.count < self.count && self.calls_left > 0 {
+        if self.wanted.is_none_or(|wanted| self.count < wanted && self.calls < SCAN_CALLS_MAX) {
             steps.scan_from((page.next, cursor), &self.words);
         }
         Ok(())
@@ -157,37 +142,11 @@ impl MultiStep for Scan {
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         let cursor = self.cursor.to_string();
-        Some(self.found.behind(&format!("*2\r\n${}\r\n{cursor}\r\n", cursor.len())))
-    }
-}
-
-pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let job = Matches { words: words.clone(), found: Found::default() };
-    gateway
-        .router
-        .begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.scan_from((0, 0), &words))
-}
-
-#[derive(Debug)]
-struct Matches {
-    words: [Vec<u8>; 4],
-    found: Found,
-}
-
-impl MultiStep for Matches {
-    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let page = Page::read(&outcome?)?;
-        if steps.room == 0 && self.found.keys.len() > CROWDED_KEYS_MAX {
-            return Err(Refusal::NoRoom.into());
-        }
-        self.found.add(&page);
-        steps.scan_from((page.next, page.number), &self.words);
-        Ok(())
-    }
-
-    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
-        Some(self.found.behind(""))
+        let head = self.wanted.map(|_| format!("*2\r\n${}\r\n{cursor}\r\n", cursor.len()));
+        let head = format!("{}*{}\r\n", head.unwrap_or_default(), self.count);
+        let mut reply = Rope::from(head.into_bytes());
+        reply.append(&self.keys);
+        Some(ExecReply::Reply(reply))
     }
 }
 
@@ -269,9 +228,8 @@ impl MultiStep for Random {
     }
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
-        Some(
-            self.key.take().map_or(ExecReply::encoded("_\r\n"), |key| ExecReply::Reply(key.into())),
-        )
+        let reply = self.key.take().map(|key| ExecReply::Reply(key.into()));
+        Some(reply.unwrap_or_else(|| ExecReply::encoded("_\r\n")))
     }
 }
 
@@ -344,27 +302,20 @@ impl MultiStep for Flush {
     }
 }
 
-pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    match slot_number(args.at(2)) {
-        Ok(slot) => ask_slot(gateway, state, slot, &call_of(["COUNTSLOT"])),
-        Err(error) => state.fail(error),
-    }
+pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let slot = slot_of(args.integer(2)?).ok_or("ERR Invalid slot")?;
+    Ok(ask_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
 }
 
-pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let count = integer(args.at(3));
-    match (slot_number(args.at(2)), count) {
-        (Ok(slot), Some(0..)) => {
-            ask_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)]))
-        }
-        (_, None) => state.fail(NOT_AN_INTEGER),
-        _ => state.fail("ERR Invalid slot or number of keys"),
-    }
+pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let count = args.integer(3)?;
+    let slot = args.integer(2).ok().and_then(slot_of).filter(|_| count >= 0);
+    let slot = slot.ok_or("ERR Invalid slot or number of keys")?;
+    Ok(ask_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)])))
 }
 
-fn slot_number(text: &[u8]) -> Result<Slot, &'static str> {
-    let number = integer(text).ok_or(NOT_AN_INTEGER)?;
-    u16::try_from(number).ok().and_then(Slot::new).ok_or("ERR Invalid slot")
+fn slot_of(number: i64) -> Option<Slot> {
+    Slot::new(u16::try_from(number).ok()?)
 }
 
 /// Sends a read to one slot, wherever that is led, and answers the current command with its reply.

@@ -32,10 +32,6 @@ pub(super) fn allocator(_: &mut Gateway, state: &mut Connection, _: Args<'_>) ->
     state.reply(|writer| writer.text("Stats not supported for the current allocator"))
 }
 
-pub(super) fn purge(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.broadcast(state, Question::Purge)
-}
-
 /// The figures of `INFO memory`, under the names that Redis has for them here.
 ///
 /// Like a Redis whose allocator tells nothing, it takes all resident memory for the allocator's.

@@ -15,52 +15,46 @@ use crate::context::{rope_of, write_head};
 use crate::gateway::Gateway;
 use crate::plan::{Line, Route, Traits, Work};
 use crate::protocol::{
-    Args, INNER, NOT_AN_INTEGER, Unresolved, Verdict, keys, unknown, wrong_arity,
+    Args, Handled, INNER, NOT_AN_INTEGER, Unfit, Unresolved, Verdict, keys, unknown, wrong_arity,
 };
 use crate::routing::{BlockingCommand, keyspace_head};
 
-pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.called().container();
-    let Some(inner) = Command::named(args.at(INNER)) else {
-        return gateway.cx.reject(state, command, &unknown(args.within(INNER)));
-    };
-    let inner = inner.narrowed(args.get(INNER + 1));
-    if !inner.accepts(args.len() - INNER) {
-        return gateway.cx.reject(state, command, &wrong_arity(inner.name));
+    let (inner, slots) =
+        check(gateway, state, args).map_err(|error| gateway.cx.reject(state, command, &error))?;
+    let work = work_of(gateway, state, (inner, args), slots)?;
+    let Gateway { router, cx, .. } = gateway;
+    let plan = router.admit(cx, state, command, work.outline())?;
+    Ok(if plan.route == Route::Wait(Line::Gateway) {
+        router.advance_wait(cx, state, &BlockingCommand::once(state, inner, args))
+    } else {
+        router.begin(cx, state, (command, Shape::Reply), plan, work)
+    })
+}
+
+/// The command inside `ONCE`, and the slots of the record and of that command's keys; or the error that rejects it.
+fn check(
+    gateway: &Gateway,
+    state: &Connection,
+    args: Args<'_>,
+) -> Result<(&'static Command, Vec<Slot>), String> {
+    let own = args.within(INNER);
+    let inner = Command::named(own.at(0)).ok_or_else(|| unknown(own))?.narrowed(own.get(1));
+    if !inner.accepts(own.len()) {
+        return Err(wrong_arity(inner.name));
     }
     // Under `ONCE`, only a commit can remember the reply to a write on the whole keyspace.
     let is_wide = inner.has(Flags::KEYSPACE) && !inner.reads();
-    if !(inner.id.is_keyed()
-        || inner.runs_script()
-        || is_wide && gateway.router.policy.is_atomic(state.mode()))
-    {
-        return gateway.cx.reject(state, command, "ERR Command not allowed inside ONCE");
+    let is_committed = is_wide && gateway.router.policy.is_atomic(state.mode());
+    if !(inner.id.is_keyed() || inner.runs_script() || is_committed) {
+        return Err("ERR Command not allowed inside ONCE".to_owned());
     }
-    let keys =
-        keys::of(inner, args.within(INNER)).filter(|key| !key.is_empty() || !inner.runs_script());
+    let keys = keys::of(inner, own).filter(|key| !key.is_empty() || !inner.runs_script());
     let mut slots = Vec::new();
-    if let Err(unfit) = keys::list_slots(std::iter::once(args.at(1)).chain(keys), &mut slots) {
-        return gateway.cx.reject(state, command, &unfit.text());
-    }
+    keys::list_slots(std::iter::once(args.at(1)).chain(keys), &mut slots).map_err(Unfit::text)?;
     // A sequence that ends in `?` would look to groups like the mark of a blocking command's try.
-    if args.at(3).ends_with(b"?") {
-        return gateway.cx.reject(state, command, NOT_AN_INTEGER);
-    }
-    let work = match work_of(gateway, state, (inner, args), slots) {
-        Ok(work) => work,
-        Err(unresolved) => return state.give_up(unresolved),
-    };
-    let Gateway { router, cx, .. } = gateway;
-    let plan = match router.admit(cx, state, command, work.outline()) {
-        Ok(plan) => plan,
-        Err(verdict) => return verdict,
-    };
-    match plan.route {
-        Route::Wait(Line::Gateway) => {
-            router.advance_wait(cx, state, &BlockingCommand::once(state, inner, args))
-        }
-        _ => router.begin(cx, state, (command, Shape::Reply), plan, work),
-    }
+    if args.at(3).ends_with(b"?") { Err(NOT_AN_INTEGER.to_owned()) } else { Ok((inner, slots)) }
 }
 
 /// The work of `ONCE` with its `inner` command. The first slot is that of the record, whose commit also remembers the reply.
@@ -71,12 +65,8 @@ fn work_of(
     slots: Vec<Slot>,
 ) -> Result<Work, Unresolved> {
     let own = args.within(INNER);
-    let mut call = Scope::of(state.modes.database).around(&call_of([
-        b"ONCE",
-        args.at(1),
-        args.at(2),
-        args.at(3),
-    ]));
+    let head = call_of([b"ONCE", args.at(1), args.at(2), args.at(3)]);
+    let mut call = Scope::of(state.modes.database).around(&head);
     let (rest, source) = if inner.runs_script() {
         (own.within(2), write_script_call(gateway, state, 0, inner, own)?.source)
     } else if inner.has(Flags::KEYSPACE) {
@@ -99,10 +89,7 @@ fn work_of(
 pub(super) fn open(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let command = state.called().container();
     let slot = gateway.cx.any_slot(state.mode());
-    let work = Work::command(
-        call_of(["SESSION", "OPEN"]).into(),
-        vec![slot],
-        Traits::KEYLESS | Traits::DIRECT,
-    );
+    let traits = Traits::KEYLESS | Traits::DIRECT;
+    let work = Work::command(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
     gateway.router.execute(&mut gateway.cx, state, command, work)
 }

@@ -5,88 +5,61 @@ use sunstar_wire::pubsub::{Audience, Kind, Request};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict, too_many};
+use crate::protocol::{Args, Handled, Verdict};
 use crate::pubsub::{Format, SUBSCRIBE, UNSUBSCRIBE, route_shard_channels};
 
-pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // A subscriber must find what the publisher wrote before.
     let is_held = !state.is_settled() && !state.is_exclusive();
     if is_held && !gateway.pubsub.may_hold(state, args.size()) {
-        return Verdict::Wait;
+        return Ok(Verdict::Wait);
     }
     let (kind, audience) = if state.called().id == Id::PUBLISH {
         (Kind::Channel, Audience::Cluster)
     } else {
-        match route_shard_channels(&mut gateway.cx, state, args.from(1).take(1)) {
-            Ok(audience) => (Kind::Shard, audience),
-            Err(verdict) => return verdict,
-        }
+        (Kind::Shard, route_shard_channels(&mut gateway.cx, state, args.from(1).take(1))?)
     };
     // Check this before the message is copied, which may be long.
     if gateway.pubsub.is_crowded() {
-        return gateway.cx.postpone(state);
+        return Ok(gateway.cx.postpone(state));
     }
-    let request = Request::Publish(kind, args.at(1), args.at(2));
+    let batch = Request::Publish(kind, args.at(1), args.at(2)).into();
     if is_held {
-        return state.hold_message(audience, request.into(), gateway.cx.now);
+        return Ok(state.hold_message(audience, batch, gateway.cx.now));
     }
-    gateway.pubsub.submit_command(
-        &mut gateway.cx,
-        state,
-        audience,
-        request.into(),
-        Format::Receivers,
-    )
+    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, audience, batch, Format::Receivers))
 }
 
-pub(super) fn channels(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 3 {
-        return state.fail(&too_many(args));
-    }
+/// The subcommands of `PUBSUB`.
+pub(super) fn query(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let kind = kind_of(state);
-    gateway.pubsub.query(
-        &mut gateway.cx,
-        state,
-        Request::List(kind, args.get(2).unwrap_or(b"*")).into(),
-        Format::Names,
-    )
+    let (batch, format) = match state.called().id {
+        Id::PUBSUB_NUMPAT => (Request::List(Kind::Pattern, b"*").into(), Format::NumberOfNames),
+        Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => (
+            args.from(2).map(|channel| Request::Count(kind, channel)).collect(),
+            Format::SubscribersOf(args.from(2).map(Vec::from).collect()),
+        ),
+        _ => {
+            args.at_most(3)?;
+            (Request::List(kind, args.get(2).unwrap_or(b"*")).into(), Format::Names)
+        }
+    };
+    Ok(gateway.pubsub.query(&mut gateway.cx, state, batch, format))
 }
 
-pub(super) fn numpat(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.pubsub.query(
-        &mut gateway.cx,
-        state,
-        Request::List(Kind::Pattern, b"*").into(),
-        Format::NumberOfNames,
-    )
-}
-
-pub(super) fn numsub(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let kind = kind_of(state);
-    let batch = args.from(2).map(|channel| Request::Count(kind, channel)).collect();
-    gateway.pubsub.query(
-        &mut gateway.cx,
-        state,
-        batch,
-        Format::SubscribersOf(args.from(2).map(Vec::from).collect()),
-    )
-}
-
-pub(super) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let kind = kind_of(state);
     if kind == Kind::Shard {
         if state.multi.is_in_exec {
-            return state.fail("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client");
+            return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
         }
-        if let Err(verdict) = route_shard_channels(&mut gateway.cx, state, args.from(1)) {
-            return verdict;
-        }
+        route_shard_channels(&mut gateway.cx, state, args.from(1))?;
     }
     for name in args.from(1) {
         gateway.pubsub.add(state, kind, name, gateway.cx.now);
         state.confirm(SUBSCRIBE, kind, Some(name));
     }
-    Verdict::Done
+    Ok(Verdict::Done)
 }
 
 pub(super) fn unsubscribe(

@@ -2,18 +2,19 @@
 //! `SYNC`, for tools that fetch an RDB file.
 
 use sunstar_acl::{Demand, Login};
-use sunstar_base::decimal::read as integer;
 use sunstar_commands::Id;
 use sunstar_commands::rights::KeyAccess;
 
+use super::client::timeout_of;
 use crate::connection::Connection;
 use crate::context::{Part, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, NOT_AN_INTEGER, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, SYNTAX, Verdict};
 
 const NO_REPLICAS: &str = "ERR Sunstar has no Redis replicas. SYNC only sends a file, after REPLCONF rdb-only 1: \
                            use redis-cli --rdb, from Redis 6.2 on";
 
+/// `SAVE`, and `ACL SAVE`. Deployment scripts call that after `SETUSER`, which has stored the users already.
 pub(super) fn save(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.ok()
 }
@@ -35,26 +36,22 @@ pub(super) fn last_save(gateway: &mut Gateway, state: &mut Connection, _: Args<'
 }
 
 /// `WAIT` and `WAITAOF`. Of the majority that has a write, one node counts as the master.
-pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let (counts_local, last) = (state.called().id == Id::WAITAOF, args.len() - 1);
-    let counts: Option<Vec<_>> = (1..last).map(|at| integer(args.at(at))).collect();
-    match (counts.as_deref(), integer(args.at(last))) {
-        (None, _) => return state.fail(NOT_AN_INTEGER),
-        (Some([..0 | 2.., _]), _) => {
-            return state.fail("ERR value is out of range, value must between 0 and 1");
+    match (1..last).map(|at| args.integer(at)).collect::<Result<Vec<_>, _>>()?[..] {
+        [..0 | 2.., _] => {
+            return Err("ERR value is out of range, value must between 0 and 1".into());
         }
-        (Some([_, ..0]), _) => return state.fail("ERR value is out of range, must be positive"),
-        (_, None) => return state.fail("ERR timeout is not an integer or out of range"),
-        (_, Some(..0)) => return state.fail("ERR timeout is negative"),
-        _ => {}
-    }
-    state.reply(|writer| {
+        [_, ..0] => return Err("ERR value is out of range, must be positive".into()),
+        _ => timeout_of(args.at(last))?,
+    };
+    Ok(state.reply(|writer| {
         if counts_local {
             writer.array(2);
             writer.integer(1);
         }
         writer.amount(gateway.cx.view.replicas_written());
-    })
+    }))
 }
 
 /// `REPLCONF`, of which only `rdb-only` has an effect.
@@ -75,20 +72,18 @@ pub(super) fn configure_sync(_: &mut Gateway, state: &mut Connection, args: Args
     state.ok()
 }
 
-pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
     if !state.modes.wants_file {
-        return state.fail(NO_REPLICAS);
+        return Err(NO_REPLICAS.into());
     }
     let (called, user) = (state.called(), state.auth.login.as_ref().map(Login::user));
     if !user.is_some_and(|user| user.permits(Demand::of(called), Some(KeyAccess::READ))) {
-        return state.fail("NOPERM No permissions to read every key");
+        return Err("NOPERM No permissions to read every key".into());
     }
-    if let Err(verdict) = gateway.access.await_users(&mut gateway.cx, state, called) {
-        return verdict;
-    }
-    gateway.ask(state, Question::Export(state.id), |_, parts, writer| {
+    gateway.access.await_users(&mut gateway.cx, state, called)?;
+    Ok(gateway.ask(state, Question::Export(state.id), |_, parts, writer| {
         if let Part::Exported(Err(cause)) = &parts[0] {
             writer.error(&format!("ERR no file was made: {cause}"));
         }
-    })
+    }))
 }

@@ -12,7 +12,7 @@ use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::protocol::{Args, Verdict, too_many};
+use crate::protocol::{Args, Handled, Verdict};
 use crate::stats::SlowCommand;
 
 /// Entries that `SLOWLOG GET` shows unless it is told how many.
@@ -30,26 +30,22 @@ fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
     commands
 }
 
-pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    if args.len() > 3 {
-        return state.fail(&too_many(args));
-    }
+pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.at_most(3)?;
     let count = match args.get(2).map(integer) {
         None => SHOWN,
         Some(Some(-1)) => usize::MAX,
         Some(Some(count @ 0..)) => usize::try_from(count).unwrap_or(usize::MAX),
-        Some(_) => {
-            return state.fail("ERR count should be greater than or equal to -1");
-        }
+        Some(_) => return Err("ERR count should be greater than or equal to -1".into()),
     };
-    gateway.ask(state, Question::SlowCommands, move |cx, parts, writer| {
+    Ok(gateway.ask(state, Question::SlowCommands, move |cx, parts, writer| {
         let mut commands = gathered(cx, parts);
         commands.truncate(count);
         writer.array(commands.len());
         for command in commands {
             write_entry(&command, writer);
         }
-    })
+    }))
 }
 
 fn write_entry(command: &SlowCommand, writer: &mut Writer<'_>) {
@@ -67,8 +63,4 @@ pub(super) fn length(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
     gateway.ask(state, Question::SlowCommands, |cx, parts, writer| {
         writer.amount(gathered(cx, parts).len());
     })
-}
-
-pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.broadcast(state, Question::ForgetSlowCommands)
 }

@@ -6,27 +6,17 @@ use std::ops::Bound::{Included, Unbounded};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
+use super::client::switch;
 use super::fields::WriteFields;
 use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, NOT_AN_INTEGER, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX, Verdict};
 use crate::tracking::is_found;
 
 const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
-
-/// Turns tracking on for a client. The reply waits until every core reports changes, so that no later read misses one.
-fn begin_tracking(gateway: &mut Gateway, state: &mut Connection, wish: TrackingOptions) -> Verdict {
-    let redirects = wish.target.is_some();
-    let question = Question::Track(gateway.cx.settings.core, redirects.then(|| wish.clone()));
-    if !redirects {
-        state.tracking = Some(Box::new(Tracking::new(wish)));
-    }
-    gateway.tracker.enrol(state);
-    gateway.ask(state, question, move |_, parts, writer| {
-        if redirects && !is_found(&parts) { writer.error(NO_TARGET) } else { writer.ok() }
-    })
-}
+const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
+    OPTOUT mode enabled";
 
 /// What follows `CLIENT TRACKING ON` or `OFF`.
 #[derive(Debug, Default)]
@@ -41,41 +31,30 @@ pub(crate) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn read(args: Args<'a>) -> Result<Self, String> {
-        let mut options = Self::default();
-        let mut at = 3;
-        while at < args.len() {
-            let has_more = at + 1 < args.len();
-            if args.is(at, "redirect") && has_more {
-                at += 1;
-                if options.target.is_some() {
-                    return Err(
-                        "ERR A client can only redirect to a single other client".to_owned()
-                    );
+    fn read(args: Args<'a>) -> Result<Self, &'static str> {
+        let (mut options, mut words) = (Self::default(), args.from(3));
+        while let Some(word) = words.next() {
+            match &word.to_ascii_lowercase()[..] {
+                b"redirect" if let Some(target) = words.next() => {
+                    if options.target.is_some() {
+                        return Err("ERR A client can only redirect to a single other client");
+                    }
+                    options.target = Some(integer(target).ok_or(NOT_AN_INTEGER)?.cast_unsigned());
                 }
-                options.target = Some(integer(args.at(at)).ok_or(NOT_AN_INTEGER)?.cast_unsigned());
-            } else if args.is(at, "prefix") && has_more {
-                at += 1;
-                options.prefixes.push(args.at(at));
-            } else if args.is(at, "bcast") {
-                options.broadcast = true;
-            } else if args.is(at, "optin") {
-                options.opt_in = true;
-            } else if args.is(at, "optout") {
-                options.opt_out = true;
-            } else if args.is(at, "noloop") {
-                options.no_loop = true;
-            } else {
-                return Err(SYNTAX.to_owned());
+                b"prefix" if let Some(prefix) = words.next() => options.prefixes.push(prefix),
+                b"bcast" => options.broadcast = true,
+                b"optin" => options.opt_in = true,
+                b"optout" => options.opt_out = true,
+                b"noloop" => options.no_loop = true,
+                _ => return Err(SYNTAX),
             }
-            at += 1;
         }
         Ok(options)
     }
 
     /// The mode that these options ask for, given the client's `present` one.
     fn mode(&self, present: Option<&Mode>) -> Result<Mode, String> {
-        let switch = |what: &str| {
+        let needs_off = |what: &str| {
             format!(
                 "ERR You can't switch {what} before disabling tracking for this client, and then \
                  re-enabling it with a different mode."
@@ -86,7 +65,7 @@ impl<'a> Options<'a> {
             return Err("ERR PREFIX option requires BCAST mode to be enabled".to_owned());
         }
         if present.is_some() && was_broadcast != self.broadcast {
-            return Err(switch("BCAST mode on/off"));
+            return Err(needs_off("BCAST mode on/off"));
         }
         if self.broadcast && (self.opt_in || self.opt_out) {
             return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".to_owned());
@@ -95,8 +74,8 @@ impl<'a> Options<'a> {
             return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".to_owned());
         }
         match present {
-            Some(Mode::OptOut) if self.opt_in => Err(switch("OPTIN/OPTOUT mode")),
-            Some(Mode::OptIn) if self.opt_out => Err(switch("OPTIN/OPTOUT mode")),
+            Some(Mode::OptOut) if self.opt_in => Err(needs_off("OPTIN/OPTOUT mode")),
+            Some(Mode::OptIn) if self.opt_out => Err(needs_off("OPTIN/OPTOUT mode")),
             Some(Mode::Broadcast(prefixes)) => self.add_prefixes(prefixes.clone()),
             _ if self.broadcast => self.add_prefixes(BTreeSet::new()),
             _ if self.opt_in => Ok(Mode::OptIn),
@@ -151,27 +130,25 @@ fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
     found
 }
 
-pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let options = match Options::read(args) {
-        Ok(options) => options,
-        Err(error) => return state.fail(&error),
-    };
-    if args.is(2, "off") {
+/// `CLIENT TRACKING`. The reply to `ON` waits until every core reports changes, so that no later read misses one.
+pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let options = Options::read(args)?;
+    if !switch(args)? {
         gateway.tracker.end_tracking(&mut gateway.cx, state.id);
         state.tracking = None;
-        return state.ok();
+        return Ok(state.ok());
     }
-    if !args.is(2, "on") {
-        return state.fail(SYNTAX);
+    let mode = options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode))?;
+    let wish = TrackingOptions { mode, no_loop: options.no_loop, target: options.target };
+    let redirects = wish.target.is_some();
+    let question = Question::Track(gateway.cx.settings.core, redirects.then(|| wish.clone()));
+    if !redirects {
+        state.tracking = Some(Box::new(Tracking::new(wish)));
     }
-    match options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode)) {
-        Err(error) => state.fail(&error),
-        Ok(mode) => begin_tracking(
-            gateway,
-            state,
-            TrackingOptions { mode, no_loop: options.no_loop, target: options.target },
-        ),
-    }
+    gateway.tracker.enrol(state);
+    Ok(gateway.ask(state, question, move |_, parts, writer| {
+        if redirects && !is_found(&parts) { writer.error(NO_TARGET) } else { writer.ok() }
+    }))
 }
 
 pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -199,24 +176,19 @@ pub(super) fn get_redirection(_: &mut Gateway, state: &mut Connection, _: Args<'
     state.reply(|writer| writer.integer(redirection))
 }
 
-pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let Some(tracking) = &mut state.tracking else {
-        return state.fail("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
-             OPTOUT mode enabled",
-        );
-    };
-    let (wanted, error) = if args.is(2, "yes") {
-        let error = "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.";
-        (Mode::OptIn, error)
-    } else if args.is(2, "no") {
-        let error = "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.";
-        (Mode::OptOut, error)
-    } else {
-        return state.fail(SYNTAX);
+pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    let tracking = state.tracking.as_mut().ok_or(NOT_TRACKING)?;
+    let (wanted, word, mode) = match &args.at(2).to_ascii_lowercase()[..] {
+        b"yes" => (Mode::OptIn, "YES", "OPTIN"),
+        b"no" => (Mode::OptOut, "NO", "OPTOUT"),
+        _ => return Err(SYNTAX.into()),
     };
     if tracking.mode != wanted {
-        return state.fail(error);
+        let error = format!(
+            "ERR CLIENT CACHING {word} is only valid when tracking is enabled in {mode} mode."
+        );
+        return Err(error.into());
     }
     tracking.has_caching = true;
-    state.ok()
+    Ok(state.ok())
 }

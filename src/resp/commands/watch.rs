@@ -68,8 +68,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         watched.charge(bytes, &gateway.cx.budget);
     }
     if new.is_empty() {
-        state.ok();
-        return Verdict::Done;
+        return state.ok();
     }
     let watching = Watching { signs: new.clone() };
     gateway.begin_steps(state, Way::Exclusive, watching, |steps| {
@@ -122,11 +121,8 @@ impl MultiStep for Watching {
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         let database = state.modes.database;
         for (key, sign) in mem::take(&mut self.signs).into_values().flatten() {
-            state.multi.watched.add(Watched {
-                database,
-                key,
-                sign: sign.expect("no step has failed"),
-            });
+            let sign = sign.expect("no step has failed");
+            state.multi.watched.add(Watched { database, key, sign });
         }
         Some(ExecReply::ok())
     }

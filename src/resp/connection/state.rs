@@ -242,6 +242,7 @@ impl Connection {
         match unresolved {
             Unresolved::Wait => Verdict::Wait,
             Unresolved::Failed(failure) => self.fail(&failure.to_string()),
+            Unresolved::Answered(verdict) => verdict,
         }
     }
 

@@ -114,10 +114,10 @@ impl Gateway {
     fn run_here(
         &mut self,
         state: &mut Connection,
-        (called, run): (&'static Command, Handler),
+        (called, handler): (&'static Command, &dyn Handler),
         args: Args<'_>,
     ) -> Verdict {
-        let verdict = run(self, state, args);
+        let verdict = handler.run(self, state, args);
         if verdict != Verdict::Wait {
             audit(state, called, args);
         }

@@ -27,6 +27,18 @@ pub(crate) const NO_ROOM: &str =
 
 pub(crate) const DISABLED: &str = "ERR This instance has cluster support disabled";
 
+impl Args<'_> {
+    /// Fails if a subcommand has more than `count` arguments, including its two names.
+    pub(crate) fn at_most(self, count: usize) -> Result<(), String> {
+        if self.len() > count { Err(too_many(self)) } else { Ok(()) }
+    }
+
+    /// The argument at `position` as an integer.
+    pub(crate) fn integer(self, position: usize) -> Result<i64, &'static str> {
+        self.get(position).and_then(sunstar_base::decimal::read).ok_or(NOT_AN_INTEGER)
+    }
+}
+
 /// Redis' error for an unknown command.
 pub(crate) fn unknown(args: Args<'_>) -> String {
     let mut arguments = String::new();

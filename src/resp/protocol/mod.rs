@@ -22,4 +22,4 @@ pub(crate) use failure::{
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
 pub(crate) use replies::{elements_in, write_encoded, write_failure, write_names};
 pub(crate) use rope::{Rope, Shared};
-pub(crate) use verdict::{Unresolved, Verdict};
+pub(crate) use verdict::{Handled, Unresolved, Verdict};

@@ -15,12 +15,29 @@ pub(crate) enum Verdict {
     Wait,
 }
 
+/// What a handler returns if it uses `?`. An error's text becomes the command's reply.
+pub(crate) type Handled = Result<Verdict, Unresolved>;
+
 /// Why a command cannot go on.
 #[derive(Debug)]
 pub(crate) enum Unresolved {
     /// The command has to wait, and is executed again later.
     Wait,
     Failed(Failure),
+    /// A check has answered the command.
+    Answered(Verdict),
+}
+
+impl From<Verdict> for Handled {
+    fn from(verdict: Verdict) -> Self {
+        Ok(verdict)
+    }
+}
+
+impl From<Verdict> for Unresolved {
+    fn from(verdict: Verdict) -> Self {
+        if verdict == Verdict::Wait { Self::Wait } else { Self::Answered(verdict) }
+    }
 }
 
 impl From<Failure> for Unresolved {

@@ -1,6 +1,7 @@
 //! What the server says of itself and its commands.
 
 use sunstar_base::{ClusterVersion, Micros};
+use sunstar_commands::Command;
 use sunstar_fake_cluster::cluster::Faults;
 use tracing::level_filters::LevelFilter;
 
@@ -288,4 +289,20 @@ fn what_is_not_there_is_an_unknown_command() {
     let heard =
         door.say(client, "MODULE LIST\r\nFUNCTION LIST\r\nFUNCTION FLUSH\r\nMODULE LOAD x\r\n");
     assert_eq!(heard, "*0\r\n*0\r\n+OK\r\n-ERR unknown subcommand 'LOAD'. Try MODULE HELP.\r\n");
+}
+
+#[test]
+fn every_subcommand_of_every_container_is_explained() {
+    let mut door = Door::new(Faults::default());
+    let client = door.connect(1);
+    for command in Command::all().filter(|command| command.is_container()) {
+        let help = door.say(client, &format!("{} HELP\r\n", command.name)).to_lowercase();
+        let names: Vec<_> =
+            help.lines().filter_map(|line| line.strip_prefix('+')?.split(' ').next()).collect();
+        assert_eq!(names[0], command.name);
+        for own in command.subcommands().map(Command::own_name) {
+            // `SLAVES` is the old name of `REPLICAS`, and told by nobody.
+            assert!(names[1..].contains(&own) || own == "slaves", "{command:?} {own}");
+        }
+    }
 }
