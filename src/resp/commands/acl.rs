@@ -6,12 +6,11 @@ use sunstar_acl::{Edit, Selector, User};
 use sunstar_commands::{Categories, Command};
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use crate::access::check;
 use crate::connection::Connection;
 use crate::context::{Part, Question};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, Verdict, wrong_arity};
+use crate::protocol::{Args, Handled, Verdict, WriteFields, wrong_arity};
 
 /// The default number of bits of `ACL GENPASS`.
 const PASSWORD_BITS: i64 = 256;
@@ -58,22 +57,14 @@ pub(super) fn user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 fn describe_user(user: &User, writer: &mut Writer<'_>) {
     writer.map(6);
-    writer.text("flags");
-    let flags = user.flags();
-    writer.set(flags.len());
-    for flag in flags {
-        writer.text(flag);
-    }
-    writer.text("passwords");
-    writer.texts(user.passwords().iter().map(|digest| digest.to_hex()));
+    writer.field("flags").text_set(&user.flags());
+    writer.field("passwords").texts(user.passwords().iter().map(|digest| digest.to_hex()));
     let (root, others) = user.selectors();
     describe_selector(root, writer);
-    writer.text("selectors");
-    writer.array(others.len());
-    for selector in others {
+    writer.field("selectors").list(others, |selector, writer| {
         writer.map(3);
         describe_selector(selector, writer);
-    }
+    });
 }
 
 fn describe_selector(selector: &Selector, writer: &mut Writer<'_>) {
@@ -85,14 +76,12 @@ fn describe_selector(selector: &Selector, writer: &mut Writer<'_>) {
 pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     args.at_most(3)?;
     let Some(name) = args.get(2) else {
-        return Ok(
-            state.reply(|writer| writer.texts(Categories::all().names().collect::<Vec<_>>()))
-        );
+        return Ok(state.reply(|writer| writer.texts(Categories::all().names())));
     };
     let category = Categories::named(name)
         .ok_or_else(|| format!("ERR Unknown category '{}'", args.text(2)))?;
     let shown = Command::all_with_subcommands().filter(|it| it.categories().contains(category));
-    Ok(state.reply(|writer| writer.texts(shown.map(|it| it.name).collect::<Vec<_>>())))
+    Ok(state.reply(|writer| writer.texts(shown.map(|it| it.name))))
 }
 
 pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {

@@ -7,12 +7,11 @@ use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::protocol::{Args, Handled};
+use crate::protocol::{Args, Handled, WriteFields};
 
 const SHOWN_BY_DEFAULT: i64 = 10;
 
@@ -34,28 +33,23 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         }
         entries.cold_sort_by_key(|entry| Reverse(entry.updated));
         entries.truncate(usize::try_from(count).unwrap_or(0).min(kept));
-        writer.array(entries.len());
-        for entry in &entries {
-            describe_refusal(cx, entry, writer);
-        }
+        writer.list(&entries, |entry, writer| describe_refusal(cx, entry, writer));
     }))
 }
 
 fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     let event = &entry.event;
     writer.map(10);
-    writer.integer_field("count", entry.count.cast_signed());
+    writer.field("count").integer(entry.count.cast_signed());
     writer.text_field("reason", event.reason.name());
     writer.text_field("context", event.context);
     writer.text_field("object", &event.object);
     writer.text_field("username", &event.user);
     let age = cx.now.since(entry.updated).0 / 1_000;
-    let age = format!("{}.{:03}", age / 1_000, age % 1_000);
-    writer.text("age-seconds");
-    writer.double(&age);
+    writer.field("age-seconds").double(&format!("{}.{:03}", age / 1_000, age % 1_000));
     writer.text_field("client-info", &entry.client);
     let date = |time: Time| ((cx.settings.wall_offset + time.0) / 1_000).cast_signed();
-    writer.integer_field("entry-id", entry.id.cast_signed());
-    writer.integer_field("timestamp-created", date(entry.created));
-    writer.integer_field("timestamp-last-updated", date(entry.updated));
+    writer.field("entry-id").integer(entry.id.cast_signed());
+    writer.field("timestamp-created").integer(date(entry.created));
+    writer.field("timestamp-last-updated").integer(date(entry.updated));
 }

@@ -9,17 +9,15 @@
 //! slots are in one group would know one node only, and have nobody to ask when that one fails.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot};
 use sunstar_commands::Id;
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::View;
-use crate::protocol::{Args, DISABLED, Verdict};
+use crate::protocol::{Args, DISABLED, Verdict, WriteFields};
 
 /// The error of a node that has just started. Clients would take a partial map for complete; after an error they ask another.
 const PARTIAL: &str =
@@ -143,9 +141,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
         let shards = view.shards();
-        let ranges = view.map.ranges();
-        writer.array(ranges.len());
-        for (first, last, group) in ranges {
+        writer.list(view.map.ranges(), |(first, last, group), writer| {
             let nodes = view.shown_members(group, &shards);
             writer.array(2 + nodes.len());
             writer.integer(i64::from(first));
@@ -158,7 +154,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
                 writer.text(&view.name(node));
                 writer.array(0);
             }
-        }
+        });
     })
 }
 
@@ -169,24 +165,15 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
         let shards = view.shards();
-        writer.array(shards.len());
-        for &group in &shards {
-            let ranges = view.map.ranges().into_iter();
-            let own: Vec<_> = ranges.filter(|&(_, _, owner)| owner == group).collect();
+        writer.list(&shards, |&group, writer| {
+            let own = view.map.ranges().into_iter().filter(|&(_, _, owner)| owner == group);
+            let bounds = own.flat_map(|(first, last, _)| [first, last]);
             writer.map(2);
-            writer.text("slots");
-            writer.array(own.len() * 2);
-            for (first, last, _) in own {
-                writer.integer(i64::from(first));
-                writer.integer(i64::from(last));
-            }
-            writer.text("nodes");
-            let members = view.shown_members(group, &shards);
-            writer.array(members.len());
-            for node in members {
+            writer.field("slots").list(bounds, |slot, writer| writer.integer(slot.into()));
+            writer.field("nodes").list(view.shown_members(group, &shards), |node, writer| {
                 shard_node(view, group, node, listener, writer);
-            }
-        }
+            });
+        });
     })
 }
 
@@ -195,39 +182,33 @@ fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer
     let leads = view.primary(group) == Some(node);
     writer.map(7);
     writer.text_field("id", view.name(node));
-    writer.integer_field("port", i64::from(port));
+    writer.field("port").integer(i64::from(port));
     writer.text_field("ip", host);
     writer.text_field("endpoint", host);
     writer.text_field("role", if leads { "master" } else { "replica" });
-    writer.integer_field("replication-offset", 0);
+    writer.field("replication-offset").integer(0);
     writer.text_field("health", if view.is_up(node) { "online" } else { "failed" });
 }
 
 pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
-        let mut text = String::new();
-        for node in &view.map.nodes {
-            line_of(view, node.id, listener, &mut text);
-        }
-        writer.verbatim(&text);
+        let lines = view.map.nodes.iter().map(|node| line_of(view, node.id, listener));
+        writer.verbatim(&lines.collect::<String>());
     })
 }
 
-fn line_of(view: &View, node: NodeId, listener: usize, text: &mut String) {
+fn line_of(view: &View, node: NodeId, listener: usize) -> String {
     let myself = if node == view.node { "myself," } else { "" };
     let (flags, link) =
         if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };
     let (host, port) = view.address(node, listener).unwrap_or(("", 0));
     let (name, epoch) = (view.name(node), view.map.epoch);
-    write!(text, "{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}")
-        .expect("a string takes everything");
-    for (first, last) in view.slots_of(node) {
-        let run =
-            if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };
-        run.expect("a string takes everything");
-    }
-    text.push('\n');
+    let run = |(first, last)| {
+        if first == last { format!(" {first}") } else { format!(" {first}-{last}") }
+    };
+    let slots: String = view.slots_of(node).map(run).collect();
+    format!("{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}{slots}\n")
 }
 
 /// `CLUSTER REPLICAS` lists none, because every node is presented as a master. `CLUSTER COUNT-FAILURE-REPORTS` is always
@@ -250,16 +231,15 @@ pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     let wall_offset = gateway.cx.settings.wall_offset;
     cluster_reply(gateway, state, |view, writer| {
         let up = view.nodes.iter().filter(|&(&node, known)| known.is_up && node != view.node);
-        writer.array(up.clone().count());
-        for (&node, known) in up {
+        writer.list(up, |(&node, known), writer| {
             let since = (wall_offset + known.since.0) / 1_000;
             writer.map(6);
             writer.text_field("direction", "to");
             writer.text_field("node", view.name(node));
-            writer.integer_field("create-time", since.cast_signed());
+            writer.field("create-time").integer(since.cast_signed());
             writer.text_field("events", "rw");
-            writer.integer_field("send-buffer-allocated", 0);
-            writer.integer_field("send-buffer-used", 0);
-        }
+            writer.field("send-buffer-allocated").integer(0);
+            writer.field("send-buffer-used").integer(0);
+        });
     })
 }

@@ -3,11 +3,10 @@
 use sunstar_commands::{Categories, Command, Keys, Search};
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use super::synopsis::Synopsis;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, SYNTAX, Verdict, patterns, write_names};
+use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields, patterns};
 
 /// Names in one `COMMAND INFO` or `DOCS`, at most: more than Redis has commands. A name of a few bytes is answered
 /// with kilobytes, so a command full of them would take gigabytes.
@@ -30,13 +29,10 @@ pub(super) fn count(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Ver
 pub(super) fn info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let names = names_in(args)?;
     Ok(state.reply(|writer| {
-        writer.array(names.len());
-        for name in names {
-            match Command::listed_as(name) {
-                Some(called) => describe(called, writer),
-                None => writer.null_array(),
-            }
-        }
+        writer.list(names, |name, writer| match Command::listed_as(name) {
+            Some(called) => describe(called, writer),
+            None => writer.null_array(),
+        });
     }))
 }
 
@@ -44,24 +40,19 @@ fn describe(command: &'static Command, writer: &mut Writer<'_>) {
     writer.array(10);
     writer.text(command.name);
     writer.integer(command.arity.into());
-    write_names(command.flags.names(), writer);
+    writer.flags(command.flags.names());
     // Cluster clients route by shard channels as by keys.
     let specs = [command.keys, command.shard_channels].concat();
     for number in key_range(&specs) {
         writer.integer(number.into());
     }
-    write_names(command.categories().tags(), writer);
-    writer.set(command.tips.len());
-    for tip in command.tips {
-        writer.text(tip.0);
-    }
+    writer.flags(command.categories().tags());
+    writer.text_set(&command.tips.iter().map(|tip| tip.0).collect::<Vec<_>>());
     specify(&specs, command.key_notes, writer);
-    if !command.is_container() {
-        return writer.set(0);
-    }
-    writer.array(command.subcommands().len());
-    for subcommand in command.subcommands() {
-        describe(subcommand, writer);
+    if command.is_container() {
+        writer.list(command.subcommands(), describe)
+    } else {
+        writer.set(0)
     }
 }
 
@@ -82,24 +73,21 @@ fn specify(specs: &[Keys], notes: Option<&str>, writer: &mut Writer<'_>) {
         if let Some(notes) = notes {
             writer.text_field("notes", notes);
         }
-        writer.text("flags");
-        write_names(keys.access.names(), writer);
+        writer.field("flags").flags(keys.access.names());
         locate(keys, writer);
     }
 }
 
 fn locate(keys: &Keys, writer: &mut Writer<'_>) {
     let mut step = |name, kind, keyword: Option<&str>, numbers: &[(&str, i32)]| {
-        writer.text(name);
-        writer.map(2);
+        writer.field(name).map(2);
         writer.text_field("type", kind);
-        writer.text("spec");
-        writer.map(numbers.len() + usize::from(keyword.is_some()));
+        writer.field("spec").map(numbers.len() + usize::from(keyword.is_some()));
         if let Some(keyword) = keyword {
             writer.text_field("keyword", keyword);
         }
         for &(field, number) in numbers {
-            writer.integer_field(field, number.into());
+            writer.field(field).integer(number.into());
         }
     };
     match keys.search {

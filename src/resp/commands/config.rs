@@ -11,12 +11,11 @@ use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
 use super::config_table::{Changes, Setting, names, settings, unusable_settings, value_of};
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
 use crate::node::{Assignment, LOG_LEVELS, Listener, Parameter, Stamp};
-use crate::protocol::{Args, Handled, SYNTAX, patterns};
+use crate::protocol::{Args, Handled, SYNTAX, WriteFields, patterns};
 use crate::pubsub::letters_of;
 
 const TOO_OLD: &str =

@@ -5,12 +5,11 @@ use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Protocol;
 
 use super::client::plain_name;
-use super::fields::WriteFields;
 use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
 use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD};
 use crate::node_wide::followed_address;
-use crate::protocol::{Args, Handled, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields};
 
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
     sure your configuration is correct?";
@@ -103,11 +102,10 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         writer.map(7);
         writer.text_field("server", "redis");
         writer.text_field("version", REDIS_VERSION);
-        writer.integer_field("proto", protocol.number());
-        writer.integer_field("id", client);
+        writer.field("proto").integer(protocol.number());
+        writer.field("id").integer(client);
         writer.text_field("mode", mode);
         writer.text_field("role", if is_replica { "replica" } else { "master" });
-        writer.text("modules");
-        writer.array(0);
+        writer.field("modules").array(0);
     }))
 }

@@ -11,11 +11,12 @@ use sunstar_lua::Library;
 use sunstar_rdb::payload;
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Failure, Refusal, Unresolved, Verdict, patterns, too_many};
+use crate::protocol::{
+    Args, Failure, Refusal, Unresolved, Verdict, WriteFields, patterns, too_many,
+};
 use crate::routing::{READ, WRITE};
 use crate::scripts::{Described, KnownLibraries, Libraries, Program};
 

@@ -10,7 +10,7 @@ use sunstar_commands::{Access, Command, Id, Search};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, write_names};
+use crate::protocol::{Args, Handled, WriteFields};
 
 /// A key's position, and what is done to it.
 type Found = (usize, Access);
@@ -19,16 +19,14 @@ pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
     let (args, has_flags) = (args.within(2), state.called().id == Id::COMMAND_GETKEYSANDFLAGS);
     let keys = keys_of(args)?;
     Ok(state.reply(|writer| {
-        writer.array(keys.len());
-        for (at, access) in keys {
-            if has_flags {
-                writer.array(2);
-                writer.bulk(args.at(at));
-                write_names(access.names(), writer);
-            } else {
-                writer.bulk(args.at(at));
+        writer.list(keys, |(at, access), writer| {
+            if !has_flags {
+                return writer.bulk(args.at(at));
             }
-        }
+            writer.array(2);
+            writer.bulk(args.at(at));
+            writer.flags(access.names());
+        });
     }))
 }
 

@@ -10,7 +10,7 @@ use super::{
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, Verdict};
+use crate::protocol::{Args, Handled, Verdict, WriteFields};
 
 /// Executes a command whose arity and rights are checked.
 pub(crate) trait Handler {
@@ -39,10 +39,7 @@ impl Handler for Help {
         let name = state.called().container().name.to_ascii_uppercase();
         let first = format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
         let text = [&first, self.0, "HELP", "    Print this help."].join("\n");
-        state.reply(|writer| {
-            writer.array(text.lines().count());
-            text.lines().for_each(|line| writer.simple(line));
-        })
+        state.reply(|writer| writer.list(text.lines(), |line, writer| writer.simple(line)))
     }
 }
 

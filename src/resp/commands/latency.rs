@@ -3,13 +3,12 @@
 
 use std::fmt::Write as _;
 
-use super::fields::WriteFields;
 use super::graph;
 use crate::connection::Connection;
 use crate::context::{Part, Question, sum_of};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, Verdict, WriteFields};
 use crate::stats::{Event, Latencies};
 
 fn gathered(parts: Vec<Part>) -> Latencies {
@@ -21,30 +20,24 @@ fn gathered(parts: Vec<Part>) -> Latencies {
 
 pub(super) fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.ask(state, Question::Latencies, |_, parts, writer| {
-        let Latencies(events) = gathered(parts);
-        writer.array(events.len());
-        for (name, event) in &events {
+        writer.list(gathered(parts).0, |(name, event), writer| {
             let &(second, millis) = event.samples.back().expect("an event has samples");
             writer.array(4);
-            writer.text(name);
+            writer.text(&name);
             for number in [second, millis, event.max] {
                 writer.integer(number.cast_signed());
             }
-        }
+        });
     })
 }
 
 pub(super) fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted = args.text(2);
     gateway.ask(state, Question::Latencies, move |_, parts, writer| {
-        let Latencies(mut events) = gathered(parts);
-        let samples = events.remove(&wanted).unwrap_or_default().samples;
-        writer.array(samples.len());
-        for (second, millis) in samples {
-            writer.array(2);
-            writer.integer(second.cast_signed());
-            writer.integer(millis.cast_signed());
-        }
+        let event = gathered(parts).0.remove(&wanted).unwrap_or_default();
+        writer.list(event.samples, |(second, millis), writer| {
+            writer.list([second, millis], |number, writer| writer.integer(number.cast_signed()));
+        });
     })
 }
 
@@ -98,12 +91,10 @@ pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Arg
         let shown: Vec<_> = shown.collect();
         writer.map(shown.len());
         for (name, figures, histogram) in shown {
-            writer.text(name);
-            writer.map(2);
-            writer.integer_field("calls", figures.calls.cast_signed());
-            writer.text("histogram_usec");
+            writer.field(name).map(2);
+            writer.field("calls").integer(figures.calls.cast_signed());
             let doublings = histogram.doublings();
-            writer.map(doublings.len());
+            writer.field("histogram_usec").map(doublings.len());
             for (micros, calls) in doublings {
                 writer.integer(micros.cast_signed());
                 writer.integer(calls.cast_signed());

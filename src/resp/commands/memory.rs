@@ -2,12 +2,11 @@
 
 use sunstar_base::eviction::Eviction;
 
-use super::fields::WriteFields;
 use super::info::hundredths;
 use crate::connection::Connection;
 use crate::context::{Question, sum_of};
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, Verdict, WriteFields};
 
 /// The percentage of the limit from which on `MEMORY DOCTOR` warns that memory is scarce.
 const SCARCE: u64 = 90;
@@ -69,16 +68,14 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
         ];
         writer.map(amounts.len() + percentages.len() + 2 * ratios.len());
         for (name, value) in amounts {
-            writer.integer_field(name, value.cast_signed());
+            writer.field(name).integer(value.cast_signed());
         }
         for (name, part, whole) in percentages {
-            writer.text(&format!("{name}.percentage"));
-            writer.double(&hundredths(part * 100, whole));
+            writer.field(&format!("{name}.percentage")).double(&hundredths(part * 100, whole));
         }
         for (ratio, difference, base) in ratios {
-            writer.text(ratio);
-            writer.double(&hundredths(resident, base));
-            writer.integer_field(difference, resident.cast_signed() - base.cast_signed());
+            writer.field(ratio).double(&hundredths(resident, base));
+            writer.field(difference).integer(resident.cast_signed() - base.cast_signed());
         }
     })
 }

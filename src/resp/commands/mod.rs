@@ -11,7 +11,6 @@ mod config_table;
 mod connection;
 mod databases;
 mod eval;
-mod fields;
 mod function;
 mod get_keys;
 mod graph;

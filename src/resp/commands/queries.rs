@@ -4,14 +4,13 @@
 //! not accept.
 
 use sunstar_wire::pubsub::{Answer, Batch, Request};
-use sunstar_wire::resp::{Protocol, RequestParser, Writer};
+use sunstar_wire::resp::RequestParser;
 
 use super::client_list::serve_clients;
-use super::fields::WriteFields;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
-use crate::protocol::{Args, LIMITS};
+use crate::protocol::{Args, LIMITS, request_of};
 use crate::pubsub::BatchLimits;
 
 /// Answers each request of a batch from the broker. `figures` returns this core's current figures.
@@ -59,7 +58,7 @@ pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
     }
     let mut batch = Batch::default();
     for name in names {
-        batch.push(Request::Clients(0, &command_of(&["SENTINEL", "ASKED", "FOR", name])));
+        batch.push(Request::Clients(0, &request_of(["SENTINEL", "ASKED", "FOR", name])));
     }
     gateway.pubsub.broadcast(&mut gateway.cx, batch);
 }
@@ -79,7 +78,7 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
         && cx.service.loading.is_none()
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
     {
-        let batch = Request::Clients(asker, &command_of(&["INFO", "KEYSPACE"])).into();
+        let batch = Request::Clients(asker, &request_of(["INFO", "KEYSPACE"])).into();
         gateway.pubsub.query_first(&mut gateway.cx, &mut gateway.inquiries, batch);
     }
 }
@@ -104,10 +103,4 @@ pub(super) fn sum_of_keys(answer: &Answer) -> NodeFigures {
         sum.add(&NodeFigures { keys, expiring_keys, databases, expiring_in_ms, ..rest });
     }
     sum
-}
-
-fn command_of(words: &[&str]) -> Vec<u8> {
-    let mut command = Vec::new();
-    Writer::new(&mut command, Protocol::Resp2).texts(words);
-    command
 }

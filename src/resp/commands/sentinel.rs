@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use super::queries::share_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::{Listener, MASTER_NAMES, SentinelEvent, host_and_port};
 use crate::node_wide::master_of;
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, Verdict, WriteFields};
 use crate::pubsub::announce;
 
 const NO_PLAIN: &str =
@@ -20,8 +19,6 @@ const NO_PLAIN: &str =
 
 /// The name of the master, until the operator lists others.
 pub(super) const FIRST_NAME: &str = "mymaster";
-
-type Fields = Vec<(&'static str, String)>;
 
 /// The node to name as the master, with its address for this listener's clients.
 fn master_for(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
@@ -77,10 +74,7 @@ pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     let all: Vec<String> = listed_names(&gateway.cx).map(str::to_owned).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
     answer(gateway, state, &all, |cx, listener, writer| {
-        writer.array(all.len());
-        for name in &all {
-            write_master(cx, listener, name, writer);
-        }
+        writer.list(&all, |name, writer| write_master(cx, listener, name, writer));
     })
 }
 
@@ -90,40 +84,32 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
         let Some((master, (master_host, master_port))) = master_for(cx, listener) else {
             return writer.array(0);
         };
-        let replicas: Vec<_> = others(cx, listener, master).collect();
-        writer.array(replicas.len());
-        for (node, address @ (host, port)) in replicas {
+        writer.list(others(cx, listener, master), |(node, address @ (host, port)), writer| {
             let is_unfit = node == cx.view.node && (cx.service.loading.is_some() || cx.is_stopping);
             let is_up = cx.view.nodes[&node].is_up && !is_unfit;
             let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
-            let mut fields = instance(cx, (&format!("{host}:{port}"), node), address, flags);
-            fields.extend([
-                ("role-reported", "slave".to_owned()),
-                ("master-link-down-time", "0".to_owned()),
-                ("master-link-status", if is_up { "ok" } else { "err" }.to_owned()),
-                ("master-host", master_host.to_owned()),
-                ("master-port", master_port.to_string()),
-                ("slave-priority", "100".to_owned()),
-                ("slave-repl-offset", "0".to_owned()),
-                ("replica-announced", "1".to_owned()),
-            ]);
-            write_fields(&fields, writer);
-        }
+            let more = [
+                ("role-reported", "slave"),
+                ("master-link-down-time", "0"),
+                ("master-link-status", if is_up { "ok" } else { "err" }),
+                ("master-host", master_host),
+                ("master-port", &master_port.to_string()),
+                ("slave-priority", "100"),
+                ("slave-repl-offset", "0"),
+                ("replica-announced", "1"),
+            ];
+            write_instance(cx, (&format!("{host}:{port}"), node), address, flags, &more, writer);
+        });
     })
 }
 
 pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     answer(gateway, state, &[], |cx, listener, writer| {
-        let others: Vec<_> = others(cx, listener, cx.view.node).collect();
-        writer.array(others.len());
-        for (node, address) in others {
-            let flags = if cx.view.nodes[&node].is_up {
-                "sentinel"
-            } else {
-                "s_down,sentinel,disconnected"
-            };
-            write_fields(&instance(cx, (&cx.view.name(node), node), address, flags), writer);
-        }
+        writer.list(others(cx, listener, cx.view.node), |(node, address), writer| {
+            let is_up = cx.view.nodes[&node].is_up;
+            let flags = if is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
+            write_instance(cx, (&cx.view.name(node), node), address, flags, &[], writer);
+        });
     })
 }
 
@@ -192,36 +178,28 @@ fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Write
     let (node, address) =
         named.unwrap_or_else(|| (own, cx.view.plain_address(own, 0).unwrap_or_default()));
     let flags = if named.is_some() { "master" } else { "s_down,o_down,master" };
-    let mut fields = instance(cx, (name, node), address, flags);
-    fields.extend([
-        ("role-reported", "master".to_owned()),
-        ("config-epoch", cx.view.map.epoch.to_string()),
-        ("num-slaves", named.map_or(0, |_| others(cx, listener, node).count()).to_string()),
-        ("num-other-sentinels", others(cx, listener, own).count().to_string()),
-        ("quorum", (cx.view.map.nodes.len() / 2 + 1).to_string()),
-        ("parallel-syncs", "1".to_owned()),
-    ]);
-    write_fields(&fields, writer);
+    let more = [
+        ("role-reported", "master"),
+        ("config-epoch", &cx.view.map.epoch.to_string()),
+        ("num-slaves", &named.map_or(0, |_| others(cx, listener, node).count()).to_string()),
+        ("num-other-sentinels", &others(cx, listener, own).count().to_string()),
+        ("quorum", &(cx.view.map.nodes.len() / 2 + 1).to_string()),
+        ("parallel-syncs", "1"),
+    ];
+    write_instance(cx, (name, node), address, flags, &more, writer);
 }
 
-fn instance(
+/// Writes the fields that masters, replicas and Sentinels have in common, and then `more`.
+fn write_instance(
     cx: &Context,
     (name, node): (&str, NodeId),
     (host, port): (&str, u16),
     flags: &str,
-) -> Fields {
-    vec![
-        ("name", name.to_owned()),
-        ("ip", host.to_owned()),
-        ("port", port.to_string()),
-        ("runid", cx.view.name(node)),
-        ("flags", flags.to_owned()),
-    ]
-}
-
-fn write_fields(fields: &Fields, writer: &mut Writer<'_>) {
-    writer.map(fields.len());
-    for (name, value) in fields {
-        writer.text_field(name, value);
-    }
+    more: &[(&str, &str)],
+    writer: &mut Writer<'_>,
+) {
+    let (port, id) = (port.to_string(), cx.view.name(node));
+    let common = [("name", name), ("ip", host), ("port", &port), ("runid", &id), ("flags", flags)];
+    writer.map(common.len() + more.len());
+    common.iter().chain(more).for_each(|(name, value)| writer.text_field(name, value));
 }

@@ -1,11 +1,10 @@
 //! `TIME`, `ROLE`, `LOLWUT`, `MONITOR`, and `MODULE LIST`, which is always empty.
 
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
 use crate::node_wide::followed_address;
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, Verdict, WriteFields};
 
 pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let (seconds, micros) = gateway.cx.wall();

@@ -7,12 +7,11 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
 use crate::connection::Connection;
 use crate::context::{Context, Part, Question};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::protocol::{Args, Handled, Verdict};
+use crate::protocol::{Args, Handled, Verdict, WriteFields};
 use crate::stats::SlowCommand;
 
 /// Entries that `SLOWLOG GET` shows unless it is told how many.
@@ -39,12 +38,7 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         Some(_) => return Err("ERR count should be greater than or equal to -1".into()),
     };
     Ok(gateway.ask(state, Question::SlowCommands, move |cx, parts, writer| {
-        let mut commands = gathered(cx, parts);
-        commands.truncate(count);
-        writer.array(commands.len());
-        for command in commands {
-            write_entry(&command, writer);
-        }
+        writer.list(gathered(cx, parts).iter().take(count), write_entry);
     }))
 }
 

@@ -12,60 +12,7 @@
 use sunstar_commands::Command;
 use sunstar_wire::resp::Writer;
 
-use super::fields::WriteFields;
-
-/// Arguments of these names are keys.
-const KEYS: &[&str] = &[
-    "key",
-    "key1",
-    "key2",
-    "newkey",
-    "destkey",
-    "source",
-    "destination",
-    "sourcekey",
-    "src",
-    "dst",
-];
-
-/// Arguments of these names are whole numbers, and so are those that begin with `num`.
-const INTEGERS: &[&str] = &[
-    "bit",
-    "bits",
-    "client-id",
-    "count",
-    "cursor",
-    "db",
-    "decrement",
-    "destination-db",
-    "end",
-    "entries-read",
-    "frequency",
-    "increment",
-    "index",
-    "index1",
-    "index2",
-    "milliseconds",
-    "min-match-len",
-    "ms",
-    "len",
-    "limit",
-    "rank",
-    "stop",
-    "offset",
-    "protover",
-    "seconds",
-    "sequence",
-    "slot",
-    "start",
-    "timeout",
-    "ttl",
-    "version",
-];
-
-/// Arguments of these names are floating-point numbers.
-const DOUBLES: &[&str] =
-    &["float-increment", "score", "longitude", "latitude", "radius", "width", "height"];
+use crate::protocol::WriteFields;
 
 /// An argument, or several in brackets.
 #[derive(Debug, PartialEq, Eq)]
@@ -107,46 +54,35 @@ impl Synopsis {
     }
 
     pub(super) fn write(&self, writer: &mut Writer<'_>) {
-        self.write_all(&self.arguments, &mut 0, writer);
+        let mut keys = 0;
+        writer.list(&self.arguments, |it, writer| self.write_one(it, &mut keys, writer));
     }
 
-    /// Writes an array of arguments. `keys` counts the keys that were written before.
-    fn write_all(&self, arguments: &[Argument], keys: &mut usize, writer: &mut Writer<'_>) {
-        writer.array(arguments.len());
-        for argument in arguments {
-            self.write_one(argument, keys, writer);
-        }
-    }
-
+    /// Writes an argument. `keys` counts the keys that were written before.
     fn write_one(&self, argument: &Argument, keys: &mut usize, writer: &mut Writer<'_>) {
         let Argument { name, token, ref kind, is_optional, is_repeated } = *argument;
         let flags = [(is_optional, "optional"), (is_repeated, "multiple")];
         let flags: Vec<&str> = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
-        let is_key = *kind == Kind::Value && KEYS.contains(&name);
+        let is_key = argument.kind_name() == "key";
         let optional = [is_key, token.is_some(), !flags.is_empty()];
         writer.map(3 + optional.iter().filter(|is| **is).count());
         let name = if *kind == Kind::Token { name.to_ascii_lowercase() } else { name.to_owned() };
         writer.text_field("name", &name);
         writer.text_field("type", argument.kind_name());
         if is_key {
-            let index = (*keys).min(self.keys.saturating_sub(1));
-            writer.integer_field("key_spec_index", index.try_into().unwrap_or(i64::MAX));
+            writer.field("key_spec_index").amount((*keys).min(self.keys.saturating_sub(1)));
             *keys += 1;
         }
         if let Some(token) = token {
             writer.text_field("token", token);
         }
         if !flags.is_empty() {
-            writer.text("flags");
-            writer.simple_set(&flags);
+            writer.field("flags").simple_set(&flags);
         }
         match kind {
-            Kind::Token | Kind::Value => {
-                writer.text_field("display_text", &name);
-            }
+            Kind::Token | Kind::Value => writer.text_field("display_text", &name),
             Kind::Block(all) | Kind::OneOf(all) => {
-                writer.text("arguments");
-                self.write_all(all, keys, writer);
+                writer.field("arguments").list(all, |it, writer| self.write_one(it, keys, writer));
             }
         }
     }
@@ -165,15 +101,28 @@ impl Argument {
             Kind::Token => "pure-token",
             Kind::Block(_) => "block",
             Kind::OneOf(_) => "oneof",
-            Kind::Value if KEYS.contains(&self.name) => "key",
-            Kind::Value if INTEGERS.contains(&self.name) || self.name.starts_with("num") => {
-                "integer"
-            }
-            Kind::Value if self.name.starts_with("unix-time") => "unix-time",
-            Kind::Value if DOUBLES.contains(&self.name) => "double",
-            Kind::Value if self.name == "pattern" => "pattern",
-            Kind::Value => "string",
+            Kind::Value => type_of_value(self.name),
         }
+    }
+}
+
+/// The type of a value, which follows from its name.
+fn type_of_value(name: &str) -> &'static str {
+    match name {
+        "key" | "key1" | "key2" | "newkey" | "destkey" | "source" | "destination" | "sourcekey"
+        | "src" | "dst" => "key",
+        "bit" | "bits" | "client-id" | "count" | "cursor" | "db" | "decrement"
+        | "destination-db" | "end" | "entries-read" | "frequency" | "increment" | "index"
+        | "index1" | "index2" | "milliseconds" | "min-match-len" | "ms" | "len" | "limit"
+        | "rank" | "stop" | "offset" | "protover" | "seconds" | "sequence" | "slot" | "start"
+        | "timeout" | "ttl" | "version" => "integer",
+        _ if name.starts_with("num") => "integer",
+        _ if name.starts_with("unix-time") => "unix-time",
+        "float-increment" | "score" | "longitude" | "latitude" | "radius" | "width" | "height" => {
+            "double"
+        }
+        "pattern" => "pattern",
+        _ => "string",
     }
 }
 
@@ -251,6 +200,13 @@ mod tests {
         (if is_optional { 0 } else { least }, is_open || is_optional || argument.is_repeated)
     }
 
+    fn has_key(argument: &Argument) -> bool {
+        match &argument.kind {
+            Kind::Block(all) | Kind::OneOf(all) => all.iter().any(has_key),
+            Kind::Token | Kind::Value => argument.kind_name() == "key",
+        }
+    }
+
     #[test]
     fn as_many_arguments_are_told_as_are_taken() {
         let mut wrong = Vec::new();
@@ -271,9 +227,7 @@ mod tests {
             if called.arity != arity {
                 wrong.push(format!("{called:?}: {arity}, not {}", called.arity));
             }
-            let has_keys =
-                KEYS.iter().any(|key| format!("{arguments:?}").contains(&format!("{key:?}")));
-            assert!(called.keys.is_empty() || has_keys, "{called:?}");
+            assert!(called.keys.is_empty() || arguments.iter().any(has_key), "{called:?}");
         }
         assert_eq!(wrong, [""; 0]);
     }

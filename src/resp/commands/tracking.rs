@@ -7,11 +7,10 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
 use super::client::switch;
-use super::fields::WriteFields;
 use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX, Verdict};
+use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX, Verdict, WriteFields};
 use crate::tracking::is_found;
 
 const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
@@ -160,14 +159,9 @@ pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>
     let redirection = state.redirection();
     state.reply(|writer| {
         writer.map(3);
-        writer.text("flags");
-        writer.set(flags.len());
-        for flag in &flags {
-            writer.text(flag);
-        }
-        writer.integer_field("redirect", redirection);
-        writer.text("prefixes");
-        writer.texts(&prefixes);
+        writer.field("flags").text_set(&flags);
+        writer.field("redirect").integer(redirection);
+        writer.field("prefixes").texts(&prefixes);
     })
 }
 

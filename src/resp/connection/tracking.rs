@@ -7,6 +7,8 @@ use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Index};
 use sunstar_wire::resp::{Protocol, Writer};
 
+use crate::protocol::WriteFields;
+
 /// The most log positions of a client's own writes that are remembered for `NOLOOP`.
 const OWN_MAX: usize = 4_096;
 
@@ -245,9 +247,8 @@ pub(crate) fn write_invalidation(stale: &Stale, writer: &mut Writer<'_>) {
         writer.push(2);
         writer.text("invalidate");
     }
-    let Some(keys) = stale else { return writer.null() };
-    writer.array(keys.len());
-    for key in keys {
-        writer.bulk(key);
+    match stale {
+        Some(keys) => writer.texts(keys),
+        None => writer.null(),
     }
 }

@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_wire::resp::{Limits, Protocol, RequestParser, Writer};
+use sunstar_wire::resp::{Limits, RequestParser};
 
+use super::fields::request_of;
 use super::rope::{Rope, Shared};
 
 /// The limits of a command that is parsed in place. One with a longer argument gets a buffer of its own.
@@ -101,11 +102,7 @@ impl<'a> Args<'a> {
 
     /// Encodes the command in RESP, as a client would send it.
     pub(crate) fn to_request(self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        let mut writer = Writer::new(&mut bytes, Protocol::Resp2);
-        writer.array(self.len());
-        self.from(0).for_each(|argument| writer.bulk(argument));
-        bytes
+        request_of(self.from(0))
     }
 
     /// The argument at `position` as text, with invalid UTF-8 replaced.

@@ -4,6 +4,7 @@ mod args;
 mod budget;
 mod errors;
 mod failure;
+mod fields;
 pub(crate) mod keys;
 pub(crate) mod patterns;
 mod replies;
@@ -19,7 +20,8 @@ pub(crate) use errors::{
 pub(crate) use failure::{
     Answered, Code, Extent, Failure, Refusal, UNANSWERED, UNREADABLE, reply_of,
 };
+pub(crate) use fields::{WriteFields, request_of};
 pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
-pub(crate) use replies::{elements_in, write_encoded, write_failure, write_names};
+pub(crate) use replies::{elements_in, write_encoded, write_failure};
 pub(crate) use rope::{Rope, Shared};
 pub(crate) use verdict::{Handled, Unresolved, Verdict};

@@ -45,9 +45,3 @@ fn awaits_upgrade(reply: &[u8]) -> Option<String> {
         name.escape_ascii()
     ))
 }
-
-/// Writes the names of flags as a set.
-pub(crate) fn write_names(names: impl Iterator<Item = String>, writer: &mut Writer<'_>) {
-    let names: Vec<_> = names.collect();
-    writer.simple_set(&names.iter().map(String::as_str).collect::<Vec<_>>());
-}

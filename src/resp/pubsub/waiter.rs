@@ -5,6 +5,7 @@ use sunstar_wire::resp::Writer;
 
 use crate::connection::Awaited;
 use crate::node_wide::Inquiry;
+use crate::protocol::WriteFields;
 
 const TOO_MANY: &str = "ERR a node has more than 8 MiB of matching names, or matching takes too long: use a \
                         narrower or simpler pattern, or INFO";
@@ -54,10 +55,7 @@ impl Format {
             }
             _ if answers[0].is_partial => writer.error(TOO_MANY),
             Self::NumberOfNames => writer.amount(answers[0].names.len()),
-            Self::Names => {
-                writer.array(answers[0].names.len());
-                answers[0].names.iter().for_each(|name| writer.bulk(name));
-            }
+            Self::Names => writer.texts(&answers[0].names),
         }
     }
 }
