@@ -117,11 +117,8 @@ impl<S: Copy> Transport<S> {
     ) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with(figures) else {
-                return self
-                    .gateway
-                    .barriers
-                    .has_reads()
-                    .then_some(TransportOutput::Local(BARRIERS));
+                let has_reads = self.gateway.barriers.has_reads();
+                return has_reads.then_some(TransportOutput::Local(BARRIERS));
             };
             let output = match output {
                 Output::Core(Action::Connect { connection, address }) => {

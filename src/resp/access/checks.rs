@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use sunstar_acl::{Event, Guard, LogEntry, Login, LoginError, Policy, Reason};
-use sunstar_base::Freshness;
+use sunstar_base::{Freshness, Time};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery;
@@ -88,12 +88,10 @@ impl Access {
             return Ok(());
         }
         let Some(login) = &state.auth.login else {
-            let is_open = called.has(Flags::NO_AUTH);
-            return if is_open {
-                Ok(())
-            } else {
-                Err(cx.reject_or_abort(state, called, &LoginError::Missing.to_string()))
-            };
+            if called.has(Flags::NO_AUTH) {
+                return Ok(());
+            }
+            return Err(cx.reject_or_abort(state, called, &LoginError::Missing.to_string()));
         };
         let user = login.user();
         // Rights may have been taken away since the commands were queued.
@@ -103,7 +101,7 @@ impl Access {
         let Err(refusal) = checked else { return Ok(()) };
         let (error, event) = (refusal.error(user), refusal.into_event(user, context_of(state)));
         state.last = Some(called);
-        self.log_refusal(cx, state, event);
+        self.log_refusal(event, &state.describe(cx.now), cx.now);
         Err(cx.reject_or_abort(state, called, &error))
     }
 
@@ -158,21 +156,17 @@ impl Access {
             Err(error) => {
                 self.await_users(cx, state, called)?;
                 let object = called.name.to_ascii_uppercase().into_bytes();
-                let event = Event {
-                    reason: Reason::Auth,
-                    context: context_of(state),
-                    object,
-                    user: name.to_vec(),
-                };
-                self.log_refusal(cx, state, event);
+                let (context, user) = (context_of(state), name.to_vec());
+                let event = Event { reason: Reason::Auth, context, object, user };
+                self.log_refusal(event, &state.describe(cx.now), cx.now);
                 Err(state.fail(&error.to_string()))
             }
         }
     }
 
-    fn log_refusal(&self, cx: &Context, state: &Connection, event: Event) {
-        let client = state.describe(cx.now).trim_end().to_owned();
-        self.guard.borrow_mut().log.add(event, client, cx.now);
+    /// Adds an entry to `ACL LOG`. `client` is the client's line in `CLIENT LIST`.
+    pub(crate) fn log_refusal(&self, event: Event, client: &str, now: Time) {
+        self.guard.borrow_mut().log.add(event, client.trim_end().to_owned(), now);
     }
 
     /// Has the core keep as many refusals as `acllog-max-len` says.

@@ -121,11 +121,8 @@ impl NativeClient {
     }
 
     fn log(&self, guard: &mut Guard, refusal: Violation, now: Time) {
-        guard.log.add(
-            refusal.into_event(self.login.user(), "native"),
-            format!("addr={}", self.address),
-            now,
-        );
+        let event = refusal.into_event(self.login.user(), "native");
+        guard.log.add(event, format!("addr={}", self.address), now);
     }
 
     /// An answer for each operation, if any of them is denied.

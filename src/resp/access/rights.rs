@@ -145,21 +145,15 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
     grants
 }
 
-/// Checks the calls that a transaction has queued.
-fn check_queued(user: &User, calls: &[&[u8]]) -> Result<(), Violation> {
-    calls.iter().try_for_each(|call| {
-        check_inner(user, &arguments_of(call).ok_or_else(|| Violation::command(b"exec"))?)
-    })
-}
-
 /// Checks the call of a transaction: `EXEC count (key sign)* call*`.
 fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     check(user, Id::EXEC.command(), &args[..1])?;
     let count = args.get(1).and_then(|count| str::from_utf8(count).ok()?.parse::<usize>().ok());
     let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
-    let (watched, calls) = parts.ok_or_else(|| Violation::command(b"exec"))?;
+    let malformed = || Violation::command(b"exec");
+    let (watched, calls) = parts.ok_or_else(malformed)?;
     check_watched(user, watched)?;
-    check_queued(user, calls)
+    calls.iter().try_for_each(|call| check_inner(user, &arguments_of(call).ok_or_else(malformed)?))
 }
 
 fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {

@@ -4,7 +4,6 @@
 //! brokers of Pub/Sub carry its command to every gateway, which reads it anew.
 
 use sunstar_acl::Users;
-use sunstar_commands::Id;
 use sunstar_wire::pubsub::{Answer, Request};
 
 use crate::blocking::unblock_clients;
@@ -41,7 +40,9 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     Ok(gateway.ask(state, question, move |_, parts, writer| {
         let mut sum = Answer::default();
         for part in parts {
-            sum.add(answer_of(part));
+            if let Part::Clients(answer) = part {
+                sum.add(answer);
+            }
         }
         format.write(&[sum], writer);
     }))
@@ -49,13 +50,13 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 
 fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, String> {
     if args.is(1, "list") {
-        return Filter::read(Id::CLIENT_LIST, args, me, users).map(Question::Clients);
+        return Filter::read(args, me, users).map(Question::Clients);
     }
     if args.is(1, "kill") && args.len() == 3 {
         return Ok(Question::Kill(Filter::of_address(&args.text(2))));
     }
     if args.is(1, "kill") {
-        return Filter::read(Id::CLIENT_KILL, args, me, users).map(Question::Kill);
+        return Filter::read(args, me, users).map(Question::Kill);
     }
     args.at_most(4)?;
     if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
@@ -68,39 +69,29 @@ fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, Strin
 /// This core's answer to a `CLIENT LIST`, `KILL` or `UNBLOCK` of the client `asker`, whose node has checked it.
 pub(super) fn serve_clients(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> Answer {
     let question = question_of(args, asker, gateway.access.guard().users()).ok();
-    question.map_or_else(Answer::default, |it| answer_of(part_of_clients(gateway, &it)))
+    question.map_or_else(Answer::default, |it| answer_about_clients(gateway, &it))
 }
 
 /// This core's answer to a question about clients. A killed client is first sent the replies that it is owed.
-pub(crate) fn part_of_clients(gateway: &mut Gateway, question: &Question) -> Part {
-    let (now, cx) = (gateway.cx.now, &mut gateway.cx);
+pub(crate) fn answer_about_clients(gateway: &mut Gateway, question: &Question) -> Answer {
+    let (now, cx, mut answer) = (gateway.cx.now, &mut gateway.cx, Answer::default());
+    let mut count = 0;
     match question {
         Question::Clients(filter) => {
-            let meant = cx.connections.iter().filter(|client| filter.takes(client, now));
-            Part::Clients(meant.map(|client| (client.client.id, client.describe(now))).collect())
+            let meant = cx.connections.iter().filter(|it| filter.takes(it, now));
+            let lines =
+                meant.map(|it| [&it.client.id.to_be_bytes(), it.describe(now).as_bytes()].concat());
+            answer.names = lines.collect();
         }
         Question::Kill(filter) => {
-            let meant = cx.connections.iter().filter(|client| filter.takes(client, now));
-            let doomed: Vec<_> = meant.map(|client| client.id).collect();
-            for &client in &doomed {
+            let meant = cx.connections.iter().filter(|it| filter.takes(it, now));
+            for client in meant.map(|it| it.id).collect::<Vec<_>>() {
                 gateway.blocking.close_other(cx, client);
+                count += 1;
             }
-            Part::Count(doomed.len())
         }
-        Question::Unblock(id, ending) => Part::Count(unblock_clients(cx, Some(*id), *ending)),
-        _ => Part::Done,
+        Question::Unblock(id, ending) => count = unblock_clients(cx, Some(*id), *ending),
+        _ => {}
     }
-}
-
-fn answer_of(part: Part) -> Answer {
-    match part {
-        Part::Count(count) => {
-            Answer { count: count.try_into().unwrap_or(u32::MAX), ..Answer::default() }
-        }
-        Part::Clients(lines) => {
-            let name = |(id, line): (u64, String)| [&id.to_be_bytes(), line.as_bytes()].concat();
-            Answer { names: lines.into_iter().map(name).collect(), ..Answer::default() }
-        }
-        _ => Answer::default(),
-    }
+    Answer { count: count.try_into().unwrap_or(u32::MAX), ..answer }
 }

@@ -74,7 +74,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
             if is_ok { "ok" } else { "fail" },
             u32::from(SLOT_COUNT) - served,
             view.map.nodes.len(),
-            view.masters(),
+            view.map.nodes.iter().filter(|it| !view.slots_of(it.id).is_empty()).count(),
             epoch = view.map.epoch,
         );
         writer.verbatim(&text);
@@ -82,17 +82,17 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 }
 
 impl View {
-    /// How many nodes serve slots.
-    fn masters(&self) -> usize {
-        let nodes = self.map.nodes.iter();
-        nodes.filter(|node| self.slots_of(node.id).next().is_some()).count()
-    }
-
-    /// Runs of slots that a node serves.
-    fn slots_of(&self, node: NodeId) -> impl Iterator<Item = (u16, u16)> {
-        let ranges = self.map.ranges().into_iter();
-        let own = ranges.filter(move |&(_, _, group)| self.primary(group) == Some(node));
-        joined(own.map(|(first, last, _)| (first, last))).into_iter()
+    /// The runs of slots that a node serves, with adjacent ones joined.
+    fn slots_of(&self, node: NodeId) -> Vec<(u16, u16)> {
+        let mut runs: Vec<(u16, u16)> = Vec::new();
+        for (first, last, group) in self.map.ranges() {
+            match runs.last_mut() {
+                _ if self.primary(group) != Some(node) => {}
+                Some((_, end)) if *end + 1 == first => *end = last,
+                _ => runs.push((first, last)),
+            }
+        }
+        runs
     }
 
     /// Whether this node knows the address at which each slot is served.
@@ -120,18 +120,6 @@ impl View {
         let known = |node: &NodeId| self.address(*node, 0).is_some();
         primary.into_iter().chain(others).filter(known).collect()
     }
-}
-
-/// Joins adjacent runs of slots.
-fn joined(runs: impl Iterator<Item = (u16, u16)>) -> Vec<(u16, u16)> {
-    let mut joined: Vec<(u16, u16)> = Vec::new();
-    for (first, last) in runs {
-        match joined.last_mut() {
-            Some((_, end)) if *end + 1 == first => *end = last,
-            _ => joined.push((first, last)),
-        }
-    }
-    joined
 }
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -207,7 +195,7 @@ fn line_of(view: &View, node: NodeId, listener: usize) -> String {
     let run = |(first, last)| {
         if first == last { format!(" {first}") } else { format!(" {first}-{last}") }
     };
-    let slots: String = view.slots_of(node).map(run).collect();
+    let slots: String = view.slots_of(node).into_iter().map(run).collect();
     format!("{name} {host}:{port}@0 {myself}{flags} - 0 0 {epoch} {link}{slots}\n")
 }
 

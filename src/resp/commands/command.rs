@@ -3,7 +3,7 @@
 use sunstar_commands::{Categories, Command, Keys, Search};
 use sunstar_wire::resp::Writer;
 
-use super::synopsis::Synopsis;
+use super::synopsis::write_arguments;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields, patterns};
@@ -49,11 +49,10 @@ fn describe(command: &'static Command, writer: &mut Writer<'_>) {
     writer.flags(command.categories().tags());
     writer.text_set(&command.tips.iter().map(|tip| tip.0).collect::<Vec<_>>());
     specify(&specs, command.key_notes, writer);
-    if command.is_container() {
-        writer.list(command.subcommands(), describe)
-    } else {
-        writer.set(0)
+    if !command.is_container() {
+        return writer.set(0);
     }
+    writer.list(command.subcommands(), describe);
 }
 
 /// The keys as one run, which is all that older clients know of: first, last and step. Zeros if there are none.
@@ -90,18 +89,13 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
             writer.field(field).integer(number.into());
         }
     };
-    match keys.search {
-        Search::Range | Search::Counted => {
-            step("begin_search", "index", None, &[("index", keys.first)]);
-        }
-        Search::Keyword(word) => {
-            step("begin_search", "keyword", Some(word), &[("startfrom", keys.first)]);
-        }
-        Search::Streams => {
-            step("begin_search", "keyword", Some("STREAMS"), &[("startfrom", keys.first)]);
-        }
-        Search::SortPatterns | Search::SortStore => step("begin_search", "unknown", None, &[]),
-    }
+    let (kind, keyword, numbers): (_, _, &[_]) = match keys.search {
+        Search::Range | Search::Counted => ("index", None, &[("index", keys.first)]),
+        Search::Keyword(word) => ("keyword", Some(word), &[("startfrom", keys.first)]),
+        Search::Streams => ("keyword", Some("STREAMS"), &[("startfrom", keys.first)]),
+        Search::SortPatterns | Search::SortStore => ("unknown", None, &[]),
+    };
+    step("begin_search", kind, keyword, numbers);
     let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
     let (kind, numbers): (_, &[_]) = match keys.search {
         Search::Range | Search::Keyword(_) => {
@@ -124,19 +118,16 @@ fn document(all: &[&Command], writer: &mut Writer<'_>) {
     writer.map(all.len());
     for &command in all {
         let Command { name, summary, since, group, .. } = *command;
-        let synopsis = Synopsis::of(command);
-        writer.text(name);
-        writer.map(3 + usize::from(synopsis.is_some()) + usize::from(command.is_container()));
+        let (has_arguments, is_container) = (!command.synopsis.is_empty(), command.is_container());
+        writer.field(name).map(3 + usize::from(has_arguments) + usize::from(is_container));
         writer.text_field("summary", summary);
         writer.text_field("since", since);
         writer.text_field("group", group);
-        if let Some(synopsis) = synopsis {
-            writer.text("arguments");
-            synopsis.write(writer);
+        if has_arguments {
+            write_arguments(command, writer.field("arguments"));
         }
-        if command.is_container() {
-            writer.text("subcommands");
-            document(&command.subcommands().collect::<Vec<_>>(), writer);
+        if is_container {
+            document(&command.subcommands().collect::<Vec<_>>(), writer.field("subcommands"));
         }
     }
 }

@@ -5,7 +5,7 @@ use sunstar_base::eviction::{Eviction, POLICIES};
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
 use self::Form::{Bytes, Choice, Names, Number, Numbers, Policy, Switch};
-use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, MinReplicas, Node, OfListener};
+use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, MinReplicas, Node};
 use super::sentinel::FIRST_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
@@ -19,12 +19,13 @@ const VALUE_MAX: usize = 4 << 10;
 
 const INT_MAX: i64 = i32::MAX as i64;
 
+const NO_INTEGER: &str = "argument couldn't be parsed into an integer";
+const NO_BYTES: &str = "argument must be a memory value";
+
 /// Whether a setting is fixed, a node's own or the cluster's.
 pub(super) enum Kind {
-    /// The setting cannot change, so it can only be set to its current value.
-    Fixed(fn(&Gateway) -> String),
-    /// The setting cannot change, and its value depends on the client's listener.
-    OfListener(fn(Listener) -> String),
+    /// The setting cannot change, so it can only be set to its current value, which may depend on the client's listener.
+    Fixed(fn(&Gateway, Listener) -> String),
     /// Each node has its own value, until `CONFIG REWRITE` makes one the cluster's.
     Node(Parameter, Form),
     /// `client-output-buffer-limit`, which is each node's own as with `Node`.
@@ -70,16 +71,16 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     (PUBSUB_DEFAULT, Cluster(Choice(&["allchannels", "resetchannels"]), "resetchannels")),
     ("acllog-max-len", Node(Parameter::RefusalsMax, COUNT)),
     // Every write is in the log of most replicas, durably, before it is answered.
-    ("appendfsync", Fixed(|_| "always".to_owned())),
-    ("appendonly", Fixed(|_| "yes".to_owned())),
-    ("bind", OfListener(|listener| listener.ip.to_string())),
+    ("appendfsync", Fixed(|_, _| "always".to_owned())),
+    ("appendonly", Fixed(|_, _| "yes".to_owned())),
+    ("bind", Fixed(|_, listener| listener.ip.to_string())),
     ("client-output-buffer-limit", Limits),
     ("client-query-buffer-limit", Node(Parameter::QueryMax, Bytes(SIZE_MIN, QUERY_MAX))),
-    ("cluster-enabled", OfListener(|listener| yes_no(!listener.mode.forwards()))),
-    ("cluster-require-full-coverage", Fixed(|_| yes_no(false))),
-    ("databases", Fixed(|_| sunstar_base::limits::DATABASES.to_string())),
-    ("dir", Fixed(|gateway| gateway.cx.settings.directory.clone())),
-    ("io-threads", Fixed(|gateway| gateway.cx.settings.smp.to_string())),
+    ("cluster-enabled", Fixed(|_, listener| yes_no(!listener.mode.forwards()))),
+    ("cluster-require-full-coverage", Fixed(|_, _| yes_no(false))),
+    ("databases", Fixed(|_, _| sunstar_base::limits::DATABASES.to_string())),
+    ("dir", Fixed(|gateway, _| gateway.cx.settings.directory.clone())),
+    ("io-threads", Fixed(|gateway, _| gateway.cx.settings.smp.to_string())),
     ("latency-monitor-threshold", Node(Parameter::LatencyMillis, COUNT)),
     ("latency-tracking", Node(Parameter::LatencyTracking, Switch)),
     ("lfu-decay-time", Cluster(Number(0, INT_MAX), "1")),
@@ -87,20 +88,20 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     ("loglevel", Node(Parameter::LogLevel, Choice(&LOG_LEVELS))),
     ("maxclients", Node(Parameter::ClientsMax, Number(1, 4_294_967_295))),
     ("maxmemory", MaxMemory),
-    ("maxmemory-clients", Fixed(|_| "0".to_owned())),
+    ("maxmemory-clients", Fixed(|_, _| "0".to_owned())),
     ("maxmemory-policy", Cluster(Policy, "noeviction")),
     ("maxmemory-samples", Cluster(Number(1, Eviction::SAMPLES_MAX as i64), "5")),
     ("min-replicas-to-write", MinReplicas),
     (KEYSPACE_EVENTS, Events),
-    ("port", OfListener(|listener| listener.port.to_string())),
-    ("protected-mode", Fixed(|gateway| yes_no(gateway.access.guard().policy().protected_mode))),
+    ("port", Fixed(|_, listener| listener.port.to_string())),
+    ("protected-mode", Fixed(|it, _| yes_no(it.access.guard().policy().protected_mode))),
     ("proto-max-bulk-len", Node(Parameter::ArgumentMax, Bytes(SIZE_MIN, ARGUMENT_MAX))),
-    ("replicaof", Fixed(|_| String::new())),
-    ("requirepass", Fixed(|_| String::new())),
+    ("replicaof", Fixed(|_, _| String::new())),
+    ("requirepass", Fixed(|_, _| String::new())),
     (MASTER_NAMES, Cluster(Names, FIRST_NAME)),
     (REPLICA_ROLE, Cluster(Switch, "no")),
     (WITHOUT_PASSWORD, Cluster(Switch, "no")),
-    ("slaveof", Fixed(|_| String::new())),
+    ("slaveof", Fixed(|_, _| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowMicros, Number(-1, i64::MAX))),
     ("slowlog-max-len", Node(Parameter::SlowCommandsMax, COUNT)),
     ("tcp-keepalive", Node(Parameter::KeepaliveSeconds, Number(0, INT_MAX))),
@@ -206,8 +207,7 @@ fn yes_no(truth: bool) -> String {
 pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Setting) -> String {
     let (parameters, stored) = (&gateway.cx.stats.parameters, gateway.cx.stored.get(name));
     match kind {
-        Fixed(read) => read(gateway),
-        OfListener(read) => read(listener),
+        Fixed(read) => read(gateway, listener),
         Node(parameter, Switch) => yes_no(parameters.get(*parameter) != 0),
         Node(parameter, Choice(choices)) => choices[parameters.size(*parameter)].to_owned(),
         Node(parameter, _) => parameters.get(*parameter).to_string(),
@@ -243,7 +243,7 @@ impl Kind {
     /// The value as the cluster stores it, or Redis' words for what is wrong with it.
     fn read(&self, text: &str) -> Result<String, String> {
         match self {
-            Fixed(_) | OfListener(_) => Err("can't set immutable config".to_owned()),
+            Fixed(_) => Err("can't set immutable config".to_owned()),
             _ if text.len() > VALUE_MAX => {
                 Err(format!("argument must have at most {VALUE_MAX} bytes"))
             }
@@ -284,8 +284,7 @@ impl Changes {
     ) -> Result<(), String> {
         let replicas = gateway.cx.view.replicas_written();
         match kind {
-            Fixed(_) | OfListener(_)
-                if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
+            Fixed(_) if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
             // Older programs would ignore these two settings.
             _ if (*name == PUBSUB_DEFAULT || matches!(kind, MinReplicas))
                 && !gateway.cx.rules.has_provisioning_settings() =>
@@ -324,36 +323,25 @@ impl Form {
         };
         let one_of = |choices: &[&str]| {
             let error = format!("argument(s) must be one of the following: {}", choices.join(", "));
-            choices
-                .iter()
-                .find(|it| it.eq_ignore_ascii_case(text))
-                .map(ToString::to_string)
-                .ok_or(error)
+            let found = choices.iter().find(|it| it.eq_ignore_ascii_case(text));
+            found.map(ToString::to_string).ok_or(error)
         };
         let words: Vec<&str> = text.split_whitespace().collect();
         match self {
-            Number(min, max) => within(
-                text.parse().or(Err("argument couldn't be parsed into an integer"))?,
-                min,
-                max,
-            ),
-            Bytes(min, max) => {
-                within(bytes(text).ok_or("argument must be a memory value")?, min, max)
-            }
+            Number(min, max) => within(text.parse().or(Err(NO_INTEGER))?, min, max),
+            Bytes(min, max) => within(bytes(text).ok_or(NO_BYTES)?, min, max),
             Switch => one_of(&["yes", "no"]).or(Err("argument must be 'yes' or 'no'".to_owned())),
             Choice(choices) => one_of(choices),
             Policy => one_of(&POLICIES.map(|(name, _)| name)),
             Numbers
-                if words.len().is_multiple_of(2)
-                    && words.iter().all(|it| it.parse::<u64>().is_ok()) =>
+                if words.len() % 2 == 1 || words.iter().any(|it| it.parse::<u64>().is_err()) =>
             {
-                Ok(words.join(" "))
+                Err("Invalid save parameters".to_owned())
             }
-            Numbers => Err("Invalid save parameters".to_owned()),
             Names if words.is_empty() => {
                 Err("argument must be one or more names, with spaces between".to_owned())
             }
-            Names => Ok(words.join(" ")),
+            Numbers | Names => Ok(words.join(" ")),
         }
     }
 }

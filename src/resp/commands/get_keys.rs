@@ -56,11 +56,12 @@ fn search(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<Found> {
             Search::Counted if routed.len() == 0 && row.step == 1 => {
                 return loosely_counted(args, first, &found);
             }
-            Search::Range | Search::Counted | Search::SortPatterns => routed.collect(),
+            Search::Streams if command.reads() => streams(args).collect(),
+            Search::Range | Search::Counted | Search::SortPatterns | Search::Streams => {
+                routed.collect()
+            }
             Search::Keyword(word) => routed.chain(after(args, first, word)).take(1).collect(),
             Search::SortStore => Vec::from_iter(sort_destination(args)),
-            Search::Streams if !command.reads() => row.find(all.len(), |at| all[at]).collect(),
-            Search::Streams => streams(args).collect(),
         };
         let access = command.access_to(row, all);
         found.extend(positions.into_iter().map(|at| (at, access)));

@@ -1,6 +1,7 @@
 //! `INFO`: this node, with all its cores, in the words of Redis. What Redis would say of things that are not
 //! here is left out, unless its clients look for it, or programs that watch servers do (`redis_exporter`, Datadog).
 
+use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 
 use super::queries::{count_all_keys, sum_of_keys};
@@ -10,7 +11,7 @@ use crate::gateway::Gateway;
 use crate::node::{Listener, NodeFigures, Parameter, REDIS_VERSION};
 use crate::node_wide::followed_address;
 use crate::protocol::{Args, Verdict};
-use crate::stats::{Figures, Report, Sample};
+use crate::stats::{Figures, Report};
 
 /// The facts from which the sections of `INFO` are written.
 #[derive(Clone, Copy)]
@@ -223,11 +224,11 @@ fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
 
 fn stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
     let (statistics, copies) = (&report.statistics, &report.copies);
-    let [channels, patterns, shard_channels] =
-        report.pubsub.names.each_ref().map(|names| names.len());
+    let [commands, bytes_in, bytes_out] = statistics.per_second;
+    let [channels, patterns, shard_channels] = report.pubsub.names.each_ref().map(BTreeSet::len);
     text.put("total_connections_received", statistics.accepted);
     text.put("total_commands_processed", statistics.commands);
-    text.put("instantaneous_ops_per_sec", statistics.per_second.commands);
+    text.put("instantaneous_ops_per_sec", commands);
     text.put("total_net_input_bytes", statistics.bytes_in);
     text.put("total_net_output_bytes", statistics.bytes_out);
     text.put("rejected_connections", statistics.refused);
@@ -249,7 +250,6 @@ fn stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
     text.put("acl_access_denied_cmd", report.denied[0]);
     text.put("acl_access_denied_key", report.denied[1]);
     text.put("acl_access_denied_channel", report.denied[2]);
-    let Sample { bytes_in, bytes_out, .. } = statistics.per_second;
     for (name, bytes) in [("input", bytes_in), ("output", bytes_out)] {
         text.put(format!("instantaneous_{name}_kbps"), hundredths(bytes, 1_024));
     }

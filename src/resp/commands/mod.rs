@@ -33,7 +33,7 @@ mod tracking;
 mod transaction;
 mod watch;
 
-pub(crate) use client_list::part_of_clients;
+pub(crate) use client_list::answer_about_clients;
 pub(crate) use config::follow_settings;
 pub use config_table::{checked_setting, unusable_settings};
 pub(crate) use eval::write_queued_script;

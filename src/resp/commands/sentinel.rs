@@ -116,14 +116,12 @@ pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'
 pub(super) fn quorum(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     answer(gateway, state, &[], |cx, _, writer| {
         let usable = cx.view.nodes.values().filter(|node| node.is_up).count();
+        let usable = format!("{usable} usable Sentinels");
         if cx.has_majority() {
-            writer.simple(&format!(
-                "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
-            ));
+            writer
+                .simple(&format!("OK {usable}. Quorum and failover authorization can be reached"));
         } else {
-            writer.error(&format!(
-                "NOQUORUM {usable} usable Sentinels. This node reaches no majority"
-            ));
+            writer.error(&format!("NOQUORUM {usable}. This node reaches no majority"));
         }
     })
 }
@@ -143,15 +141,11 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
         announce(&mut gateway.cx, event.channel(), !asked.is_empty(), |cx, listener| {
             let position = cx.listeners.plain_position(listener);
             let (host, port) = host_and_port(addresses, position).unwrap_or_default();
-            let (master_host, master_port) =
-                cx.view.plain_address(news.master, position).unwrap_or_default();
+            let master = cx.view.plain_address(news.master, position).unwrap_or_default();
+            let master = format!("{} {}", master.0, master.1);
             let message = |name| match event {
-                SentinelEvent::Switch => {
-                    format!("{name} {host} {port} {master_host} {master_port}")
-                }
-                _ => format!(
-                    "slave {host}:{port} {host} {port} @ {name} {master_host} {master_port}"
-                ),
+                SentinelEvent::Switch => format!("{name} {host} {port} {master}"),
+                _ => format!("slave {host}:{port} {host} {port} @ {name} {master}"),
             };
             names.iter().map(message).collect()
         });

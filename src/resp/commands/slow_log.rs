@@ -19,11 +19,11 @@ const SHOWN: usize = 10;
 
 /// The slow commands of all cores, the latest first, at most `slowlog-max-len` of them.
 fn gathered(cx: &Context, parts: Vec<Part>) -> Vec<SlowCommand> {
-    let commands = parts.into_iter().flat_map(|part| match part {
-        Part::SlowCommands(commands) => commands,
-        _ => Vec::new(),
+    let commands = parts.into_iter().filter_map(|part| match part {
+        Part::SlowCommands(commands) => Some(commands),
+        _ => None,
     });
-    let mut commands: Vec<_> = commands.collect();
+    let mut commands: Vec<_> = commands.flatten().collect();
     commands.cold_sort_by_key(|command| std::cmp::Reverse((command.at, command.id)));
     commands.truncate(cx.stats.parameters.size(Parameter::SlowCommandsMax));
     commands
@@ -43,11 +43,10 @@ pub(super) fn get(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
 }
 
 fn write_entry(command: &SlowCommand, writer: &mut Writer<'_>) {
-    let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     writer.array(6);
-    writer.integer(number(command.id));
-    writer.integer(number(command.at.0 / 1_000_000));
-    writer.integer(number(command.took.0));
+    for number in [command.id, command.at.0 / 1_000_000, command.took.0] {
+        writer.integer(number.try_into().unwrap_or(i64::MAX));
+    }
     writer.texts(&command.arguments);
     writer.text(&command.address.to_string());
     writer.bulk(&command.name);

@@ -36,42 +36,34 @@ enum Kind {
     OneOf(Vec<Argument>),
 }
 
-/// A command's arguments, as `COMMAND DOCS` describes them.
-pub(super) struct Synopsis {
-    arguments: Vec<Argument>,
-    /// How many key specifications `COMMAND INFO` lists for the command.
-    keys: usize,
+/// Writes a command's arguments, as `COMMAND DOCS` describes them.
+pub(super) fn write_arguments(command: &Command, writer: &mut Writer<'_>) {
+    // Keys take the specifications of `COMMAND INFO` in order, and any further ones share the last.
+    let mut specs = (0..).map(|key: usize| key.min(command.keys.len().saturating_sub(1)));
+    writer.list(arguments_of(command), |argument, writer| argument.write(&mut specs, writer));
 }
 
-impl Synopsis {
-    pub(super) fn of(command: &Command) -> Option<Self> {
-        let mut line = Some(command.synopsis).filter(|line| !line.is_empty())?;
-        let arguments = match read(&mut line) {
-            Argument { name: "", kind: Kind::Block(all), .. } => all,
-            one => vec![one],
-        };
-        Some(Self { arguments, keys: command.keys.len() })
+fn arguments_of(&Command { mut synopsis, .. }: &Command) -> Vec<Argument> {
+    match read(&mut synopsis) {
+        Argument { name: "", kind: Kind::Block(all), .. } => all,
+        one => vec![one],
     }
+}
 
-    pub(super) fn write(&self, writer: &mut Writer<'_>) {
-        let mut keys = 0;
-        writer.list(&self.arguments, |it, writer| self.write_one(it, &mut keys, writer));
-    }
-
-    /// Writes an argument. `keys` counts the keys that were written before.
-    fn write_one(&self, argument: &Argument, keys: &mut usize, writer: &mut Writer<'_>) {
-        let Argument { name, token, ref kind, is_optional, is_repeated } = *argument;
+impl Argument {
+    /// Describes the argument. `specs` yields the index of each key's specification.
+    fn write(&self, specs: &mut dyn Iterator<Item = usize>, writer: &mut Writer<'_>) {
+        let Self { name, token, ref kind, is_optional, is_repeated } = *self;
         let flags = [(is_optional, "optional"), (is_repeated, "multiple")];
         let flags: Vec<&str> = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
-        let is_key = argument.kind_name() == "key";
+        let is_key = self.kind_name() == "key";
         let optional = [is_key, token.is_some(), !flags.is_empty()];
         writer.map(3 + optional.iter().filter(|is| **is).count());
         let name = if *kind == Kind::Token { name.to_ascii_lowercase() } else { name.to_owned() };
         writer.text_field("name", &name);
-        writer.text_field("type", argument.kind_name());
+        writer.text_field("type", self.kind_name());
         if is_key {
-            writer.field("key_spec_index").amount((*keys).min(self.keys.saturating_sub(1)));
-            *keys += 1;
+            writer.field("key_spec_index").amount(specs.next().expect("they do not end"));
         }
         if let Some(token) = token {
             writer.text_field("token", token);
@@ -82,13 +74,11 @@ impl Synopsis {
         match kind {
             Kind::Token | Kind::Value => writer.text_field("display_text", &name),
             Kind::Block(all) | Kind::OneOf(all) => {
-                writer.field("arguments").list(all, |it, writer| self.write_one(it, keys, writer));
+                writer.field("arguments").list(all, |it, writer| it.write(specs, writer));
             }
         }
     }
-}
 
-impl Argument {
     fn word(word: &'static str) -> Self {
         let (token, kind) =
             if is_token(word) { (Some(word), Kind::Token) } else { (None, Kind::Value) };
@@ -212,11 +202,10 @@ mod tests {
         let mut wrong = Vec::new();
         for called in Command::all_with_subcommands() {
             let names = 1 + usize::from(called.is_subcommand());
-            let arguments = match Synopsis::of(called) {
-                Some(synopsis) => synopsis.arguments,
-                None if called.is_container() => continue,
-                None => Vec::new(),
-            };
+            let arguments = arguments_of(called);
+            if arguments.is_empty() && called.is_container() {
+                continue;
+            }
             let counts: Vec<_> = arguments.iter().map(count).collect();
             let least = names + counts.iter().map(|(least, _)| least).sum::<usize>();
             let is_open = counts.iter().any(|(_, is_open)| *is_open);
@@ -237,7 +226,7 @@ mod tests {
         let mut bytes = Vec::new();
         let called = Id::GETEX.command();
         let mut writer = Writer::new(&mut bytes, sunstar_wire::resp::Protocol::Resp3);
-        Synopsis::of(called).expect("a line").write(&mut writer);
+        write_arguments(called, &mut writer);
         let text = String::from_utf8(bytes).expect("a text");
         let words: Vec<&str> = text.split("\r\n").filter(|it| !it.starts_with('$')).collect();
         let begin = "*2 %4 name key type key key_spec_index :0 display_text key %4 name expiration type oneof \

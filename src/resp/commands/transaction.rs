@@ -3,7 +3,7 @@
 use crate::connection::{Connection, Shape};
 use crate::gateway::Gateway;
 use crate::plan::{ExecCall, Route, Transaction};
-use crate::protocol::{Args, Verdict};
+use crate::protocol::{Args, Handled, Verdict};
 
 const SPOILED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -24,10 +24,8 @@ pub(super) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
     state.ok()
 }
 
-pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let Some(mut transaction) = state.multi.queued.take() else {
-        return state.fail("ERR EXEC without MULTI");
-    };
+pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
+    let mut transaction = state.multi.queued.take().ok_or("ERR EXEC without MULTI")?;
     let (Gateway { router, cx, .. }, command) = (gateway, state.called().container());
     let admitted = if transaction.is_spoiled {
         Err(state.fail(SPOILED))
@@ -37,16 +35,10 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     };
     if admitted == Err(Verdict::Wait) {
         state.multi.queued = Some(transaction);
-        return Verdict::Wait;
+        return Ok(Verdict::Wait);
     }
     let watched = std::mem::take(&mut state.multi.watched);
-    let plan = match admitted {
-        Ok(plan) => plan,
-        Err(verdict) => {
-            cx.unwatch(&watched);
-            return verdict;
-        }
-    };
+    let plan = admitted.inspect_err(|_| cx.unwatch(&watched))?;
     let mut work = (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.work));
     let is_in_doubt = !watched.is_empty() || transaction.publishes;
     let goes_first = is_in_doubt || transaction.plain.is_empty();
@@ -61,19 +53,14 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
             state.multi.exec =
                 Some(Box::new(transaction.into_exec(ExecCall::Awaited, is_in_doubt)));
         }
-        return verdict;
+        return Ok(verdict);
     }
     state.reply(|writer| writer.array(transaction.count));
     if transaction.count > 0 {
         // If no command has a key, there is no call, and this value is never looked at.
-        let calls = work.map_or(ExecCall::Awaited, |work| {
-            ExecCall::Due(
-                transaction.called.first().map_or(command, |id| id.command().container()),
-                plan,
-                Box::new(work),
-            )
-        });
+        let first = transaction.called.first().map_or(command, |id| id.command().container());
+        let calls = work.map_or(ExecCall::Awaited, |it| ExecCall::Due(first, plan, Box::new(it)));
         state.multi.exec = Some(Box::new(transaction.into_exec(calls, false)));
     }
-    Verdict::Done
+    Ok(Verdict::Done)
 }

@@ -10,7 +10,6 @@ use sunstar_acl::Users;
 use sunstar_base::Time;
 use sunstar_base::decimal::read as integer;
 use sunstar_base::limits::DATABASES;
-use sunstar_commands::Id;
 
 use super::listing::flags_of;
 use super::state::Connection;
@@ -56,14 +55,9 @@ impl Filter {
         Self { criteria: vec![(Criterion::Address(text.parse().ok()), true)], skipped: None }
     }
 
-    /// Parses the filter in the arguments of `command`, which the client with the ID `me` has sent.
-    pub(crate) fn read(
-        command: Id,
-        args: Args<'_>,
-        me: u64,
-        users: &Users,
-    ) -> Result<Self, String> {
-        let kills = command == Id::CLIENT_KILL;
+    /// Parses the filter of a `CLIENT LIST` or `KILL`, which the client with the ID `me` has sent.
+    pub(crate) fn read(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
+        let kills = args.is(1, "kill");
         let (mut filter, mut rest) =
             (Self { criteria: Vec::new(), skipped: kills.then_some(me) }, args.within(2));
         while rest.len() >= 2 {
@@ -132,15 +126,7 @@ impl Criterion {
             "NAME" => Self::Name(value.to_vec()),
             "LIB-NAME" => Self::Library(value.to_vec()),
             "LIB-VER" => Self::LibraryVersion(value.to_vec()),
-            "DB" => match u8::try_from(read_number(option, value)?) {
-                Ok(database @ ..DATABASES) => Self::Database(database),
-                _ => {
-                    return Err(format!(
-                        "ERR {option} number should be between 0 and {}",
-                        DATABASES - 1
-                    ));
-                }
-            },
+            "DB" => Self::Database(read_database(option, value)?),
             "FLAGS" => Self::Flags(letters(FLAGS)?),
             "CAPA" => Self::Capabilities(letters(REDIRECT)?),
             "MAXAGE" if name == option => Self::AgeSecondsMin(read_seconds("maxage", value)?),
@@ -190,6 +176,11 @@ fn read_ids(words: Args<'_>, is_strict: bool) -> Result<Vec<u64>, &'static str> 
 
 fn read_number(name: &str, value: &[u8]) -> Result<i64, String> {
     integer(value).ok_or_else(|| format!("ERR {name} is not an integer or out of range"))
+}
+
+fn read_database(name: &str, value: &[u8]) -> Result<u8, String> {
+    let database = u8::try_from(read_number(name, value)?).ok().filter(|&it| it < DATABASES);
+    database.ok_or_else(|| format!("ERR {name} number should be between 0 and {}", DATABASES - 1))
 }
 
 fn read_seconds(name: &str, value: &[u8]) -> Result<u64, String> {

@@ -1,7 +1,5 @@
 //! How `CLIENT LIST` describes connections.
 
-use std::fmt::Write as _;
-
 use sunstar_base::Time;
 
 use super::state::Connection;
@@ -21,13 +19,11 @@ impl Connection {
     pub(crate) fn describe(&self, now: Time) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let [channels, patterns, shards] = self.subscriptions();
-        let mut line = String::new();
-        writeln!(
-            line,
+        format!(
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} \
              sub={channels} psub={patterns} ssub={shards} \
              multi={} watch={} qbuf={} qbuf-free={} argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 omem={} \
-             tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
+             tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}\n",
             self.client.id,
             self.client.address,
             self.client.local,
@@ -50,8 +46,6 @@ impl Connection {
             text(&self.client.library),
             text(&self.client.library_version),
         )
-        .expect("a string takes everything");
-        line
     }
 }
 

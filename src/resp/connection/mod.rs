@@ -29,7 +29,7 @@ mod withheld;
 
 pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
 pub(crate) use burst::Stall;
-pub(crate) use client::{Auth, Client};
+pub(crate) use client::Client;
 pub(crate) use filter::Filter;
 pub use input::AHEAD_MAX;
 pub(crate) use input::SHORT_MAX;

@@ -74,6 +74,14 @@ impl Connection {
         write(&mut Writer::new(out, self.replies.protocol));
     }
 
+    /// Sends a message of Pub/Sub: the words in `head`, which say where it was published, and then its `payload`.
+    pub(crate) fn push_message(&mut self, head: &[&[u8]], payload: &[u8]) {
+        self.push(|writer| {
+            writer.push(head.len() + 1);
+            head.iter().chain([&payload]).for_each(|part| writer.bulk(part));
+        });
+    }
+
     /// Sends the messages that have waited, if messages may be sent now. Returns whether they may.
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {

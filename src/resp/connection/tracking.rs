@@ -16,9 +16,10 @@ const OWN_MAX: usize = 4_096;
 const CHANGED_MAX: usize = 16_384;
 
 /// Which keys a tracking client gets invalidations for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// The keys that the client reads.
+    #[default]
     Reads,
     /// The keys that the client reads right after `CLIENT CACHING YES`.
     OptIn,
@@ -38,7 +39,7 @@ pub(crate) struct TrackingOptions {
 }
 
 /// A connection's options of `CLIENT TRACKING`, and the keys that its commands in flight read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Tracking {
     pub(crate) mode: Mode,
     pub(super) redirection: Option<Redirect>,
@@ -80,24 +81,8 @@ impl ChangedKeys {
 
 impl Tracking {
     pub(crate) fn new(TrackingOptions { mode, no_loop, target }: TrackingOptions) -> Self {
-        Self {
-            mode,
-            redirection: target.map(|target| Redirect {
-                target,
-                is_broken: false,
-                owed: Vec::new(),
-            }),
-            no_loop,
-            has_caching: false,
-            named: Vec::new(),
-            reads: BTreeSet::new(),
-            script: None,
-            untracked: Vec::new(),
-            stale: BTreeSet::new(),
-            is_all_stale: false,
-            own: BTreeSet::new(),
-            writes: OwnWrites::default(),
-        }
+        let redirection = target.map(|target| Redirect { target, ..Redirect::default() });
+        Self { mode, redirection, no_loop, ..Self::default() }
     }
 
     /// Whether the client tracks keys by prefix (`BCAST`), whoever reads them.
@@ -227,7 +212,7 @@ pub(crate) struct Executed {
 pub(crate) type Stale = Option<BTreeSet<Vec<u8>>>;
 
 /// Where a client's invalidations go.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Redirect {
     /// The ID of the client that gets the invalidations.
     pub(crate) target: u64,

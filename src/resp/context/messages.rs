@@ -1,5 +1,7 @@
 //! What the gateways of a node's cores tell each other.
 
+use std::collections::VecDeque;
+
 use sunstar_acl::{Edit, EditAnswer, LogEntry};
 use sunstar_base::{Change, ConnectionId, Time};
 use sunstar_wire::pubsub::Answer;
@@ -105,12 +107,12 @@ pub(crate) enum Question {
 pub(crate) enum Part {
     /// The core has carried the order out.
     Done,
-    /// The number of clients that the core has found, closed or unblocked.
-    Count(usize),
-    /// The ID and the `CLIENT LIST` line of each client.
-    Clients(Vec<(u64, String)>),
+    /// Whether the core has the target of a `REDIRECT`.
+    Found(bool),
+    /// The clients that the core has listed, closed or unblocked, in the form in which brokers merge them.
+    Clients(Answer),
     Report(Box<Report>),
-    SlowCommands(Vec<SlowCommand>),
+    SlowCommands(VecDeque<SlowCommand>),
     Latencies(Latencies),
     Refusals(Vec<LogEntry>),
     /// The merged answer of all gateways of the cluster. It follows the parts of the cores.
@@ -127,21 +129,5 @@ pub(crate) fn sum_of(parts: Vec<Part>) -> Report {
         Part::Report(report) => Some(*report),
         _ => None,
     });
-    let sum = reports.reduce(|mut sum, report| {
-        sum.statistics.add(&report.statistics);
-        sum.clients += report.clients;
-        sum.postponed += report.postponed;
-        sum.client_bytes += report.client_bytes;
-        sum.figures.add(&report.figures);
-        sum.peak_bytes = sum.peak_bytes.max(report.peak_bytes);
-        let (query, replies) = report.longest;
-        sum.longest = (sum.longest.0.max(query), sum.longest.1.max(replies));
-        sum.watched = (sum.watched.0 + report.watched.0, sum.watched.1 + report.watched.1);
-        sum.denied = std::array::from_fn(|at| sum.denied[at] + report.denied[at]);
-        sum.blocking.add(report.blocking);
-        sum.pubsub.add(report.pubsub);
-        sum.copies.add(report.copies);
-        sum
-    });
-    sum.expect("every core reports")
+    reports.reduce(Report::plus).expect("every core reports")
 }

@@ -3,7 +3,7 @@
 use sunstar_acl::{EditAnswer, Reason};
 use sunstar_base::Time;
 
-use crate::commands::part_of_clients;
+use crate::commands::answer_about_clients;
 use crate::connection::Connection;
 use crate::context::{Content, Message, Output, Part, Question};
 use crate::gateway::Gateway;
@@ -80,10 +80,12 @@ impl Gateway {
         let cx = &mut self.cx;
         match question {
             Question::Clients(_) | Question::Kill(_) | Question::Unblock(..) => {
-                return part_of_clients(self, question);
+                return Part::Clients(answer_about_clients(self, question));
             }
             Question::Report => return Part::Report(Box::new(self.report(&figures()))),
-            Question::SlowCommands => return Part::SlowCommands(cx.stats.slow_log.commands()),
+            Question::SlowCommands => {
+                return Part::SlowCommands(cx.stats.slow_log.commands.clone());
+            }
             Question::Latencies => return Part::Latencies(cx.stats.latencies.clone()),
             Question::ForgetLatencies(events) => {
                 return Part::Latencies(cx.stats.latencies.forget(events));
@@ -92,9 +94,7 @@ impl Gateway {
             Question::Track(core, options) => {
                 self.tracker.core_tracks(cx, *core, true);
                 let target = options.as_ref().and_then(|options| options.target);
-                return Part::Count(
-                    target.is_some_and(|id| self.tracker.find_target(cx, id)).into(),
-                );
+                return Part::Found(target.is_some_and(|id| self.tracker.find_target(cx, id)));
             }
             Question::Pause(pause) => cx.set_pause(*pause),
             Question::Change(changes) => {
@@ -104,7 +104,7 @@ impl Gateway {
                 self.access.limit_refusals(cx);
             }
             Question::ForgetStatistics => cx.stats.statistics.forget(&figures()),
-            Question::ForgetSlowCommands => cx.stats.slow_log.forget(),
+            Question::ForgetSlowCommands => cx.stats.slow_log.commands.clear(),
             Question::ForgetRefusals => self.access.guard.borrow_mut().log.clear(),
             Question::ForgetScripts => self.scripts.cache.clear(),
             Question::Purge => cx.outbox.emit(Output::Purge),

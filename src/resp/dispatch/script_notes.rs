@@ -23,18 +23,15 @@ impl Gateway {
                     }
                 }
                 Note::Denied { client, user, reason, object } => {
-                    let is_named = |it: &Reason| it.name().as_bytes() == reason;
-                    let reason = [Reason::Key, Reason::Channel]
-                        .into_iter()
-                        .find(is_named)
-                        .unwrap_or(Reason::Command);
-                    let event = Event {
-                        reason,
-                        context: "lua",
-                        object: object.to_vec(),
-                        user: user.to_vec(),
-                    };
-                    self.log_denial(integer(client).unwrap_or(0).cast_unsigned(), event);
+                    let mut reasons = [Reason::Key, Reason::Channel].into_iter();
+                    let reason = reasons.find(|it| it.name().as_bytes() == reason);
+                    let (reason, context) = (reason.unwrap_or(Reason::Command), "lua");
+                    let event = Event { reason, context, object: object.into(), user: user.into() };
+                    let id = integer(client).unwrap_or(0).cast_unsigned();
+                    let state = self.cx.connections.iter().find(|state| state.client.id == id);
+                    let line =
+                        state.map_or_else(|| format!("id={id}"), |it| it.describe(self.cx.now));
+                    self.access.log_refusal(event, &line, self.cx.now);
                 }
                 Note::Ran { database, call } => {
                     self.monitors.show_scripted(&self.cx, database, call);
@@ -44,11 +41,5 @@ impl Gateway {
         notes.clear();
         notes.shrink_to(KEPT_MAX);
         self.cx.script_notes = notes;
-    }
-
-    fn log_denial(&self, client: u64, event: Event) {
-        let state = self.cx.connections.iter().find(|state| state.client.id == client);
-        let line = state.map_or_else(|| format!("id={client}"), |it| it.describe(self.cx.now));
-        self.access.guard.borrow_mut().log.add(event, line.trim_end().to_owned(), self.cx.now);
     }
 }

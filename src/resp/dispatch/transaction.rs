@@ -55,25 +55,16 @@ impl Gateway {
             }
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
+        let head = &mut self.cx.calls.buffer;
         match called.id {
             _ if command.runs_script() => {
-                transaction.add_call(
-                    (called, args),
-                    (&self.cx.calls.buffer, rest),
-                    declared_keys(command, args).map(Slot::of_key),
-                );
+                let slots = declared_keys(command, args).map(Slot::of_key);
+                transaction.add_call((called, args), (head, rest), slots);
             }
             id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
-                write_head(
-                    mode.scope_of(command, transaction.database),
-                    command,
-                    &mut self.cx.calls.buffer,
-                );
-                transaction.add_call(
-                    (called, args),
-                    (&self.cx.calls.buffer, rest),
-                    keys::of(called, args).map(Slot::of_key),
-                );
+                write_head(mode.scope_of(command, transaction.database), command, head);
+                let slots = keys::of(called, args).map(Slot::of_key);
+                transaction.add_call((called, args), (head, rest), slots);
             }
             _ if called.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
                 let head = keyspace_head(transaction.database);
@@ -148,16 +139,12 @@ impl Gateway {
             ExecCall::Answered(replies) => {
                 state.reply_stored(replies.next().unwrap_or_default());
             }
-            ExecCall::Due(_, plan, _) if !state.takes(plan.footprint()) => {
-                return Verdict::Wait;
-            }
-            due @ ExecCall::Due(..) => {
-                let ExecCall::Due(command, plan, work) = std::mem::replace(due, ExecCall::Awaited)
-                else {
-                    unreachable!("matched above")
-                };
+            ExecCall::Due(_, plan, _) if !state.takes(plan.footprint()) => return Verdict::Wait,
+            &mut ExecCall::Due(command, plan, ref mut work) => {
+                let work = std::mem::take(&mut **work);
+                exec.calls = ExecCall::Awaited;
                 let verdict =
-                    self.router.begin(&mut self.cx, state, (command, Shape::Queued), plan, *work);
+                    self.router.begin(&mut self.cx, state, (command, Shape::Queued), plan, work);
                 if verdict != Verdict::Begun {
                     exec.calls =
                         ExecCall::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use sunstar_acl::Guard;
+use sunstar_acl::{Guard, Login};
 use sunstar_base::ConnectionId;
 use sunstar_base::call::arguments_of;
 use sunstar_client::Credentials;
@@ -11,21 +11,10 @@ use sunstar_client::Credentials;
 use crate::access::check_again;
 use crate::blocking::unblock;
 use crate::commands::follow_settings;
-use crate::connection::{Auth, Connection, Ending};
+use crate::connection::Ending;
 use crate::gateway::Gateway;
 
 impl Gateway {
-    /// Closes a connection whose user has lost the right to one of its channels.
-    fn review_subscriptions(&mut self, id: ConnectionId) {
-        if let Some(Connection {
-            auth: Auth { login: Some(login), .. }, subscriber: Some(own), ..
-        }) = self.cx.connections.get(id)
-            && !own.is_permitted(login.user())
-        {
-            self.blocking.close_other(&mut self.cx, id);
-        }
-    }
-
     /// Checks clients against this guard from now on. Call it again whenever the guard has changed.
     pub fn follow_guard(&mut self, shared: &Rc<RefCell<Guard>>) {
         let guard = shared.borrow();
@@ -52,25 +41,26 @@ impl Gateway {
                         guard.anonymous().filter(|_| !guard.shuts_out(state.client.address.ip()));
                 }
             }
-            self.review_wait(id);
-            self.review_subscriptions(id);
+            self.review_rights(id);
         }
         self.cx.release_postponed();
         drop(guard);
         self.access.limit_refusals(&self.cx);
     }
 
-    /// Ends a wait for an element if the user has lost the right to it.
-    fn review_wait(&mut self, id: ConnectionId) {
+    /// Ends a wait for an element if the user has lost the right to it, and closes a subscriber that has lost a channel.
+    fn review_rights(&mut self, id: ConnectionId) {
+        let Some(state) = self.cx.connections.get(id) else { return };
         // A wait across groups has its rights checked whenever it is looked at.
-        self.cx.outbox.ready.extend(
-            self.cx.connections.get(id).and_then(|it| it.waiting.across.as_ref()).map(|_| id),
-        );
-        if let Some(state) = self.cx.connections.get(id)
-            && let (Some(login), Some(blocked)) = (&state.auth.login, &state.waiting.blocked)
-            && check_again(login.user(), arguments_of(&blocked.wait.command)).is_err()
-        {
+        self.cx.outbox.ready.extend(state.waiting.across.is_some().then_some(id));
+        let Some(user) = state.auth.login.as_ref().map(Login::user) else { return };
+        let call = state.waiting.blocked.as_ref().and_then(|it| arguments_of(&it.wait.command));
+        let may_listen = state.subscriber.as_ref().is_none_or(|own| own.is_permitted(user));
+        if check_again(user, call).is_err() {
             unblock(&mut self.cx, id, Ending::Denied);
+        }
+        if !may_listen {
+            self.blocking.close_other(&mut self.cx, id);
         }
     }
 }

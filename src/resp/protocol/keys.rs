@@ -47,10 +47,7 @@ pub(crate) fn slot_of<'a>(
 ) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
     let (mut found, mut crosses): (Option<(&[u8], Slot)>, _) = (None, false);
     for key in keys {
-        if key.len() > LONG_KEY_MAX {
-            return Err(Unfit::TooLong(key.len()));
-        }
-        let slot = Slot::of_key(key);
+        let slot = checked_slot(key)?;
         crosses |= found.get_or_insert((key, slot)).1 != slot;
     }
     if crosses { Err(Unfit::CrossSlot) } else { Ok(found) }
@@ -66,12 +63,14 @@ pub(crate) fn list_slots<'a>(
 ) -> Result<(), Unfit> {
     slots.clear();
     for key in keys {
-        if key.len() > LONG_KEY_MAX {
-            return Err(Unfit::TooLong(key.len()));
-        }
-        slots.push(Slot::of_key(key));
+        slots.push(checked_slot(key)?);
     }
     Ok(())
+}
+
+#[inline]
+fn checked_slot(key: &[u8]) -> Result<Slot, Unfit> {
+    if key.len() > LONG_KEY_MAX { Err(Unfit::TooLong(key.len())) } else { Ok(Slot::of_key(key)) }
 }
 
 /// The keys that a script declares. Libraries pass an empty one for a key that they do not need.

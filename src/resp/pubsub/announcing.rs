@@ -36,16 +36,12 @@ pub(crate) fn announce(
         }
     }
     for (connection, listener, pattern) in receivers {
-        for message in messages(cx, listener) {
-            cx.connections.get_mut(connection).expect("it was found above").push(|writer| {
-                writer.push(3 + usize::from(pattern.is_some()));
-                writer.text(if pattern.is_some() { "pmessage" } else { "message" });
-                if let Some(pattern) = &pattern {
-                    writer.bulk(pattern);
-                }
-                writer.bulk(channel);
-                writer.text(&message);
-            });
+        for text in messages(cx, listener).iter().map(String::as_bytes) {
+            let state = cx.connections.get_mut(connection).expect("it was found above");
+            match &pattern {
+                Some(pattern) => state.push_message(&[b"pmessage", pattern, channel], text),
+                None => state.push_message(&[b"message", channel], text),
+            }
         }
         cx.outbox.touched.push(connection);
     }

@@ -103,13 +103,7 @@ impl PubSub {
                 }
                 let taken = message.and_then(|it| if *room > 0 { Ok(it) } else { Err(NO_ROOM) });
                 let taken = taken.and_then(|message| {
-                    state.push(|writer| {
-                        writer.push(parts.len() + 1);
-                        for part in parts {
-                            writer.bulk(part);
-                        }
-                        writer.bulk(message);
-                    });
+                    state.push_message(parts, message);
                     if (1..state.untaken()).contains(&limit) { Err(UNTAKEN) } else { Ok(()) }
                 });
                 // Redis also counts the subscribers that the message takes over their output limit.
@@ -122,10 +116,8 @@ impl PubSub {
             }
         };
         if let Some(connections) = subscribers[kind as usize].get(channel) {
-            send(
-                connections,
-                &[if kind == Kind::Shard { b"smessage" } else { b"message" }, channel],
-            );
+            let word: &[u8] = if kind == Kind::Shard { b"smessage" } else { b"message" };
+            send(connections, &[word, channel]);
         }
         let mut undecided = Vec::new();
         for (pattern, connections) in

@@ -27,19 +27,15 @@ pub(crate) struct KnownLibraries {
 
 impl Libraries {
     pub(crate) fn new(tag: &[u8], all: Vec<Described>) -> Self {
-        let mut libraries = Self { tag: tag.to_vec(), ..Self::default() };
-        for (library, source) in all {
-            let named = Source::new(&source);
+        let mut functions = BTreeMap::new();
+        for (library, source) in &all {
+            let source = Source::new(source);
             for it in &library.functions {
-                let program = Program {
-                    source: named.clone(),
-                    function: Some(it.name[..].into()),
-                    flags: it.flags,
-                };
-                libraries.functions.insert(it.name.as_bytes().to_ascii_lowercase(), program);
+                let function = Some(it.name[..].into());
+                let program = Program { source: source.clone(), function, flags: it.flags };
+                functions.insert(it.name.as_bytes().to_ascii_lowercase(), program);
             }
-            libraries.all.push((library, source));
         }
-        libraries
+        Self { tag: tag.to_vec(), all, functions }
     }
 }

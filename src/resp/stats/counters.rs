@@ -1,5 +1,6 @@
 //! What happened so far on one core, for `INFO` and `LATENCY HISTOGRAM`.
 
+use std::array::from_fn;
 use std::collections::BTreeMap;
 
 use sunstar_base::collections::ColdSort;
@@ -61,13 +62,8 @@ pub(crate) struct Statistics {
     pub(crate) sendings: u64,
 }
 
-/// The counters of which `INFO` also shows a rate per second.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sample {
-    pub(crate) commands: u64,
-    pub(crate) bytes_in: u64,
-    pub(crate) bytes_out: u64,
-}
+/// The counters of which `INFO` also shows a rate per second: commands, bytes in, and bytes out.
+type Sample = [u64; 3];
 
 /// A gateway's counters, for metrics. `CONFIG RESETSTAT` resets them.
 #[derive(Debug, Default)]
@@ -163,8 +159,8 @@ impl Statistics {
 
     /// When `tick` is due; `None` while the rates are zero and stay so.
     pub(crate) fn next_sample(&self) -> Option<Time> {
-        let Self { commands, bytes_in, bytes_out, sampled: (before, at), .. } = *self;
-        let is_quiet = before == Sample { commands, bytes_in, bytes_out };
+        let (before, at) = self.sampled;
+        let is_quiet = before == self.sample();
         (!is_quiet || self.per_second != Sample::default()).then(|| at + SAMPLE_INTERVAL)
     }
 
@@ -172,15 +168,14 @@ impl Statistics {
         let (before, at) = self.sampled;
         let passed = now.since(at).0;
         if passed >= SAMPLE_INTERVAL.0 {
-            let per_second = |now: u64, before: u64| (now - before) * 1_000_000 / passed;
-            let Self { commands, bytes_in, bytes_out, .. } = *self;
-            self.per_second = Sample {
-                commands: per_second(commands, before.commands),
-                bytes_in: per_second(bytes_in, before.bytes_in),
-                bytes_out: per_second(bytes_out, before.bytes_out),
-            };
-            self.sampled = (Sample { commands, bytes_in, bytes_out }, now);
+            let sample = self.sample();
+            self.per_second = from_fn(|it| (sample[it] - before[it]) * 1_000_000 / passed);
+            self.sampled = (sample, now);
         }
+    }
+
+    const fn sample(&self) -> Sample {
+        [self.commands, self.bytes_in, self.bytes_out]
     }
 
     /// Resets the counters. Expired and evicted keys are counted from these `figures` on.
@@ -228,13 +223,11 @@ impl Statistics {
         for (code, count) in &other.errors {
             *self.errors.entry(code.clone()).or_default() += count;
         }
+        self.per_second = from_fn(|it| self.per_second[it] + other.per_second[it]);
         for (own, other) in [
             (&mut self.bytes_in, other.bytes_in),
             (&mut self.bytes_out, other.bytes_out),
             (&mut self.commands, other.commands),
-            (&mut self.per_second.commands, other.per_second.commands),
-            (&mut self.per_second.bytes_in, other.per_second.bytes_in),
-            (&mut self.per_second.bytes_out, other.per_second.bytes_out),
             (&mut self.hits, other.hits),
             (&mut self.misses, other.misses),
             (&mut self.expired, other.expired),

@@ -6,8 +6,8 @@ mod recorder;
 mod report;
 mod slow_log;
 
+pub(crate) use counters::Figures;
 pub use counters::{CommandTotals, CrossTotals, Totals};
-pub(crate) use counters::{Figures, Sample};
 pub(crate) use latency::{Event, Latencies};
 pub(crate) use recorder::Stats;
 pub(crate) use report::{BlockingCounts, PubSubCounts, Report, TrackingCounts};

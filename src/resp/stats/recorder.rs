@@ -74,12 +74,9 @@ impl Stats {
     /// Takes note of the error that was just answered, if one was.
     #[inline]
     pub(crate) fn take_failure(&mut self, state: &mut Connection) -> bool {
-        let failure = state.replies.failure.take();
-        let failed = failure.is_some();
-        if let Some(code) = failure {
-            self.statistics.error(code);
-        }
-        failed
+        let Some(code) = state.replies.failure.take() else { return false };
+        self.statistics.error(code);
+        true
     }
 
     fn done(
@@ -101,6 +98,6 @@ impl Stats {
 
     fn note_slow(&mut self, when: (WallTime, Micros), state: &Connection, arguments: Vec<Vec<u8>>) {
         let max = self.parameters.amount(Parameter::SlowCommandsMax);
-        self.slow_log.push(when, state, arguments, max);
+        self.slow_log.push(when, &state.client, arguments, max);
     }
 }

@@ -21,15 +21,6 @@ pub(crate) struct TrackingCounts {
     pub(crate) prefixes: usize,
 }
 
-impl TrackingCounts {
-    pub(crate) const fn add(&mut self, other: Self) {
-        self.clients += other.clients;
-        self.keys += other.keys;
-        self.readers += other.readers;
-        self.prefixes += other.prefixes;
-    }
-}
-
 /// One core's counters and current figures, for `INFO`.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
@@ -57,19 +48,36 @@ pub(crate) struct Report {
     pub(crate) scripts: [usize; 3],
 }
 
+impl Report {
+    /// The sum of two cores' reports.
+    pub(crate) fn plus(mut self, other: Self) -> Self {
+        self.statistics.add(&other.statistics);
+        self.figures.add(&other.figures);
+        self.peak_bytes = self.peak_bytes.max(other.peak_bytes);
+        self.clients += other.clients;
+        self.postponed += other.postponed;
+        self.client_bytes += other.client_bytes;
+        self.longest = (self.longest.0.max(other.longest.0), self.longest.1.max(other.longest.1));
+        self.watched = (self.watched.0 + other.watched.0, self.watched.1 + other.watched.1);
+        self.copies.clients += other.copies.clients;
+        self.copies.keys += other.copies.keys;
+        self.copies.readers += other.copies.readers;
+        self.copies.prefixes += other.copies.prefixes;
+        self.blocking.keys.extend(other.blocking.keys);
+        self.blocking.streams.extend(other.blocking.streams);
+        self.pubsub.clients += other.pubsub.clients;
+        self.pubsub.names.iter_mut().zip(other.pubsub.names).for_each(|(own, it)| own.extend(it));
+        self.denied = std::array::from_fn(|at| self.denied[at] + other.denied[at]);
+        self
+    }
+}
+
 /// The counts of Pub/Sub, for `INFO`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PubSubCounts {
     pub(crate) clients: u64,
     /// Hashes of the names with subscribers, by `Kind`, so that a name on several cores counts once.
     pub(crate) names: [BTreeSet<u64>; 3],
-}
-
-impl PubSubCounts {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.clients += other.clients;
-        self.names.iter_mut().zip(other.names).for_each(|(own, other)| own.extend(other));
-    }
 }
 
 /// The keys that blocked clients wait for, for `INFO`.
@@ -101,10 +109,5 @@ impl BlockingCounts {
             self.keys.insert(hash);
             self.streams.extend((command.id == Id::XREADGROUP).then_some(hash));
         }
-    }
-
-    pub(crate) fn add(&mut self, other: Self) {
-        self.keys.extend(other.keys);
-        self.streams.extend(other.streams);
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use sunstar_base::{Micros, WallTime};
 
-use crate::connection::Connection;
+use crate::connection::Client;
 
 /// Bytes that an entry keeps of its client's name, which may have a megabyte.
 const NAME_MAX: usize = 1 << 10;
@@ -27,7 +27,7 @@ pub(crate) struct SlowCommand {
 /// The slow commands of one core, the latest last.
 #[derive(Debug)]
 pub(crate) struct SlowLog {
-    commands: VecDeque<SlowCommand>,
+    pub(crate) commands: VecDeque<SlowCommand>,
     /// The ID of the next entry. IDs advance by `step`, the number of cores, so that no two cores use the same.
     next: u64,
     step: u64,
@@ -48,26 +48,16 @@ impl SlowLog {
     pub(super) fn push(
         &mut self,
         (at, took): (WallTime, Micros),
-        client: &Connection,
+        client: &Client,
         arguments: Vec<Vec<u8>>,
         max: u64,
     ) {
-        let (address, name) = (
-            client.client.address,
-            client.client.name[..client.client.name.len().min(NAME_MAX)].to_vec(),
-        );
+        let Client { address, ref name, .. } = *client;
+        let name = name[..name.len().min(NAME_MAX)].to_vec();
         self.commands.push_back(SlowCommand { id: self.next, at, took, arguments, address, name });
         self.next += self.step;
         while self.commands.len() as u64 > max {
             self.commands.pop_front();
         }
-    }
-
-    pub(crate) fn commands(&self) -> Vec<SlowCommand> {
-        self.commands.iter().cloned().collect()
-    }
-
-    pub(crate) fn forget(&mut self) {
-        self.commands.clear();
     }
 }

@@ -9,7 +9,7 @@ use crate::context::{Content, Context, Part};
 
 /// Whether one of the cores has found the target of a `REDIRECT`.
 pub(crate) fn is_found(parts: &[Part]) -> bool {
-    parts.iter().any(|part| matches!(part, Part::Count(1..)))
+    parts.iter().any(|part| matches!(part, Part::Found(true)))
 }
 
 impl Tracker {
