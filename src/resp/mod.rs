@@ -70,7 +70,7 @@ mod transport;
 pub use access::{NativeClient, Screened, catalogue};
 pub use commands::{checked_setting, unusable_settings};
 pub use connection::{AHEAD_MAX, REPLIES_MAX};
-pub use context::{Loading, Message, Output, is_cut_for_buffers};
+pub use context::{CutReason, Loading, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeFigures, NodeView, Settings, View};
 pub use planted::PLANTED_BUGS;

@@ -120,7 +120,7 @@ impl Core {
                 Some(result) => {
                     if result.is_err() && download.keepalive_at.is_none() {
                         let reason =
-                            CloseReason::Gateway("its RDB file could not be read to the end");
+                            CloseReason::Export("its RDB file could not be read to the end");
                         self.close(Token(download.connection.0), &reason);
                     }
                     self.tell_exported(download.ticket, result);
@@ -175,7 +175,7 @@ impl Core {
     }
 
     fn close_stalled(&mut self, download: &Download) {
-        let reason = CloseReason::Gateway("it has stopped reading its RDB file");
+        let reason = CloseReason::Export("it has stopped reading its RDB file");
         self.close(Token(download.connection.0), &reason);
     }
 

@@ -7,7 +7,7 @@ use sunstar_acl::Reason;
 use sunstar_base::{ConnectionId, Micros};
 use sunstar_metrics::{CoreMeters, CoreReport, Requests, SecurityReport};
 use sunstar_peering::Ending;
-use sunstar_resp::{Gateway, is_cut_for_buffers};
+use sunstar_resp::Gateway;
 
 use super::core::Core;
 use super::role::{CloseReason, Role};
@@ -35,7 +35,7 @@ impl Meters {
         }
         match reason {
             CloseReason::TooSlow(_) | CloseReason::Crowded(_) => self.dropped_clients += 1,
-            CloseReason::Gateway(why) if is_cut_for_buffers(why) => self.dropped_clients += 1,
+            CloseReason::Gateway(why) if why.is_for_buffers() => self.dropped_clients += 1,
             CloseReason::Frame(_)
             | CloseReason::Protocol(Ending::Wire(_) | Ending::Unexpected | Ending::Refused(_)) => {
                 self.protocol_errors += 1;

@@ -5,6 +5,7 @@ use std::io;
 use sunstar_acl::LoginError;
 use sunstar_base::{ConnectionId, PeerCore};
 use sunstar_peering::Ending;
+use sunstar_resp::CutReason;
 use sunstar_wire::frame::FrameError;
 
 use crate::security::Port;
@@ -98,7 +99,9 @@ pub(super) enum CloseReason {
     )]
     Crowded(usize),
     #[error("{0}")]
-    Gateway(&'static str),
+    Export(&'static str),
+    #[error("{}", .0.text())]
+    Gateway(CutReason),
     #[error("{0}")]
     Reactor(String),
 }

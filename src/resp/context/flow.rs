@@ -9,6 +9,7 @@
 
 use sunstar_base::Micros;
 
+use super::cut::CutReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{AHEAD_MAX, Connection, LongCommand, REPLIES_MAX, SHORT_MAX};
@@ -27,13 +28,6 @@ const WANT_LASTS: Micros = Micros::from_secs(2);
 
 /// Roughly the most bytes that are read behind a blocked command, in order to notice that its client has left.
 const BEHIND_WAIT_MAX: usize = 4 << 20;
-
-pub(super) const PIPELINE_TOO_LONG: &str = "it takes no replies, and its pipeline exceeds client-query-buffer-limit: \
-    send shorter pipelines, or read while writing";
-pub(crate) const NO_ROOM_FOR_CLIENT: &str = "it takes no replies, and what is held for such clients has reached half of \
-    --memory: send shorter pipelines, read while writing, or raise --memory";
-pub(super) const HOLDS_ROOM: &str = "it has left a long command unfinished or long replies untaken for 10 seconds, \
-    and other clients need the memory";
 
 impl Context {
     /// Lets the client core fetch long replies into the room that is left, and notes whether any is wanted.
@@ -121,7 +115,7 @@ impl Context {
             self.is_stuck(state) && self.now.since(state.replies.taken_at) >= STUCK_MAX;
         let holds_budget = !state.input.backlog.is_empty() || !state.replies.withheld.is_empty();
         if is_overdue && (is_too_long || holds_budget) {
-            let reason = if is_too_long { PIPELINE_TOO_LONG } else { NO_ROOM_FOR_CLIENT };
+            let reason = if is_too_long { CutReason::PipelineTooLong } else { CutReason::NoRoom };
             self.outbox.emit(Output::Cut { connection: state.id, reason });
         }
         self.flow.full.insert(state.id);

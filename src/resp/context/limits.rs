@@ -6,7 +6,7 @@
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
-use super::flow::{HOLDS_ROOM, NO_ROOM_FOR_CLIENT, PIPELINE_TOO_LONG};
+use super::cut::CutReason;
 use super::output::Output;
 use super::state::Context;
 use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
@@ -21,9 +21,8 @@ const LOGIN_TIME: Micros = Micros::from_secs(30);
 /// The most bytes of untaken replies for a client that has not logged in.
 const NO_LOGIN_REPLIES_MAX: usize = 16 << 10;
 
-pub(crate) const UNTAKEN: &str = "it did not take what it was sent (client-output-buffer-limit)";
-const NO_LOGIN: &str = "it did not authenticate in time";
-const SILENT: &str = "it said nothing for too long (timeout)";
+const NO_LOGIN: CutReason = CutReason::Other("it did not authenticate in time");
+const SILENT: CutReason = CutReason::Other("it said nothing for too long (timeout)");
 
 impl Context {
     /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
@@ -81,7 +80,7 @@ impl Context {
             is_above_soft.then(|| state.replies.slow_since.unwrap_or(self.now));
         let stays = hard == 0 || bytes <= hard;
         if !stays {
-            self.outbox.emit(Output::Cut { connection, reason: UNTAKEN });
+            self.outbox.emit(Output::Cut { connection, reason: CutReason::Untaken });
         }
         stays
     }
@@ -117,10 +116,10 @@ impl Context {
                 && state.burst.in_flight == 0
                 && self.now.since(state.auth.reset_at) > LOGIN_TIME;
             let reasons = [
-                (is_slow, UNTAKEN),
+                (is_slow, CutReason::Untaken),
                 (is_idle, SILENT),
                 (is_late, NO_LOGIN),
-                (self.hoards(state), HOLDS_ROOM),
+                (self.hoards(state), CutReason::HoldsRoom),
             ];
             if let Some(&(_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
                 self.outbox.emit(Output::Cut { connection: state.id, reason });
@@ -128,12 +127,6 @@ impl Context {
         }
         true
     }
-}
-
-/// Whether the reason of an [`Output::Cut`] is the size of the client's buffers.
-#[must_use]
-pub fn is_cut_for_buffers(reason: &str) -> bool {
-    [UNTAKEN, HOLDS_ROOM, NO_ROOM_FOR_CLIENT, PIPELINE_TOO_LONG].contains(&reason)
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {

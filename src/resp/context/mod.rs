@@ -3,6 +3,7 @@
 //! A topic's functions take their own state and a [`Context`], and the state of lower topics where they need it.
 
 mod calls;
+mod cut;
 mod flow;
 mod limits;
 mod loading;
@@ -16,9 +17,7 @@ mod service;
 mod state;
 mod submit;
 
-pub(crate) use flow::NO_ROOM_FOR_CLIENT;
-pub(crate) use limits::UNTAKEN;
-pub use limits::is_cut_for_buffers;
+pub use cut::CutReason;
 pub use loading::Loading;
 pub use messages::Message;
 pub(crate) use messages::{Content, Part, Pause, Question, sum_of};

@@ -7,6 +7,7 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::Action;
 use sunstar_wire::pubsub::ToBroker;
 
+use super::cut::CutReason;
 use super::messages::Message;
 use crate::connection::HeldMessage;
 
@@ -73,8 +74,8 @@ pub enum Output {
     Cut {
         /// The client's connection.
         connection: ConnectionId,
-        /// Why the connection is closed, for the log.
-        reason: &'static str,
+        /// Why the connection is closed.
+        reason: CutReason,
     },
     /// Reports how much memory the gateway holds for a client, beside the bytes that its socket was given.
     Hold {

@@ -7,7 +7,7 @@ use sunstar_client::{Applied, Outcome, Rejection};
 use crate::connection::{
     Connection, Executed, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape,
 };
-use crate::context::{Flow, NO_ROOM_FOR_CLIENT, Output};
+use crate::context::{CutReason, Flow, Output};
 use crate::gateway::Gateway;
 use crate::plan::Way;
 use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
@@ -272,7 +272,7 @@ impl Gateway {
         // Only these two kinds of output can outgrow the budget. For other clients, the next commands wait instead.
         let may_grow = bytes.len() > SENT_MAX || state.hears_others();
         if may_grow && !self.cx.budget.admits(bytes.len()) {
-            return Some(Output::Cut { connection, reason: NO_ROOM_FOR_CLIENT });
+            return Some(Output::Cut { connection, reason: CutReason::NoRoom });
         }
         bytes.shrink_to_fit();
         state.replies.withheld.push_bytes(Shared::charged(bytes, &self.cx.budget));
@@ -284,7 +284,8 @@ impl Gateway {
             return None;
         }
         let Ok((bytes, wants_receipt)) = state.replies.withheld.take() else {
-            return Some(Output::Cut { connection, reason: "a long reply cannot be read" });
+            let reason = CutReason::Other("a long reply cannot be read");
+            return Some(Output::Cut { connection, reason });
         };
         self.cx.flow.note_moved(state, bytes.len());
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;

@@ -11,7 +11,7 @@ use sunstar_wire::pubsub::{ToBroker, ToGateway};
 use crate::blocking::{release_record, unblock_clients};
 use crate::commands::{announce_changes, serve_batch};
 use crate::connection::{Client, Connection, Ending};
-use crate::context::{Loading, Output};
+use crate::context::{CutReason, Loading, Output};
 use crate::gateway::Gateway;
 use crate::node::{Assignment, Mode, NodeFigures, Parameter, Stamp, View};
 use crate::plan::{CrossGroup, Order};
@@ -136,7 +136,8 @@ impl Gateway {
         let Some(state) = self.cx.connections.get_mut(connection) else { return };
         state.input.has_ended = true;
         if is_planted(PlantedBug::HalfCloseDropsCommands) {
-            return self.cx.outbox.emit(Output::Cut { connection, reason: "it has left" });
+            let reason = CutReason::Other("it has left");
+            return self.cx.outbox.emit(Output::Cut { connection, reason });
         }
         self.blocking.end_wait(&mut self.cx, connection);
         self.cx.outbox.ready.push_back(connection);

@@ -8,7 +8,7 @@ use sunstar_wire::pubsub::{BatchId, Kind};
 
 use super::serving::{BatchLimits, LOST, NO_ROOM, STEPS_FREE, copies_max};
 use super::state::{Arrival, PubSub};
-use crate::context::{Context, UNTAKEN};
+use crate::context::{Context, CutReason};
 use crate::node::Parameter;
 
 /// The silence between two pieces after which a message is dropped. A sender gives up much sooner, so it has stopped.
@@ -35,7 +35,7 @@ impl PubSub {
         }
         let held: usize = self.arrivals.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
         let bytes = match cx.stats.parameters.amount(Parameter::PubSubHard) {
-            limit if (1..length as u64).contains(&limit) => Err(UNTAKEN),
+            limit if (1..length as u64).contains(&limit) => Err(CutReason::Untaken),
             _ if (held + length) as u64 > copies_max(cx) => Err(NO_ROOM),
             _ => Ok(Vec::with_capacity(length)),
         };

@@ -8,7 +8,7 @@ use sunstar_wire::pubsub::{Answer, Kind, Request};
 
 use super::notifications::is_foreign_event;
 use super::state::PubSub;
-use crate::context::{Context, Output, UNTAKEN};
+use crate::context::{Context, CutReason, Output};
 use crate::node::Parameter;
 
 /// The bytes that the subscribers' copies of one batch of messages may always take, however small the node's memory.
@@ -17,10 +17,11 @@ const COPIES_MIN: u64 = 32 << 20;
 /// The steps that matching any one pattern may take, even when others have spent the budget of their batch.
 pub(super) const STEPS_FREE: u64 = 4_096;
 
-const UNDECIDED: &str = "its pattern takes too long to compare with a channel: use a simpler one";
-pub(super) const LOST: &str = "it may have missed Pub/Sub messages";
-pub(super) const NO_ROOM: &str =
-    "the messages for this core's subscribers exceed a quarter of its memory";
+const UNDECIDED: CutReason =
+    CutReason::Other("its pattern takes too long to compare with a channel: use a simpler one");
+pub(super) const LOST: CutReason = CutReason::Other("it may have missed Pub/Sub messages");
+pub(super) const NO_ROOM: CutReason =
+    CutReason::Other("the messages for this core's subscribers exceed a quarter of its memory");
 
 /// What serving one batch of the broker's may still take.
 pub(crate) struct BatchLimits {
@@ -82,7 +83,7 @@ impl PubSub {
         &mut self,
         cx: &mut Context,
         (kind, channel): (Kind, &[u8]),
-        message: Result<&[u8], &'static str>,
+        message: Result<&[u8], CutReason>,
         BatchLimits { room, budget }: &mut BatchLimits,
     ) -> u32 {
         let limit = cx.stats.parameters.amount(Parameter::PubSubHard);
@@ -104,10 +105,14 @@ impl PubSub {
                 let taken = message.and_then(|it| if *room > 0 { Ok(it) } else { Err(NO_ROOM) });
                 let taken = taken.and_then(|message| {
                     state.push_message(parts, message);
-                    if (1..state.untaken()).contains(&limit) { Err(UNTAKEN) } else { Ok(()) }
+                    if (1..state.untaken()).contains(&limit) {
+                        Err(CutReason::Untaken)
+                    } else {
+                        Ok(())
+                    }
                 });
                 // Redis also counts the subscribers that the message takes over their output limit.
-                count += u32::from(matches!(taken, Ok(()) | Err(UNTAKEN)));
+                count += u32::from(matches!(taken, Ok(()) | Err(CutReason::Untaken)));
                 if let Err(reason) = taken {
                     state.is_closing = true;
                     cx.outbox.emit(Output::Cut { connection, reason });

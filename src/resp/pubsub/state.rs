@@ -6,6 +6,7 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::pubsub::{BatchId, Kind, Notifications};
 
 use super::waiter::Waiter;
+use crate::context::CutReason;
 use crate::stats::PubSubCounts;
 
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ pub(super) struct Arrival {
     pub(super) length: usize,
     pub(super) received: usize,
     /// The message's bytes so far, or why its subscribers will be disconnected instead.
-    pub(super) bytes: Result<Vec<u8>, &'static str>,
+    pub(super) bytes: Result<Vec<u8>, CutReason>,
     /// When the message's latest piece arrived.
     pub(super) heard_at: Time,
 }
