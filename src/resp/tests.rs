@@ -78,11 +78,11 @@ impl Door {
             core,
             smp,
             client_address: "node-1".to_owned(),
-            doors: ["127.0.0.1:5000", "0.0.0.0:6380"]
+            listeners: ["127.0.0.1:5000", "0.0.0.0:6380"]
                 .map(|door| door.parse().expect("valid"))
                 .to_vec(),
             forward: false,
-            patience: Micros::from_secs(5),
+            timeout: Micros::from_secs(5),
             seed: 1,
             started: Time(0),
             wall_offset: 1_000_000,

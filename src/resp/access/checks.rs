@@ -121,7 +121,7 @@ impl Access {
         // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
         let blocks = called.has(Flags::BLOCKING) && state.multi.queued.is_none();
         let (timeout, error) =
-            if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (cx.settings.patience, CUT_OFF) };
+            if blocks { (OUTAGE_MAX, NO_MAJORITY) } else { (cx.settings.timeout, CUT_OFF) };
         if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < timeout {
             return Err(cx.try_later(state));
         }

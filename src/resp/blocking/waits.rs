@@ -278,7 +278,7 @@ impl Blocking {
             let Some(blocked) = &state.waiting.blocked else { return false };
             let waited = cx.now.since(began(cx, blocked));
             let beyond = Micros(waited.0.saturating_sub(OUTAGE_MAX.0));
-            state.input.has_ended && waited > cx.settings.patience
+            state.input.has_ended && waited > cx.settings.timeout
                 || beyond.0 > 0 && blocked.wait.timeout().is_some_and(|timeout| beyond > timeout)
         };
         let overdue: Vec<_> = cx.connections.iter().filter(is_overdue).map(|it| it.id).collect();

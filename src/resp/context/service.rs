@@ -85,7 +85,7 @@ impl Context {
             return Ok(());
         }
         let waited = self.now.since(*state.auth.blocked_since.get_or_insert(self.now));
-        if !state.input.has_ended && waited < self.settings.patience && !self.is_removed() {
+        if !state.input.has_ended && waited < self.settings.timeout && !self.is_removed() {
             return Err(self.try_later(state));
         }
         state.input.has_ended = true;

@@ -55,7 +55,7 @@ pub(crate) struct Listener {
     pub(crate) port: u16,
 }
 
-/// A node's listeners. Those of [`Settings::doors`] come first, because other nodes know them by position.
+/// A node's listeners. Those of [`Settings::listeners`] come first, because other nodes know them by position.
 #[derive(Debug)]
 pub(crate) struct Listeners(Vec<(SocketAddr, Mode)>);
 
@@ -63,8 +63,9 @@ impl Listeners {
     /// The listeners of these settings. A driver without sockets names no address, and gets one listener on port 0.
     pub(crate) fn new(settings: &Settings) -> Self {
         let mode = if settings.forward { Mode::Plain } else { Mode::Cluster };
-        let unbound = settings.doors.is_empty().then(|| SocketAddr::from(([0; 4], 0)));
-        Self(settings.doors.iter().copied().chain(unbound).map(|address| (address, mode)).collect())
+        let unbound = settings.listeners.is_empty().then(|| SocketAddr::from(([0; 4], 0)));
+        let addresses = settings.listeners.iter().copied().chain(unbound);
+        Self(addresses.map(|address| (address, mode)).collect())
     }
 
     pub(crate) fn add_plain(&mut self, address: SocketAddr) {

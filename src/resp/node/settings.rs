@@ -18,12 +18,12 @@ pub struct Settings {
     /// Where other nodes' native clients reach this node, as the shard map has it.
     pub client_address: String,
     /// The addresses on which the node listens for Redis clients.
-    pub doors: Vec<SocketAddr>,
-    /// Whether the listeners in `doors` forward commands on slots that are led elsewhere, instead of answering `MOVED`.
+    pub listeners: Vec<SocketAddr>,
+    /// Whether the `listeners` forward commands on slots that are led elsewhere, instead of answering `MOVED`.
     pub forward: bool,
     /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
     /// command's group says that it is busy with long calls.
-    pub patience: Micros,
+    pub timeout: Micros,
     /// Seeds the pauses between attempts.
     pub seed: u64,
     /// When the node started.

@@ -37,7 +37,7 @@ impl Router {
             let members = self.merger.end(
                 batch,
                 outcome,
-                Time(cx.now.0.saturating_sub(cx.settings.patience.0 / 2)),
+                Time(cx.now.0.saturating_sub(cx.settings.timeout.0 / 2)),
             );
             // The commit has counted one transaction; each further member counts as another.
             let others = if is_committed { members.len() as u64 - 1 } else { 0 };

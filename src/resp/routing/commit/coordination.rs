@@ -34,7 +34,7 @@ impl Coordination {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
         let (conflicts, fences, date_offset, last_since, totals, knows_across) = Default::default();
         Self {
-            timeout: settings.patience,
+            timeout: settings.timeout,
             random,
             conflicts,
             charge,
