@@ -9,8 +9,9 @@
 //! ```
 //!
 //! The first wait alone would leave two halves that take turns. Clients that pause are never waited
-//! for, and their requests are held only under a load that would have several rounds compete for
-//! the disk.
+//! for, and their requests are held only in a *crowd*: a load that would have several rounds compete
+//! for the disk. A short absence in a crowd is no pause, because a program with many connections
+//! reads their answers one after another.
 //!
 //! Only timing depends on this: to the reactor, a held request is one that the network delayed.
 
@@ -25,6 +26,8 @@ const HOLD_MAX: Micros = Micros::from_millis(1);
 const ROUND_TIME_MAX: Micros = Micros::from_millis(2);
 /// The most bytes of requests that are held. More are worth a round of their own.
 const BYTES_MAX: usize = 64 << 10;
+/// The longest that a client of a crowd may stay away and still count as closed-loop.
+const CROWD_ABSENCE_MAX: Micros = Micros::from_millis(2);
 /// The score from which a client counts as closed-loop. It goes up to twice that.
 const CLOSED_LOOP: u8 = 8;
 
@@ -32,7 +35,7 @@ const CLOSED_LOOP: u8 = 8;
 #[derive(Debug, Default)]
 pub(super) struct Habit {
     /// How surely the client is closed-loop. It rises when the client comes back sooner than it was
-    /// served, and falls when it pauses or asks without an answer.
+    /// served, or soon enough for a crowd, and falls when it pauses or asks without an answer.
     score: u8,
     asked: Time,
     /// When the client was answered and in which wave, until it asks again.
@@ -123,7 +126,7 @@ impl<C: Copy> Gather<C> {
         // A client that asks without an answer has a request waiting anyway.
         let per_round = if habit.answered.is_none() { 1 } else { 2 };
         self.observe(now, habit);
-        let is_crowded = self.interval.get().0 * per_round < self.round_time.get().0;
+        let is_crowded = self.is_crowded(per_round);
         let fits = self.held.bytes.len() + request.len() <= BYTES_MAX;
         self.is_urgent = !((habit.is_closed_loop() || is_crowded) && fits && self.due() > now);
         if !self.is_urgent {
@@ -163,7 +166,9 @@ impl<C: Copy> Gather<C> {
         let is_new = habit.asked != now;
         if let Some((at, wave)) = habit.answered.take() {
             self.wave.away -= u32::from(wave == self.wave.number && habit.is_closed_loop());
-            let is_prompt = now.since(at) <= at.since(habit.asked);
+            let absence = now.since(at);
+            let is_prompt = absence <= at.since(habit.asked)
+                || absence <= CROWD_ABSENCE_MAX && self.is_crowded(2);
             habit.score = habit
                 .score
                 .saturating_add_signed(if is_prompt { 1 } else { -1 })
@@ -194,6 +199,11 @@ impl<C: Copy> Gather<C> {
             // A client that has left, or whose group is stuck, is not waited for long.
             _ => latest.min(self.in_flight.since + Micros(4 * self.round_time.get().0)),
         }
+    }
+
+    /// Whether more than `per_round` requests come in the time of a round.
+    fn is_crowded(&self, per_round: u64) -> bool {
+        self.interval.get().0 * per_round < self.round_time.get().0
     }
 
     fn pays(&self) -> bool {

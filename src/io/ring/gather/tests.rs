@@ -9,8 +9,8 @@ struct Outcome {
     held_max: Micros,
 }
 
-/// Clients start 130 µs apart, and pause for `pause(client)` after each answer. Counts the second of two seconds.
-fn run(clients: usize, round_time: u64, mut pause: impl FnMut(usize) -> u64) -> Outcome {
+/// Clients start 130 µs apart, and pause for `pause(client, now)` after each answer. Counts the second of two seconds.
+fn run(clients: usize, round_time: u64, mut pause: impl FnMut(usize, Time) -> u64) -> Outcome {
     let (mut gather, mut outcome) = (Gather::new(), Outcome::default());
     let mut habits: Vec<Habit> = (0..clients).map(|_| Habit::default()).collect();
     let mut asks: Vec<Time> = (1..=clients as u64).map(|client| Time(client * 130)).collect();
@@ -34,7 +34,7 @@ fn run(clients: usize, round_time: u64, mut pause: impl FnMut(usize) -> u64) -> 
         }
         for client in (0..clients).filter(|&client| answers[client] == now) {
             gather.answered(now, &mut habits[client]);
-            asks[client] = now + Micros(pause(client));
+            asks[client] = now + Micros(pause(client, now));
         }
         if now < Time(1_000_000) {
             outcome = Outcome::default();
@@ -55,8 +55,19 @@ fn run(clients: usize, round_time: u64, mut pause: impl FnMut(usize) -> u64) -> 
 
 #[test]
 fn closed_loop_clients_come_to_share_every_round() {
-    let outcome = run(4, 400, |client| 20 + 10 * client as u64);
+    let outcome = run(4, 400, |client, _| 20 + 10 * client as u64);
     assert_eq!((outcome.requests, outcome.held_max), (4 * outcome.rounds, Micros(30)));
+}
+
+#[test]
+fn a_program_that_serves_its_connections_in_turn_gets_fewer_rounds_and_never_runs_dry() {
+    let (round_time, per_answer, mut busy_until) = (200, 20, Time(0));
+    let outcome = run(50, round_time, |_, now| {
+        busy_until = busy_until.max(now) + Micros(per_answer);
+        busy_until.since(now).0
+    });
+    assert!(outcome.requests as u64 * per_answer >= 999_000, "{outcome:?}");
+    assert!(outcome.rounds as u64 * round_time <= 700_000, "{outcome:?}");
 }
 
 #[test]
@@ -65,7 +76,7 @@ fn nobody_is_held_who_is_alone_or_pauses_or_has_slow_rounds() {
         [(1, 400, 20), (3, 400, 450), (50, 400, 40_000), (4, 5_000, 20)]
     {
         let mut random = fastrand::Rng::with_seed(1);
-        let outcome = run(clients, round_time, |_| random.u64(pause..2 * pause));
+        let outcome = run(clients, round_time, |_, _| random.u64(pause..2 * pause));
         assert_eq!(outcome.held_max, Micros(0), "{clients} clients");
     }
 }
@@ -74,7 +85,7 @@ fn nobody_is_held_who_is_alone_or_pauses_or_has_slow_rounds() {
 fn whatever_clients_do_no_request_is_held_for_long() {
     for seed in 0..20 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let outcome = run(random.usize(2..40), random.u64(50..2_000), |_| 1 << random.u32(..13));
+        let outcome = run(random.usize(2..40), random.u64(50..2_000), |_, _| 1 << random.u32(..13));
         assert!(outcome.held_max <= HOLD_MAX, "seed {seed}: {outcome:?}");
     }
 }
