@@ -15,6 +15,7 @@ use crate::pubsub::broker::Broker;
 use crate::pubsub::routes::Nodes;
 use crate::state::agreement::Divergences;
 use crate::state::clients::Outbox;
+use crate::state::clients::beat::Beat;
 use crate::state::clients::read_copies::ReadCopies;
 use crate::state::clients::suspension::LongCalls;
 use crate::state::directory::Directory;
@@ -53,6 +54,7 @@ pub(crate) struct Core {
 
     // The topics' own state.
     pub outbox: Outbox,
+    pub beat: Beat,
     pub memory: Memory,
     pub long_calls: LongCalls,
     pub read_copies: ReadCopies,
@@ -86,6 +88,7 @@ impl Core {
             persistence,
             peers: Peers::default(),
             outbox: Outbox::default(),
+            beat: Beat::default(),
             long_calls: LongCalls::default(),
             read_copies: ReadCopies::default(),
             held: Holdings::default(),
@@ -115,9 +118,10 @@ impl Core {
         self.numbered
     }
 
-    /// When the log, the snapshots or the freeing of memory want a turn.
+    /// When waiting requests, the log, the snapshots or the freeing of memory want a turn.
     pub(crate) fn deadline(&self) -> Option<Time> {
         [
+            self.beat.due(),
             self.persistence.deadline(),
             self.snapshots.deadline(),
             self.reclaim_at,

@@ -21,7 +21,8 @@
 //!
 //! Batching is the turn: what arrives while the effects of one turn are performed forms the next.
 //! While the log has as many writes in flight as it may, commands wait in their queues, so batches
-//! grow by themselves under load.
+//! grow by themselves under load. On a core that is short of CPU time, small requests also wait for
+//! a beat that all cores share (`state/clients/beat.rs`).
 //!
 //! # Determinism
 //! Same configuration, same recovered state, same inputs at the same times: same effects, byte for

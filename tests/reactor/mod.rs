@@ -5,6 +5,7 @@
 mod agreement;
 mod atomic;
 mod backup;
+mod beat;
 mod birth;
 mod bit_rot;
 mod catching_up;

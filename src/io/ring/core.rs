@@ -11,6 +11,7 @@ use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
 
 use super::authentication::Authentication;
 use super::buffers::clients_max;
+use super::contention::Contention;
 use super::dealer::Dealer;
 use super::dialling::Dialler;
 use super::exports::Download;
@@ -46,10 +47,14 @@ pub(crate) struct Core {
     pub(super) wall_offset: u64,
     pub(super) ticks: Ticks,
     pub(super) meters: Meters,
+    /// Absent if the core has a CPU of its own, or is the node's only one.
+    pub(super) contention: Option<Contention>,
 
     pub(super) reactor: Reactor,
     /// The reactor was given an input since its last turn ended.
     pub(super) stepped: bool,
+    /// The reactor's deadline, which holds until it is `stepped`. Many turns only hold a request, and need not ask again.
+    pub(super) reactor_due: Time,
     pub(super) peering: Peering<Token>,
     /// The gateway for Redis clients. On a node that serves none it is absent until `lookout` asks
     /// for it.
@@ -126,9 +131,11 @@ impl Core {
             wall_offset: node.clock.wall_offset(),
             ticks: Ticks::default(),
             meters: Meters::default(),
+            contention: (config.overprovisioned && config.cores() > 1).then(Contention::default),
             replaying: Some(Replaying::new(node.clock.now(), reactor.replay().left == 0)),
             reactor,
             stepped: true,
+            reactor_due: Time(0),
             resp: config
                 .resp
                 .as_ref()

@@ -17,6 +17,7 @@ mod administration;
 mod authentication;
 mod buffers;
 mod clients;
+mod contention;
 mod core;
 mod dealer;
 mod dialling;

@@ -13,7 +13,7 @@ use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::security::Port;
-use crate::system::{Completion, allocator};
+use crate::system::{Completion, allocator, cpus};
 
 /// Letters taken from one core in one turn, at most.
 const LETTERS_MAX: usize = 1_024;
@@ -29,6 +29,9 @@ impl Core {
         self.follow_replay(is_tick);
         if is_tick {
             self.on_tick();
+        }
+        if let Some(contention) = &mut self.contention {
+            contention.turns += 1;
         }
         self.take_letters();
         self.take_completions();
@@ -119,7 +122,7 @@ impl Core {
         // The time is read after all of this turn's input: a read must not be answered under a
         // lease that had run out when it was sent.
         self.now = self.node.clock.now();
-        if self.reactor.deadline() <= self.now {
+        if self.reactor_due <= self.now {
             self.step(Input::Tick);
         }
         if !std::mem::take(&mut self.stepped) {
@@ -131,6 +134,7 @@ impl Core {
         }
         let mut effects = self.effects.take().unwrap_or_default();
         self.reactor.finish_turn(self.now, &mut effects);
+        self.reactor_due = self.reactor.deadline();
         self.perform(&mut effects);
         self.effects = Some(effects);
         true
@@ -241,6 +245,13 @@ impl Core {
         self.pump_exports();
         if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
             self.reactor.note_free_space(free_bytes);
+            self.reactor_due = self.reactor.deadline();
+        }
+        if let Some(contention) = &mut self.contention
+            && let Some(wait) =
+                contention.maybe_measure(self.now, self.peering.map(), cpus::queued_time)
+        {
+            self.reactor.note_cpu_wait(wait);
         }
         if self.purging.is_period_over(self.now)
             && self.purging.is_due(self.now, self.meters.busy(), self.reactor.held_bytes())

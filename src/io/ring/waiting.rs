@@ -17,12 +17,13 @@ impl Core {
 
         let until_tick = Wait { events: 1, at_most: self.ticks.next().since(self.now) };
         let mut wait = self.gather.wait(self.now).unwrap_or(until_tick);
-        for due in [self.reactor.write_due(), self.reactor.reads_due()].into_iter().flatten() {
+        let precise = [self.reactor.write_due(), self.reactor.reads_due(), self.reactor.beat_due()];
+        for due in precise.into_iter().flatten() {
             wait.at_most = wait.at_most.min(due.since(self.now));
         }
         let has_work = self.stepped
             || self.sockets.has_unread()
-            || self.reactor.deadline() <= self.now
+            || self.reactor_due <= self.now
             || self.resp.as_ref().is_some_and(|it| it.transport.gateway.wants_turn());
         if has_work {
             self.ring.wait(Wait::NOT);

@@ -66,7 +66,7 @@ pub(crate) fn forwarded_frame(
     let (request, group) = route(&frame).expect("it was a request when it left");
     let waiting = Waiting { origin: Origin { core: Some(core), connection }, request };
     if frame.kind == FrameKind::Read {
-        route_read(host, waiting, group, &frame);
+        route_read(host, now, waiting, group, &frame);
     } else if let Some(i) =
         admit_write(host, now, waiting, group, &frame, is_too_much(host, group, &frame))
     {
@@ -84,7 +84,7 @@ fn route_request(
     let waiting = Waiting { origin, request };
     match frame.kind {
         FrameKind::MapRequest => answer_map(host, waiting),
-        FrameKind::Read => route_read(host, waiting, group, frame),
+        FrameKind::Read => route_read(host, now, waiting, group, frame),
         _ => route_write(host, now, waiting, group, frame, is_too_much(host, group, frame)),
     }
 }
@@ -155,6 +155,7 @@ fn admit_write(
     } else if crowded || replica.requests.queue.is_full(length) || is_early(replica, frame) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
+        host.core.beat.note((now, host.core.config.wall(now)), waiting.origin, length);
         return Some(i);
     }
     None
@@ -181,7 +182,7 @@ fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
 
 /// Queues a frame of reads, or refuses or forwards it. Any replica that can reach its leader serves
 /// reads.
-fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
+fn route_read(host: &mut Host, now: Time, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
     let Some(i) = host.served_position(group) else {
         return route_elsewhere(&mut host.core, waiting, group, frame);
     };
@@ -207,6 +208,9 @@ fn route_read(host: &mut Host, waiting: Waiting, group: GroupId, frame: &Frame<'
         return host.replicas[i].refuse_all(&mut host.core, &[waiting], outcome);
     }
     replica.requests.reads.push(waiting, frame.bytes);
+    if host.core.config.lease.is_none() {
+        host.core.beat.note((now, host.core.config.wall(now)), waiting.origin, frame.bytes.len());
+    }
     host.count(i);
 }
 

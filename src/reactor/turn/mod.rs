@@ -290,8 +290,15 @@ impl Reactor {
         self.first_start.tell_who_is_awaited(&self.host, now);
     }
 
-    /// Turns the queued commands and orders into entries, if the log accepts a write.
+    /// Turns the queued commands and orders into entries, if the log accepts a write. Until a beat
+    /// that requests wait for, it begins neither entries nor read rounds.
     fn propose(&mut self, now: Time) {
+        if self.host.core.beat.advance(now) {
+            return;
+        }
+        while let Some(i) = self.host.core.beat.pop_reader() {
+            self.host.touch(i);
+        }
         if self.backups.is_paused() {
             return;
         }
@@ -314,13 +321,19 @@ impl Reactor {
         // Replicas are served in the order of touching, which the inputs determine.
         let mut touched = std::mem::take(&mut self.host.touched);
         let (mut looks, full) = (false, self.host.core.persistence.is_full());
+        // Under a lease a read needs no round.
+        let reads_wait =
+            self.host.core.beat.due().is_some() && self.host.core.config.lease.is_none();
         for &i in &touched {
             let replica = &mut self.host.replicas[i];
             replica.touched = false;
-            if !replica.is_merged() {
+            if !replica.is_merged() && !reads_wait {
                 replica.ask(&mut self.host.core, now);
             }
             replica.perform(&mut self.host.core, now);
+            if reads_wait && replica.requests.reads.wants_round().is_some() {
+                self.host.core.beat.add_reader(i);
+            }
             looks |= replica.is_to_be_looked_at(full);
             if replica.raft.deadline() < replica.timer {
                 self.host.timers.remove(replica.timer, i);

@@ -34,6 +34,13 @@ impl Reactor {
         length::note_free_space(&mut self.host, free_bytes);
     }
 
+    /// Tells the reactor how long its thread has lately queued for a CPU in each turn. While that is
+    /// long, small requests may wait a few milliseconds to share their rounds. To be called a few
+    /// times a second, or never.
+    pub fn note_cpu_wait(&mut self, wait: Micros) {
+        self.host.core.beat.set_cpu_wait(wait);
+    }
+
     /// How many replicas keep a long reply or a scratch copy for a later read.
     #[doc(hidden)]
     pub fn replicas_with_read_copies(&self) -> usize {
@@ -200,6 +207,11 @@ impl Reactor {
     /// When more followers are to be asked to confirm a read that waits. It should not wait for a coarse timer either.
     pub fn reads_due(&self) -> Option<Time> {
         self.host.reads_timers.next()
+    }
+
+    /// When the requests go on that wait to share a round. It should not wait for a coarse timer either.
+    pub const fn beat_due(&self) -> Option<Time> {
+        self.host.core.beat.due()
     }
 
     /// The epoch of the map that this core goes by.

@@ -1,6 +1,7 @@
 //! The requests that wait at a replica, and the replies that a core gives in a turn.
 
 pub(crate) mod answers;
+pub(crate) mod beat;
 pub(crate) mod heat;
 pub(crate) mod locality;
 mod notices;

@@ -1,0 +1,52 @@
+//! A leader that is short of CPU time begins its rounds on a beat.
+
+use sunstar::base::{GroupId, Micros};
+use sunstar::wire::client::{OperationKind, Outcome, RequestBuilder};
+
+use super::client::{Client, key_of, reply_of};
+use super::cluster::Cluster;
+
+const GROUP: GroupId = GroupId(1);
+const REQUESTS: u64 = 200;
+
+/// Sends the leader a request in every millisecond, each on a connection of its own. Returns the
+/// number of different moments at which they were answered.
+fn rounds(cpu_wait: Micros, writes: bool) -> u64 {
+    let mut cluster = Cluster::new(3, 1, 1 << 20, 81);
+    cluster.run_until(4_000, |cluster| cluster.sleeps());
+    let (mut client, key) = (Client::open(&mut cluster, 1, GROUP), key_of(&cluster, GROUP, "k"));
+    client.write(&mut cluster, OperationKind::Put, &key, b"v");
+    let leader = cluster.leader(GROUP).expect("it has just written");
+    cluster.nodes.get_mut(&leader).expect("it runs").reactor.note_cpu_wait(cpu_wait);
+    let read = |request, out: &mut Vec<u8>| {
+        let mut builder = RequestBuilder::new();
+        builder.push_get(key.as_bytes());
+        builder.encode_read(request, GROUP, out);
+    };
+    let (mut open, mut rounds) = (Vec::new(), 0);
+    // The last request has a beat and a round trip to be answered, and no later one to wake its group.
+    for k in 0..REQUESTS + 10 {
+        if k < REQUESTS {
+            client.sequence += 1;
+            let write = client.frame(OperationKind::Put, &key, b"w");
+            open.push(client.send(&mut cluster, leader, if writes { &write } else { &read }));
+        }
+        cluster.round();
+        let before = open.len();
+        open.retain(|it| {
+            let reply = cluster.replies.remove(it).map(|bytes| reply_of(&bytes));
+            reply.inspect(|reply| assert_eq!(reply.outcome, Outcome::Ok)).is_none()
+        });
+        rounds += u64::from(open.len() < before);
+    }
+    assert_eq!(open, [], "unanswered");
+    rounds
+}
+
+#[test]
+fn writes_and_reads_share_rounds_while_the_cpu_is_short() {
+    for writes in [true, false] {
+        let (prompt, short) = (rounds(Micros(0), writes), rounds(Micros(1_000), writes));
+        assert!(prompt >= REQUESTS * 2 / 3 && short < REQUESTS / 2, "{writes}: {prompt}, {short}");
+    }
+}
