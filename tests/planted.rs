@@ -77,6 +77,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("OwnDates", &["redis::across_time::"]),
     ("RehearsedReadIgnored", &["redis::across_scripts::a_key_that_was_only_read"]),
     ("RehearsalNotValidated", &["redis::across_scripts::reads_see"]),
+    ("ValidatedByDeposedLeader", &["redis::across_grouped::a_leader_answers"]),
     ("RoomPromisedTwice", &["memory::groups_"]),
     ("ImagesOutgrowRoom", &["memory::images::"]),
     ("FullMemoryRefusesFrames", &["refusals::"]),

@@ -266,6 +266,8 @@ rules! {
             gathers_in_one_group,
             /// Whether a node that joins tells the shard master how much memory it has.
             takes_memory_of_new_nodes,
+            /// Whether one step of a transaction may use all its slots in a group, and run scripts there: `GROUPED`.
+            prepares_groups,
         }
     }
 }

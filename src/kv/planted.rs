@@ -87,4 +87,12 @@ sunstar_base::planted_bugs! {
     RehearsedReadIgnored,
     /// A rehearsal that only reads does not look at its keys a second time.
     RehearsalNotValidated,
+    /// A slot moves away although the record of its prepared writes is in another slot.
+    GroupedSlotLeaves,
+    /// Two keepers of one transaction that a move has brought into one group prepare the same slot.
+    KeepersShareGroup,
+    /// The writes of a script that its group has prepared are not kept for the commit.
+    ScriptWritesNotPrepared,
+    /// A backup finishes a grouped transaction only in the slot that has its record.
+    BackupFinishesKeepersOnly,
 }

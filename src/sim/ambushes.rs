@@ -71,7 +71,8 @@ impl Ambushes {
 
 /// Whether frames have such a step, and it is not its transaction's first.
 fn has_step(bytes: &[u8], step: Step) -> bool {
-    let head = step.head();
-    let at = bytes.windows(head.len()).position(|it| it == head);
-    at.and_then(|at| transaction_step(&bytes[at..])).is_some_and(|(_, it)| it.fence != NO_FENCE)
+    [step.head(), step.grouped_head()].iter().any(|head| {
+        let at = bytes.windows(head.len()).position(|it| it == head);
+        at.and_then(|at| transaction_step(&bytes[at..])).is_some_and(|(_, it)| it.fence != NO_FENCE)
+    })
 }

@@ -17,7 +17,7 @@ pub const FOREIGN: &[u8] = &[1];
 /// A slot's answer to a step. No RESP reply begins like one of these, so a script cannot forge one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// Nothing was executed, because a key is in another group or is locked.
+    /// Nothing was executed, because a key is in another group or is locked. To a grouped step: it must be taken slot by slot.
     Foreign,
     /// A stamp of the keys that were read, and the reply unless only the stamp was asked for.
     Stamped(u64, &'a [u8]),
@@ -50,7 +50,12 @@ impl<'a> Answer<'a> {
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::Foreign => FOREIGN.to_vec(),
-            Self::Stamped(stamp, reply) => [&[2][..], &stamp.to_le_bytes(), reply].concat(),
+            Self::Stamped(stamp, reply) => {
+                let mut bytes = Vec::with_capacity(9 + reply.len());
+                Self::begin_stamped(*stamp, &mut bytes);
+                bytes.extend_from_slice(reply);
+                bytes
+            }
             Self::Needs(fence, needs) => {
                 let mut bytes = [&[3][..], &fence.to_le_bytes()].concat();
                 for (slot, requests) in needs {
@@ -77,10 +82,23 @@ impl<'a> Answer<'a> {
         }
     }
 
+    /// Appends the encoding of [`Self::Stamped`] up to its reply.
+    #[inline]
+    pub fn begin_stamped(stamp: u64, out: &mut Vec<u8>) {
+        out.push(2);
+        out.extend_from_slice(&stamp.to_le_bytes());
+    }
+
     /// The keys that a coordinator must wait for. They follow `Busy` or `Draining` in a group that has a lock queue.
     pub fn wanted(bytes: &[u8]) -> Option<&[u8]> {
         let ([5, _, wanted @ ..] | [10, wanted @ ..]) = bytes else { return None };
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
+    }
+
+    /// The slot of the first key that a coordinator must [wait for](Self::wanted).
+    pub(crate) fn wanted_slot(bytes: &[u8]) -> Option<Slot> {
+        // A key lock ends with its slot.
+        take_slot(&mut Self::wanted(bytes)?.get(ANY_OWNER.len() + 6..)?)
     }
 
     /// The primary's fence, which follows `Aborted` in the answer to `COMMIT`.

@@ -33,6 +33,7 @@ pub struct Timing {
 
 /// What a coordinator appends to its [`Transaction`](crate::Transaction) in a step. Groups before cluster version 5 ignore it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the format")]
 pub struct Terms {
     /// Names the transaction's places in lock queues. All its attempts have the same ticket.
     pub ticket: u64,
@@ -46,6 +47,8 @@ pub struct Terms {
     pub age: u64,
     /// The primary slot has confirmed the date.
     pub is_confirmed: bool,
+    /// The step is a read whose keys a later step looks at again. So a leader may answer without asking whether it still leads.
+    pub is_provisional: bool,
     /// The dates at which all receipts so far are true.
     pub validity: Validity,
 }
@@ -136,7 +139,8 @@ impl Terms {
         out.push(
             u8::from(self.is_woken)
                 | u8::from(self.is_confirmed) << 1
-                | u8::from(self.is_shared) << 2,
+                | u8::from(self.is_shared) << 2
+                | u8::from(self.is_provisional) << 3,
         );
         self.validity.write(out);
     }
@@ -145,7 +149,8 @@ impl Terms {
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (ticket, date, age, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        let [is_woken, is_confirmed, is_shared] = [1, 2, 4].map(|bit| flags & bit != 0);
+        let [is_woken, is_confirmed, is_shared, is_provisional] =
+            [1, 2, 4, 8].map(|bit| flags & bit != 0);
         Some(Self {
             ticket,
             is_woken,
@@ -153,6 +158,7 @@ impl Terms {
             date,
             age,
             is_confirmed,
+            is_provisional,
             validity: Validity::take(bytes)?,
         })
     }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! CROSS step …       a step of a transaction, a read across groups, or a command under a pipeline's lock
+//! CROSS GROUPED …    a step for all of a transaction's slots in one group
 //! LOCKS verb …       a call of the lock table
 //! RUNS, EACH, READS  what may precede the client's call within a step
 //! ```
@@ -19,7 +20,7 @@ use crate::dating::Terms;
 use crate::encoding::{take_argument, take_slot, take_word};
 use crate::locks::{LOCKS, Verb};
 use crate::reads::READS;
-use crate::step::{CROSS, EACH, RUNS, Step};
+use crate::step::{CROSS, EACH, GROUPED, RUNS, Step};
 use crate::transaction::Transaction;
 
 /// The arguments of a call, the name first.
@@ -77,6 +78,8 @@ pub enum StepCall<'a> {
         locks_primary: bool,
         /// The receipts of the other slots, each as an argument.
         receipts: &'a [u8],
+        /// The transaction's [`Keepers`](crate::Keepers), encoded. Empty unless the step is grouped.
+        keepers: &'a [u8],
         /// The transaction's call.
         call: Words<'a>,
     },
@@ -118,6 +121,8 @@ pub struct Header {
     pub transaction: Transaction,
     /// The ticket and the date. Coordinators before cluster version 5 send none.
     pub terms: Option<Terms>,
+    /// The step follows [`GROUPED`].
+    pub is_grouped: bool,
 }
 
 /// The slots that a step is about, from the one that it is sent to.
@@ -209,9 +214,36 @@ impl<'a> StepCall<'a> {
     /// Decodes the arguments after `CROSS`.
     fn read(args: Words<'a>) -> Self {
         let Some(step) = args.first().and_then(|name| Step::named(name)) else {
-            return Self::Malformed(None);
+            return Self::read_grouped(args).unwrap_or(Self::Malformed(None));
         };
         Self::read_step(step, &args[1..]).unwrap_or(Self::Malformed(Some(step)))
+    }
+
+    fn read_grouped(args: Words<'a>) -> Option<Self> {
+        let [GROUPED, name, header, rest @ ..] = args else { return None };
+        let (step, header) =
+            (Step::named(name)?, Header { is_grouped: true, ..Header::read(header)? });
+        match (step, rest) {
+            (Step::Try | Step::TryHolding, [receipts, keepers, call @ ..]) if !call.is_empty() => {
+                let locks_primary = step == Step::TryHolding;
+                Some(Self::Try { header, locks_primary, receipts, keepers, call })
+            }
+            (Step::Hold | Step::Prepare, [_]) | (Step::Commit, [_, _, _]) => {
+                Self::read_transaction_step(step, header, rest)
+            }
+            _ => None,
+        }
+    }
+
+    /// How the step names its transaction, if it may lock keys for one.
+    pub const fn header(&self) -> Option<&Header> {
+        match self {
+            Self::Try { header, .. }
+            | Self::Hold(header, ..)
+            | Self::Prepare(header, ..)
+            | Self::Commit { header, .. } => Some(header),
+            _ => None,
+        }
     }
 
     fn read_step(step: Step, args: Words<'a>) -> Option<Self> {
@@ -233,7 +265,8 @@ impl<'a> StepCall<'a> {
     fn read_transaction_step(step: Step, header: Header, args: Words<'a>) -> Option<Self> {
         Some(match (step, args) {
             (Step::Try | Step::TryHolding, [receipts, call @ ..]) if !call.is_empty() => {
-                Self::Try { header, locks_primary: step == Step::TryHolding, receipts, call }
+                let locks_primary = step == Step::TryHolding;
+                Self::Try { header, locks_primary, receipts, keepers: &[], call }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
                 Self::Hold(header, requests, Extent::read(last))
@@ -254,7 +287,8 @@ impl<'a> StepCall<'a> {
 
 impl Header {
     fn read(mut bytes: &[u8]) -> Option<Self> {
-        Some(Self { transaction: Transaction::take(&mut bytes)?, terms: Terms::take(&mut bytes) })
+        let transaction = Transaction::take(&mut bytes)?;
+        Some(Self { transaction, terms: Terms::take(&mut bytes), is_grouped: false })
     }
 }
 
@@ -299,6 +333,27 @@ impl<'a> LockCall<'a> {
 pub fn transaction_step(call: &[u8]) -> Option<(Step, Transaction)> {
     let (step, mut rest) = Step::split(call)?;
     Some((step, Transaction::take(&mut take_argument(&mut rest)?)?))
+}
+
+/// The nonce and the call within an encoded `IN`, for a caller that has not split it into its arguments.
+#[inline]
+pub fn split_within(call: &[u8]) -> Option<(u64, &[u8])> {
+    let (nonce, rest) =
+        call.strip_prefix(b"\x05\0\0\0CROSS\x02\0\0\0IN\x08\0\0\0")?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*nonce), rest))
+}
+
+/// The call within an encoded `AGE`.
+#[inline]
+pub fn split_aged(call: &[u8]) -> Option<&[u8]> {
+    call.strip_prefix(b"\x05\0\0\0CROSS\x03\0\0\0AGE")
+}
+
+/// Whether an encoded call is a read that [needs no proof](Terms::is_provisional) that its replica is up to date.
+pub fn is_provisional_read(call: &[u8]) -> bool {
+    let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };
+    let terms = take_argument(&mut rest).and_then(Header::read).and_then(|it| it.terms);
+    terms.is_some_and(|it| it.is_provisional)
 }
 
 /// The ID that a call of `BLOCK` or `LOCKS` gives its waiting client, whatever the call asks for.

@@ -8,7 +8,8 @@
 //!             ──RUN─────────────────▶ each other slot;  then FORGET at the primary
 //! ```
 //!
-//! A call whose commands depend on each other's replies is [rehearsed](rehearsal) instead of tried.
+//! A call whose commands depend on each other's replies is [rehearsed](rehearsal) instead of tried. Where the groups allow it,
+//! one slot of each group takes the steps for all the others there ([`Keepers`]).
 //!
 //! Stored calls and released fields have words of their own:
 //!
@@ -24,6 +25,7 @@ pub mod coordinator;
 pub mod dating;
 pub mod encoding;
 pub mod envelope;
+mod keepers;
 pub mod locks;
 mod planted;
 mod reads;
@@ -34,8 +36,9 @@ pub mod traces;
 mod transaction;
 
 pub use answer::{Answer, FOREIGN, STRAYED};
+pub use keepers::Keepers;
 pub use planted::PLANTED_BUGS;
 pub use reads::{READS, ReadKeys};
 pub use slot_ranges::SlotRanges;
-pub use step::{CLAIMED_MAX, CROSS, EACH, RUNS, Step, WITHIN};
+pub use step::{CLAIMED_MAX, CROSS, EACH, GROUPED, RUNS, Step, WITHIN};
 pub use transaction::{NO_FENCE, Transaction, Unfinished};

@@ -19,8 +19,10 @@ pub type Bodies = Vec<(Slot, Vec<u8>)>;
 /// What a rehearsal needs next.
 #[derive(Debug)]
 pub enum Cue {
-    /// The rehearsal needs the receipts of these `ASK`s.
+    /// The rehearsal needs the receipts of these `ASK`s. They may be out of date, because it validates its keys at the end.
     Ask(Bodies),
+    /// The rehearsal has only read, and validates its keys by these `ASK`s. Their receipts must be up to date.
+    Validate(Bodies),
     /// A part of a value must be stored in this slot, by `PREPARE`.
     Stage(Slot, Vec<u8>),
     /// The rehearsal must begin again with all slots locked.

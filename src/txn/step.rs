@@ -17,6 +17,9 @@ pub const RUNS: &[u8] = b"RUNS";
 /// The word that precedes several calls which share one transaction, each as an argument. Their replies are an array.
 pub const EACH: &[u8] = b"EACH";
 
+/// The word that precedes the name of a step which may use all of a transaction's slots in its group.
+pub const GROUPED: &[u8] = b"GROUPED";
+
 /// The name of [`Step::Within`].
 pub const WITHIN: &[u8] = b"IN";
 
@@ -111,11 +114,21 @@ impl Step {
 
     /// The beginning of this step's call, followed by its transaction with these terms.
     pub fn on_terms(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
-        let (mut call, mut named) = (self.head(), Vec::with_capacity(80));
-        named.extend(transaction.to_bytes());
-        terms.write(&mut named);
-        push_argument(&mut call, &named);
+        named(self.head(), transaction, terms)
+    }
+
+    /// The beginning of this step's call for a whole group: `CROSS`, [`GROUPED`] and the step's name.
+    pub fn grouped_head(self) -> Vec<u8> {
+        let mut call = Vec::with_capacity(256);
+        call.extend_from_slice(HEAD);
+        push_argument(&mut call, GROUPED);
+        push_argument(&mut call, NAMES[self as usize].1);
         call
+    }
+
+    /// Like [`Self::on_terms`], for a whole group.
+    pub fn grouped(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
+        named(self.grouped_head(), transaction, terms)
     }
 
     /// The beginning of this step's call, followed by the nonce of a pipeline's lock.
@@ -139,8 +152,19 @@ impl Step {
     /// The step that an encoded call begins with, and the bytes after its name.
     pub(crate) fn split(call: &[u8]) -> Option<(Self, &[u8])> {
         let mut rest = call.strip_prefix(HEAD)?;
-        Some((Self::named(take_argument(&mut rest)?)?, rest))
+        let first = take_argument(&mut rest)?;
+        let name = if first == GROUPED { take_argument(&mut rest)? } else { first };
+        Some((Self::named(name)?, rest))
     }
+}
+
+/// Appends the argument that names a transaction with its terms.
+fn named(mut call: Vec<u8>, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
+    let mut header = Vec::with_capacity(80);
+    header.extend(transaction.to_bytes());
+    terms.write(&mut header);
+    push_argument(&mut call, &header);
+    call
 }
 
 #[cfg(test)]

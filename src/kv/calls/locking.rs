@@ -121,6 +121,13 @@ impl Keyspace<'_> {
         (result, std::mem::replace(&mut self.usage, before))
     }
 
+    /// Ends a grouped step, whose transaction has to go slot by slot. No script can catch the failure.
+    #[cold]
+    pub(crate) fn stray(&mut self) -> Failure {
+        self.usage.grouped.iter_mut().for_each(|it| it.has_strayed = true);
+        Failure::Locked
+    }
+
     /// What the client of a call that has met a lock must wait for; empty if it can only ask again.
     #[cold]
     pub(crate) fn wanted(&self) -> Vec<u8> {

@@ -10,6 +10,9 @@ use sunstar_txn::envelope::Envelope;
 
 use super::arguments::{Args, split_exec};
 
+/// How deep calls within calls are followed. No gateway nests them so deep, and a made-up call must not exhaust the stack.
+const NESTING_MAX: u32 = 12;
+
 /// The lock on a key of this slot.
 #[inline]
 pub fn lock_of(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
@@ -51,15 +54,20 @@ pub(crate) fn of_command(mut all: &[&[u8]], locks: &mut Vec<KeyLock>) -> bool {
 
 /// Calls `visit` for each key of the commands in a call.
 pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
+    visit_nested(args, NESTING_MAX, visit);
+}
+
+fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) {
+    let Some(depth_left) = depth_left.checked_sub(1) else { return };
     let all = unscoped(args);
     let calls = match (Envelope::read(all), all) {
         (Some(Envelope::Each(calls)), _) => calls,
         (Some(envelope), _) => {
-            return visit_keys(envelope.wrapped_call().unwrap_or_default(), visit);
+            return visit_nested(envelope.wrapped_call().unwrap_or_default(), depth_left, visit);
         }
         (_, []) => return,
         (_, [b"EXEC", rest @ ..]) => split_exec(rest).unwrap_or_default().1,
-        (_, [b"ONCE", _, _, _, call @ ..]) => return visit_keys(call, visit),
+        (_, [b"ONCE", _, _, _, call @ ..]) => return visit_nested(call, depth_left, visit),
         _ => {
             let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
             return command
@@ -69,7 +77,7 @@ pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
         }
     };
     for call in calls {
-        visit_keys(&arguments_of(call).unwrap_or_default(), visit);
+        visit_nested(&arguments_of(call).unwrap_or_default(), depth_left, visit);
     }
 }
 

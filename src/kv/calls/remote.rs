@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_store::encoding::content_hash;
-use sunstar_txn::SlotRanges;
 use sunstar_txn::encoding::{take_argument, take_slot, take_word};
+use sunstar_txn::{Keepers, SlotRanges};
 
-use super::failure::{Failure, fixed_limit, limit, worded};
+use super::failure::{Failure, fixed_limit, limit};
 use super::legacy::Hints;
 
 /// The byte that stands in a receipt for a limit that the request has met. The error's text follows.
@@ -33,6 +33,7 @@ const RECEIPT_COPIES: usize = 2;
 
 /// The requests of one call so far.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
 pub(crate) struct Remote {
     /// All receipts.
     bytes: Vec<u8>,
@@ -43,6 +44,10 @@ pub(crate) struct Remote {
     guessed: usize,
     /// The ranges, if the transaction locks these instead of slots. Each is named by its first slot.
     pub(crate) ranges: Option<SlotRanges>,
+    /// The keepers, if the transaction prepares by groups. They get the requests of their slots.
+    pub(crate) keepers: Option<Keepers>,
+    /// The call runs without any keys, only to find its requests.
+    pub(crate) is_draft: bool,
     /// The call has met a command on the whole keyspace, and has no ranges.
     pub(crate) needs_ranges: bool,
     /// The call has met a command for which a draft saves no round.
@@ -93,7 +98,7 @@ impl Remote {
         REQUEST_COPIES * self.request_bytes + RECEIPT_COPIES * self.bytes.len()
     }
 
-    /// The reply to a request; `None` if it has to be guessed.
+    /// The reply to a request, which may be an error; `None` if it has to be guessed.
     pub(crate) fn ask(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
         let slot = self.ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
@@ -113,9 +118,6 @@ impl Remote {
         self.answered += 1;
         match reply {
             [LIMIT, text @ ..] => Err(limit(String::from_utf8_lossy(text).into_owned())),
-            [b'-', text @ .., b'\r', b'\n'] => {
-                Err(worded(String::from_utf8_lossy(text).into_owned()))
-            }
             reply => Ok(Some(reply)),
         }
     }
@@ -159,9 +161,12 @@ impl Remote {
         needs.into_iter().map(|(slot, it)| (slot, it.requests.clone())).collect()
     }
 
-    /// The slots of which the call has asked anything.
+    /// The slots of which the call has asked anything, and those that they are the keepers of.
     pub(crate) fn slots(&self) -> Vec<Slot> {
-        self.asked().map(|(slot, _)| slot).collect()
+        let asked: Vec<_> = self.asked().map(|(slot, _)| slot).collect();
+        let kept =
+            self.keepers.as_ref().map(|all| all.slots_of(|it| asked.binary_search(&it).is_ok()));
+        kept.unwrap_or(asked)
     }
 
     fn asked(&self) -> impl Iterator<Item = (Slot, &Asked)> {

@@ -28,6 +28,19 @@ pub(crate) struct Usage {
     /// Among a transaction's keys, the last date of expiry that has passed, and the first that has not.
     pub(crate) expiries: Cell<(u64, u64)>,
     pub(crate) has_read_clock: Cell<bool>,
+    /// Present while a step runs requests for all slots of its group (`commands/cross/grouped.rs`).
+    pub(crate) grouped: Option<Box<Grouped>>,
+}
+
+/// What the requests of a grouped step have done so far.
+#[derive(Default)]
+pub(crate) struct Grouped {
+    /// The writes, as the parts of a record. `None` in the primary slot, where they stand at once.
+    pub(crate) parts: Option<Vec<u8>>,
+    /// How many commands have run. Each draws its random numbers by its ordinal.
+    pub(crate) commands: u32,
+    /// A request has needed more than the group can do in such a step.
+    pub(crate) has_strayed: bool,
 }
 
 impl Usage {
@@ -40,6 +53,7 @@ impl Usage {
             conflict: Cell::new(None),
             expiries: Cell::new((0, u64::MAX)),
             has_read_clock: Cell::new(false),
+            grouped: None,
         }
     }
 }

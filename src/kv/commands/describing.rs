@@ -5,6 +5,7 @@ use sunstar_base::scope::Scope;
 use sunstar_base::sources::SOURCES;
 use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
+use sunstar_txn::GROUPED;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::{Envelope, StepCall};
 
@@ -69,13 +70,18 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
         Envelope::Each(calls) => return describe_each(calls.iter().copied(), depth),
         Envelope::Step(StepCall::Try { call, .. }) => describe_call(call, depth + 1),
         Envelope::Step(StepCall::Hold(_, requests, _)) => describe_all(requests),
-        Envelope::Step(StepCall::Prepare(_, body, _) | StepCall::Commit { body, .. }) => {
-            describe_all(arguments_of(body).and_then(|it| it.get(3).copied()).unwrap_or_default())
+        Envelope::Step(
+            StepCall::Prepare(header, body, _) | StepCall::Commit { header, body, .. },
+        ) => {
+            let plans =
+                if header.is_grouped { arguments_of(body).unwrap_or_default() } else { vec![body] };
+            let writes = plans.into_iter().filter_map(|plan| arguments_of(plan)?.get(3).copied());
+            describe_all(&writes.collect::<Vec<_>>().concat())
         }
         Envelope::Step(_) => return list(all.iter().take(2).map(|word| shown(word)), " "),
         _ => return shown(all[0]),
     };
-    format!("CROSS {}: {content}", shown(all[1]))
+    format!("CROSS {}: {content}", shown(all[1 + usize::from(all[1] == GROUPED)]))
 }
 
 /// Describes the requests of a prepared slot.

@@ -6,6 +6,7 @@ mod commits;
 mod consumer_groups;
 mod cross;
 mod fields;
+mod grouped;
 mod lifetimes;
 mod locks;
 mod long_elements;

@@ -182,8 +182,7 @@ fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item 
         if let Some((lock, part)) =
             find(tables, key, |it| it.kind.is_granted() && [0, it.owner].contains(&behind))
         {
-            let record = tables.record_of(lock).filter(|_| lock.kind == LockKind::Prepared);
-            return Some((part, record.is_some_and(|it| is_overdue(tables, lock.keeper, it))));
+            return Some((part, is_abandoned(tables, lock)));
         }
         if behind != 0 {
             return None;
@@ -195,6 +194,12 @@ fn obstacles<'a>(tables: &'a SlotTables, place: &'a Lock) -> impl Iterator<Item 
             .then(|| turn.blocker(tables, key))?
             .map(|it| (it.key, false))
     })
+}
+
+/// Whether a lock is that of a transaction whose lease has ended.
+pub(crate) fn is_abandoned(tables: &SlotTables, lock: &Lock) -> bool {
+    let record = tables.record_of(lock).filter(|_| lock.kind == LockKind::Prepared);
+    record.is_some_and(|it| is_overdue(tables, lock.keeper, it))
 }
 
 fn is_in_live_range(tables: &SlotTables, slot: Slot) -> bool {

@@ -25,7 +25,7 @@ use sunstar_txn::Unfinished;
 
 use self::summary::{Counts, PendingEffects, Summary};
 use crate::api::allowance::{Allowance, Grant, Need, Room};
-use crate::api::command::{Place, SessionError, Status, WrongSlot};
+use crate::api::command::{Place, SessionError, Status, WrongSlot, locate_call};
 use crate::api::limits::Limits;
 use crate::calls::keyspace::Origin;
 use crate::commands::cross::traces::traces_in;
@@ -384,7 +384,7 @@ impl Machine {
         let (mut located, mut next) = ([Located::default(); AHEAD], [&[][..]; AHEAD]);
         let places = located.iter_mut().zip(&mut next).zip(calls);
         let count = places
-            .map(|((at, next), (slot, call))| (*at, *next) = (Located::in_call(slot, call), call))
+            .map(|((at, next), (slot, call))| (*at, *next) = (locate_call(slot, call), call))
             .count();
         fetch_for_calls(self.tables(), &located[..count], Intent::Read, &|at| next[at]);
         count

@@ -6,7 +6,7 @@
 //! pieces: `export`.
 
 use sunstar_base::{Index, Slot, SlotSet, WallTime};
-use sunstar_store::indexes::Offsets;
+use sunstar_store::indexes::{Lock, Offsets};
 use sunstar_store::slots::{Arrival, SlotCounts, SlotState, SlotTables};
 use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
 
@@ -163,13 +163,17 @@ impl Machine {
     /// # Errors
     /// [`SlotError::WrongState`] if the slot is not here, or not yet.
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
-        let is_in_range = self.tables().locked_range(slot..=slot).is_some();
+        let tables = self.tables();
+        let is_in_range = tables.locked_range(slot..=slot).is_some();
+        let is_stuck = leases::binding(tables, slot).any(|lock| queue::is_abandoned(tables, lock));
         match self.slot_state(slot) {
-            // The locks of pipelines and of ranges are records of another slot, and would stay behind.
+            // The slot may have to wait for a group that is down, and must not keep new locks away for that long.
+            state @ SlotState::Served if is_stuck => Err(SlotError::WrongState { slot, state }),
+            // The locks of pipelines, ranges and groups are records of another slot, and would stay behind.
             state @ SlotState::Served
                 if is_in_range && !is_planted(PlantedBug::HeldRunFrozen)
                     || self.tables().is_bound_by_slot_lock(slot)
-                    || leases::binds(self.tables(), slot) =>
+                    || leases::binding(self.tables(), slot).next().is_some() =>
             {
                 queue::announce_leaving(self.tables_mut(), slot);
                 Err(SlotError::WrongState { slot, state })
@@ -236,11 +240,18 @@ impl Machine {
     /// Serves whatever there is of a slot: what was frozen, a [copy](Self::has_copy), or else nothing. The caller must
     /// know that no other group serves it, or will.
     pub fn keep_slot(&mut self, slot: Slot) {
-        if matches!(self.slot_state(slot), SlotState::Arriving(_)) && !self.has_copy(slot) {
+        let is_arriving = matches!(self.slot_state(slot), SlotState::Arriving(_));
+        if is_arriving && !self.has_copy(slot) {
             // Part of a round may hold part of a collection.
             self.discard_slot(slot);
         }
         self.set_slot(slot, SlotState::Served);
+        // A copy may have an old record with writes for other slots of its source. Any of those that are here have had them.
+        let is_copied = |it: &&Lock| is_arriving && it.keeper == slot && it.is_grouped();
+        let copied = self.tables().locks_on(slot).filter(is_copied);
+        for name in copied.map(|it| it.name.clone()).collect::<Vec<_>>() {
+            leases::remove(self.tables_mut(), slot, &name);
+        }
     }
 
     /// Drops whatever there is of a slot, even if it is served.

@@ -42,7 +42,10 @@ impl Replica {
         // A round confirmed just now makes room for the next.
         self.confirm_reads(core);
         let Some(context) = self.requests.reads.wants_round() else { return };
-        if is_planted(PlantedBug::ReadsUnasked) {
+        let is_current = self.is_leader() && !self.is_merged() && self.has_applied_own_term();
+        if is_current && self.requests.reads.are_provisional()
+            || is_planted(PlantedBug::ReadsUnasked)
+        {
             self.requests.reads.begun(context, None);
             return self.requests.reads.confirmed(context, self.applied_index());
         }

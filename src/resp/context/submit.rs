@@ -165,7 +165,8 @@ impl Context {
         self.submit_with_tail(native, None, slot)
     }
 
-    fn submit_with_tail(
+    /// Like [`Self::submit`], for a command whose last bytes are written straight into the frame.
+    pub(crate) fn submit_with_tail(
         &mut self,
         native: client::Command<'_>,
         tail: Option<&Tail<'_>>,

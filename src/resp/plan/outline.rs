@@ -104,7 +104,7 @@ impl Traits {
         let is_stream = matches!(command.id, Id::Stream(_));
         let is_keyspace = has(Flags::KEYSPACE) && !has(Flags::SAMPLES);
         Self::UNLOGGED.when(has(Flags::UNLOGGED))
-            | Self::ANY_KEYS
+            | (Self::ANY_KEYS | Self::DEPENDENT)
                 .when(has(Flags::KEY_PATTERNS) && args.from(2).any(|it| it.contains(&b'*')))
             | Self::BLOCKS
                 .when(has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some()))

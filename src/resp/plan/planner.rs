@@ -181,11 +181,12 @@ fn with_burst(work: Outline<'_>, at: Situation<'_>, is_local: bool) -> Option<Pl
     // No locked batch can cover a script, which may use any key. So scripts for several groups keep their order in a commit.
     let is_scattered = matches!(at.company, Company::Scattered | Company::Merged { .. });
     let needs_commit = !is_local || work.has(Traits::ANY_KEYS) && is_scattered;
+    let may_delegate =
+        is_local && at.rules.prepares_groups() && !work.has(Traits::KEYLESS | Traits::DEPENDENT);
+    let own = if may_delegate { Sharing::Delegated } else { Sharing::Burst };
     let sharing = match at.company {
-        Company::Empty | Company::Scattered if needs_commit && !work.has(Traits::READS) => {
-            Sharing::Burst
-        }
-        Company::Merged { .. } if needs_commit => Sharing::Burst,
+        Company::Empty | Company::Scattered if needs_commit && !work.has(Traits::READS) => own,
+        Company::Merged { .. } if needs_commit => own,
         Company::Merged { riders } if riders < RIDERS_MAX => Sharing::Rider,
         _ => return None,
     };

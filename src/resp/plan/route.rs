@@ -76,6 +76,8 @@ pub(crate) enum Sharing {
     Clients,
     /// The commit is also shared with the other commands of the burst, which keep their order in it.
     Burst,
+    /// As `Burst`, for a script whose declared keys are in one group: that group runs it as its part of the commit.
+    Delegated,
     /// As `Burst`, although one group could run the work: a *rider* saves the rounds of a burst of its own.
     Rider,
 }
@@ -104,6 +106,6 @@ impl Plan {
 
     #[inline]
     pub(crate) const fn is_pipelined(self) -> bool {
-        matches!(self.sharing, Sharing::Burst | Sharing::Rider)
+        matches!(self.sharing, Sharing::Burst | Sharing::Delegated | Sharing::Rider)
     }
 }

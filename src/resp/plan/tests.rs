@@ -143,6 +143,7 @@ fn show(plan: Plan) -> String {
         Route::ValidatedRead(Validation::Census) => "census",
         Route::ValidatedRead(Validation::Survey) => "survey",
         Route::Commit if plan.sharing == Sharing::Rider => "rides in the commit",
+        Route::Commit if plan.sharing == Sharing::Delegated => "in its group, in the commit",
         Route::Commit if plan.sharing == Sharing::Burst => "commit with its burst",
         Route::Commit => "commit",
         Route::Split => "split",

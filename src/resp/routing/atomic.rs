@@ -11,6 +11,7 @@ use std::rc::Rc;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_client::Rejection;
+use sunstar_txn::coordinator::Method;
 use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
 
 use super::commit::{Commit, Coordination, Whose};
@@ -100,7 +101,9 @@ impl Atomic {
 
     fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
         let (call, work) = (self.work.behind(self.head()), &mut self.work);
-        let (method, primary) = (work.method(steps.rules), work.primary);
+        let is_delegated = sharing == Sharing::Delegated;
+        let method = if is_delegated { Method::Delegated } else { work.method(steps.rules) };
+        let primary = work.primary;
         if sharing != Sharing::Nobody {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
             let has_records = primary.is_some() || !work.watched.is_empty();

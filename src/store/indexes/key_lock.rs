@@ -59,6 +59,12 @@ impl KeyLock {
         Slot::new((self.0 >> SLOT_SHIFT) as u16)
     }
 
+    /// Whether it covers a whole slot, or all slots.
+    #[inline]
+    pub const fn is_whole(self) -> bool {
+        self.0 & HASH_BITS == 0
+    }
+
     /// Whether it keeps readers away too.
     #[inline]
     pub const fn is_exclusive(self) -> bool {
@@ -87,7 +93,7 @@ impl KeyLock {
             return Some(self);
         }
         let slot = self.0 & !(HASH_BITS | EXCLUSIVE);
-        if self.0 & HASH_BITS == 0 {
+        if self.is_whole() {
             return between(slot, slot | HASH_BITS | EXCLUSIVE).map(narrowed);
         }
         let of_key = between(self.0 & !EXCLUSIVE, self.0 | EXCLUSIVE);

@@ -3,6 +3,8 @@
 //! A lock is a record whose name lists its keys, so whatever adds or removes the record says all there is to know.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::rc::Rc;
 
 use sunstar_base::{Slot, SlotSet};
 
@@ -56,10 +58,10 @@ pub struct Lock {
 /// Follows from the content of the tables, so it is in no snapshot. Its order is the same on every replica.
 #[derive(Default)]
 pub(crate) struct LockIndex {
-    /// Those whose keys are all in their keeper, sorted: first the shared ones, then the others. Thousands of readers may
-    /// share a key, and must not each look at all others.
-    narrow: BTreeMap<Slot, [Vec<Lock>; 2]>,
-    /// The others, with their slots: a few for each gateway.
+    /// The locks of one slot, and those of transactions, under each slot that they have keys in. A slot has two sorted lists: first
+    /// the shared locks, then the others. Thousands of readers may share a key, and must not each look at all others.
+    narrow: BTreeMap<Slot, [Vec<Rc<Lock>>; 2]>,
+    /// The other locks, with their slots: a few for each gateway.
     wide: Vec<(Lock, SlotSet)>,
     counts: [usize; KINDS.len()],
     /// Something may have gone that a queue waits for. No part of the state.
@@ -85,17 +87,34 @@ impl LockKind {
 }
 
 impl Lock {
-    fn read(keeper: Slot, name: &[u8], expiry: u64) -> Option<Self> {
+    /// The lock that a record of this name stands for, if any.
+    pub fn read(keeper: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
-        let [_, kind] = reader.array().ok()?;
+        let [LOCK, kind] = reader.array().ok()? else { return None };
         let (kind, owner, rank) =
             (*KINDS.get(usize::from(kind))?, reader.word().ok()?, reader.word().ok()?);
         let keys = KeyLock::read_list(reader.0)?;
         Some(Self { keeper, name: name.to_vec(), kind, owner, rank, keys, expiry })
     }
 
+    /// Whether the lock is a transaction's, and has keys in other slots than its keeper.
+    pub fn is_grouped(&self) -> bool {
+        self.kind == LockKind::Prepared && self.other_slots().next().is_some()
+    }
+
+    /// The slots beside the keeper in which the lock has keys, in ascending order.
+    pub fn other_slots(&self) -> impl Iterator<Item = Slot> {
+        let runs = self.keys.chunk_by(|a, b| a.slot() == b.slot());
+        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.keeper)
+    }
+
     fn place(&self) -> (Slot, &[u8]) {
         (self.keeper, &self.name)
+    }
+
+    /// The order within a slot's lists: by kind and owner, with which names begin.
+    fn order(&self) -> (&[u8], Slot) {
+        (&self.name, self.keeper)
     }
 }
 
@@ -106,9 +125,7 @@ impl LockIndex {
         if !name.is_record || name.key.first() != Some(&LOCK) {
             return;
         }
-        if let Some(old) = self.remove((keeper, name.key)) {
-            self.counts[old.kind as usize] -= 1;
-        }
+        self.remove(keeper, name.key);
         if let Some(lock) = expiry.and_then(|expiry| Lock::read(keeper, name.key, expiry)) {
             self.counts[lock.kind as usize] += 1;
             self.insert(lock);
@@ -116,34 +133,49 @@ impl LockIndex {
     }
 
     fn insert(&mut self, lock: Lock) {
-        if lock.keys.iter().all(|key| key.slot() == Some(lock.keeper)) {
-            let is_exclusive = lock.keys.iter().any(|key| key.is_exclusive());
-            let own = &mut self.narrow.entry(lock.keeper).or_default()[usize::from(is_exclusive)];
-            return own.insert(own.partition_point(|it| it.place() < lock.place()), lock);
+        if lock.is_grouped() || lock.keys.iter().all(|key| key.slot() == Some(lock.keeper)) {
+            let (is_exclusive, lock) =
+                (lock.keys.iter().any(|key| key.is_exclusive()), Rc::new(lock));
+            for slot in lock.other_slots().chain([lock.keeper]) {
+                let list = &mut self.narrow.entry(slot).or_default()[usize::from(is_exclusive)];
+                list.insert(list.partition_point(|it| it.order() < lock.order()), lock.clone());
+            }
+            return;
         }
         let slots = lock.keys.iter().map(|key| key.slot()).collect::<Option<_>>();
         let at = self.wide.partition_point(|it| it.0.place() < lock.place());
         self.wide.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
     }
 
-    fn remove(&mut self, place @ (keeper, _): (Slot, &[u8])) -> Option<Lock> {
-        if let Ok(at) = self.wide.binary_search_by(|it| it.0.place().cmp(&place)) {
-            return Some(self.wide.remove(at).0);
+    fn remove(&mut self, keeper: Slot, name: &[u8]) {
+        if let Ok(at) = self.wide.binary_search_by(|it| it.0.place().cmp(&(keeper, name))) {
+            self.counts[self.wide.remove(at).0.kind as usize] -= 1;
+        } else if let Some(lock) = self.unlist(keeper, (name, keeper)) {
+            self.counts[lock.kind as usize] -= 1;
+            for slot in lock.other_slots() {
+                self.unlist(slot, lock.order());
+            }
         }
-        let own = self.narrow.get_mut(&keeper)?;
-        let lock = own.iter_mut().find_map(|list| {
-            Some(list.remove(list.binary_search_by(|it| it.place().cmp(&place)).ok()?))
+    }
+
+    /// Takes a lock out of one slot's lists.
+    fn unlist(&mut self, slot: Slot, order: (&[u8], Slot)) -> Option<Rc<Lock>> {
+        let Entry::Occupied(mut lists) = self.narrow.entry(slot) else { return None };
+        let lock = lists.get_mut().iter_mut().find_map(|list| {
+            Some(list.remove(list.binary_search_by(|it| it.order().cmp(&order)).ok()?))
         })?;
-        if own.iter().all(Vec::is_empty) {
-            self.narrow.remove(&keeper);
+        if lists.get().iter().all(Vec::is_empty) {
+            lists.remove();
         }
         Some(lock)
     }
 
+    /// Removes the locks whose records are in this slot.
     pub(crate) fn clear(&mut self, keeper: Slot) {
-        let wide = self.wide.extract_if(.., |it| it.0.keeper == keeper).map(|it| it.0);
-        for lock in wide.chain(self.narrow.remove(&keeper).into_iter().flatten().flatten()) {
-            self.counts[lock.kind as usize] -= 1;
+        let kept = self.on(keeper, LockMode::Exclusive).filter(|it| it.keeper == keeper);
+        // The last ones go first, so that the others need not move.
+        for name in kept.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
+            self.remove(keeper, name);
         }
     }
 
@@ -161,7 +193,7 @@ impl LockIndex {
             LockMode::Shared => &both[1..],
             LockMode::Exclusive => both,
         });
-        lists.iter().flatten().chain(self.wide_on(slot))
+        lists.iter().flatten().map(Rc::as_ref).chain(self.wide_on(slot))
     }
 
     /// Those of one kind and owner among them.
@@ -176,7 +208,7 @@ impl LockIndex {
             // Names have the owner's low byte first.
             let order = |kind: LockKind, owner: u64| (kind as u8, owner.swap_bytes());
             let first = list.partition_point(|it| order(it.kind, it.owner) < order(kind, owner));
-            list[first..].iter().take_while(is_owned)
+            list[first..].iter().map(Rc::as_ref).take_while(is_owned)
         });
         narrow.chain(self.wide_on(slot).filter(is_owned))
     }
@@ -190,7 +222,10 @@ impl LockIndex {
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
-        self.narrow.values().flatten().flatten().chain(self.wide.iter().map(|it| &it.0))
+        let kept = self.narrow.iter().flat_map(|(&slot, lists)| {
+            lists.iter().flatten().map(Rc::as_ref).filter(move |it| it.keeper == slot)
+        });
+        kept.chain(self.wide.iter().map(|it| &it.0))
     }
 
     #[inline]

@@ -302,8 +302,15 @@ impl Entry {
 
     /// One without a name that holds a value of one [part](Self::part).
     pub fn of_part(form: Form, value: &[u8]) -> Self {
+        Self::of_parts([(form, value)])
+    }
+
+    /// One without a name that holds the value of these parts.
+    pub fn of_parts<'a>(parts: impl IntoIterator<Item = (Form, &'a [u8])>) -> Self {
         let mut entry = Self::EMPTY;
-        entry.load(form, value, Meta::default(), LazyFree::default());
+        for (form, value) in parts {
+            entry.load(form, value, Meta::default(), LazyFree::default());
+        }
         entry
     }
 

@@ -11,6 +11,8 @@ use crate::locks::{ANY_OWNER, OVERDUE, Verb};
 pub(super) struct Conflicts {
     /// The slots that met a lock in this round, each with the keys to wait for if its group has a lock queue.
     met: Vec<(Slot, Option<Vec<u8>>)>,
+    /// The slot of the first of those locks. It is another one if a keeper has met the lock.
+    contested: Slot,
     /// One of those locks is an older transaction's, so this transaction must release its own before it waits.
     pub(super) must_yield: bool,
     /// Since when the transaction has made no progress.
@@ -24,16 +26,19 @@ pub(super) struct Conflicts {
 }
 
 impl Conflicts {
-    /// Records that a slot has answered `Busy` or `Draining`.
-    pub(super) fn meet(&mut self, slot: Slot, answer: &[u8], now: Time) {
+    /// Records that a slot has answered `Busy` or `Draining`, because of a lock in the slot `contested`.
+    pub(super) fn meet(&mut self, (slot, contested): (Slot, Slot), answer: &[u8], now: Time) {
+        if self.met.is_empty() {
+            self.contested = contested;
+        }
         self.must_yield |= Answer::read(answer) == Some(Answer::Busy(true));
         self.met.push((slot, Answer::wanted(answer).map(<[u8]>::to_vec)));
         self.since.get_or_insert(now);
     }
 
-    /// The first slot that met a lock in this round.
+    /// The slot of the first lock that this round has met.
     pub(super) fn first(&self) -> Option<Slot> {
-        self.met.first().map(|&(slot, _)| slot)
+        self.met.first().map(|_| self.contested)
     }
 
     pub(super) fn is_hopeless(&self, now: Time, patience: Micros) -> bool {

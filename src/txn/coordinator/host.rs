@@ -5,6 +5,7 @@ use std::ops::Deref;
 
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
+use crate::keepers::Keepers;
 use crate::rehearsal::{Bodies, Cue};
 use crate::slot_ranges::SlotRanges;
 use crate::transaction::Transaction;
@@ -40,9 +41,14 @@ pub trait Host<B: Buffer> {
     }
 
     /// Drafts `call`: runs it without any keys, to find its requests for each slot, beginning with the slot that it uses
-    /// first. `None` if a draft cannot tell.
-    fn draft(&mut self, _call: &B) -> Option<Bodies> {
+    /// first. With keepers, only those of other groups than the primary's get requests. `None` if a draft cannot tell.
+    fn draft(&mut self, _call: &B, _: Option<&Keepers>) -> Option<Bodies> {
         None
+    }
+
+    /// Whether the groups take [grouped](crate::GROUPED) steps, and [`Self::group_of`] tells which slots share a group.
+    fn prepares_groups(&self) -> bool {
+        false
     }
 
     /// Starts a new rehearsal of `call`, replacing the last one. If ranges are given, all of them are locked for it.
@@ -94,10 +100,19 @@ pub enum Method {
     /// The host drafts the call, which saves the first try. That is for calls whose requests depend on no reply.
     #[default]
     Drafted,
+    /// As `Drafted`, and each script is a request to the group of its keys. If one needs another group, the call is rehearsed.
+    Delegated,
     /// The primary slot tries the call, and answers with the requests that it needs.
     Tried,
     /// The host rehearses the call and has its reply. The primary slot sees only the writes.
     Rehearsed,
+}
+
+impl Method {
+    /// Whether a call of this method may come to be rehearsed.
+    pub const fn may_rehearse(self) -> bool {
+        matches!(self, Self::Delegated | Self::Rehearsed)
+    }
 }
 
 /// The parameters with which a transaction begins.

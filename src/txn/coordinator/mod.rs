@@ -10,7 +10,7 @@
 //!
 //! A host that can *draft* the call, by running it without keys, finds its requests without asking the primary. Then only
 //! the last `Trying` is left. A host that rehearses the call decides what each round is to ask (`rehearsed`),
-//! and `Trying` is the commit.
+//! and `Trying` is the commit. In both cases one slot may stand for all of its group (`grouping`).
 //!
 //! A transaction that has locks waits only for a younger one. So nothing deadlocks, and the oldest gets through
 //! (wait-die: Rosenkrantz, Stearns and Lewis, 1978). It waits for a group that seems down only without locks (`outage`).
@@ -19,6 +19,7 @@
 //! Gateways and the Rust client share it, each as a [`Host`].
 
 mod conflicts;
+mod grouping;
 mod host;
 mod invariants;
 mod outage;
@@ -32,6 +33,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 
 use self::conflicts::Conflicts;
+use self::grouping::Grouping;
 use crate::answer::Answer;
 use crate::dating::{Terms, Timing, Validity};
 use crate::locks::ticket_of;
@@ -86,6 +88,8 @@ pub struct Coordinator<B: Buffer, E> {
     /// How the requests are found. `Drafted` becomes `Tried` once a draft has failed.
     method: Method,
     rehearsal: Rehearsing,
+    /// `None` if the transaction prepares slot by slot.
+    grouping: Option<Grouping>,
     transaction: Transaction,
     /// The transaction's ticket and date. The groups' clocks showed that date at `dated_at`.
     terms: Terms,
@@ -125,6 +129,8 @@ struct Rehearsing {
     plan: Option<Plan>,
     /// When the leases of all the rehearsal's locks were last renewed.
     renewed_at: Time,
+    /// The `ASK`s of this round may be answered by a leader that has been deposed.
+    is_provisional: bool,
 }
 
 #[derive(Debug)]
@@ -183,6 +189,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let terms = Terms { ticket, is_woken, is_shared, ..idle.terms };
         let mut coordinator =
             Self { sources, call, is_bound: primary.is_some(), method, terms, lease, ..idle };
+        coordinator.begin_grouping(slots, host);
         coordinator.propose_date(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
@@ -205,6 +212,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             ranges: None,
             method: Method::Tried,
             rehearsal: Rehearsing::default(),
+            grouping: None,
             step: Step::Hold,
             transaction,
             terms: Terms::default(),
@@ -243,13 +251,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         matches!(self.phase, Phase::Forgetting)
     }
 
-    /// Replaces the call by one that further clients have joined.
+    /// Replaces the call by one that further clients have joined. `slots`: those that it names.
     ///
     /// # Panics
     /// If the transaction is not yielding: a bug of ours.
-    pub fn extend(&mut self, (sources, call): (Vec<u8>, B)) {
+    pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
         assert!(self.is_yielding(), "round {} of attempt {}", self.rounds, self.attempts);
         (self.sources, self.call, self.terms.is_shared) = (sources, call, true);
+        self.name_slots(slots);
     }
 
     /// Takes the outcome of a step. Returns the transaction's reply, once.
@@ -313,11 +322,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Lets the rehearsal go on, or prepares what a draft needs, or else asks the primary.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        let draft = self.draft(host);
         if self.method == Method::Rehearsed {
             return self.rehearse(pause, host);
         }
-        let Some(mut needs) = self.draft(host) else { return self.attempt(pause, host) };
-        if self.attempts == 0 && !self.is_bound && !needs.is_empty() {
+        self.choose_keepers(host);
+        let Some(mut needs) = draft else { return self.attempt(pause, host) };
+        if self.attempts == 0 && !self.is_bound && self.grouping.is_none() && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
@@ -340,9 +351,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return None;
         }
         let fits = self.call.size() <= DRAFT_BYTES_MAX;
-        let needs = if fits { host.draft(&self.call) } else { None };
+        self.choose_keepers(host);
+        let needs = if fits { host.draft(&self.call, self.keepers()) } else { None };
         if needs.is_none() {
             self.stop_drafting();
+            self.stop_grouping();
         }
         needs
     }
@@ -360,12 +373,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         // Most calls need the same of other slots whatever happens at the primary meanwhile, and leave it free. This one has not.
         let step = if self.rounds > 0 { Step::TryHolding } else { Step::Try };
         self.renew(host.now());
-        let mut call =
-            B::from([self.sources.clone(), step.on_terms(&self.transaction, &self.terms)].concat());
+        let mut call = B::from([&self.sources[..], &self.head_of(step)].concat());
         let others = self.receipts.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let receipts = others.map(|(_, receipt)| receipt);
         add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
         add_receipts(&mut call, receipts);
+        if let Some(keepers) = self.keepers() {
+            call.add_bytes(&call_of([keepers.to_bytes()]));
+        }
         if let Some(ranges) = &self.ranges {
             call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
         }
@@ -409,7 +424,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             Err(error @ Failure::Uncertain(_)) => return Some(self.doubt(error, host)),
             Err(error) => {
-                self.fail(error, primary, host);
+                self.refused(error, primary, host);
                 return self.go_on(host);
             }
         };
@@ -445,6 +460,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 (self.rehearsal.plan, self.phase) = (None, Phase::Preparing);
             }
             Some(Answer::NeedsRuns) if self.ranges.is_none() => self.need_ranges(host),
+            Some(Answer::Foreign) if self.grouping.is_some() => self.fall_back_to_slots(),
             Some(Answer::Busy(_)) => self.meet_lock(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
@@ -469,6 +485,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         (self.is_bound, self.transaction.since) = (true, 0);
         self.ranges = Some(SlotRanges::new([], primary));
         self.stop_drafting();
+        self.stop_grouping();
         self.probe_all(host);
     }
 
@@ -526,8 +543,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
         self.renew(host.now());
-        let (mut call, requests) =
-            (B::from(self.step.on_terms(&self.transaction, &self.terms)), &self.requests[&slot]);
+        let head = match self.step {
+            Step::Ask => {
+                let terms = Terms { is_provisional: self.rehearsal.is_provisional, ..self.terms };
+                Step::Ask.on_terms(&self.transaction, &terms)
+            }
+            step if self.delegates() => [&self.sources[..], &self.head_of(step)].concat(),
+            step => self.head_of(step),
+        };
+        let (mut call, requests) = (B::from(head), &self.requests[&slot]);
         add_length(&mut call, requests.len());
         call.add_piece(requests);
         self.add_last_slot(&mut call, slot);
@@ -552,12 +576,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
             // Whether or not the slot is prepared, nothing has been executed.
             Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
             // The draft may have made a request that the real call never would, such as a write that finds no memory.
-            Err(Failure::Refused(_)) if self.may_be_misled(host) => {
+            Err(Failure::Refused(_))
+                if self.method == Method::Drafted
+                    && self.grouping.is_none()
+                    && self.is_young(host) =>
+            {
                 self.stop_drafting();
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
-            Err(error) => return self.fail(error, slot, host),
+            Err(error) if self.step == Step::Ask => return self.fail(error, slot, host),
+            Err(error) => return self.refused(error, slot, host),
         };
         match Answer::read(&bytes) {
             Some(Answer::Receipt(receipt)) => {
@@ -584,6 +613,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
                 self.send_requests(Micros(0), host);
             }
+            Some(Answer::Foreign) if self.grouping.is_some() => self.fall_back_to_slots(),
             Some(Answer::Draining) => {
                 self.locked.insert(slot);
                 self.meet_lock(slot, &bytes, host);
@@ -598,10 +628,19 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Whether a refusal may be the draft's fault. A slow refusal comes from a group that does not serve, and would only
-    /// take as long again.
-    fn may_be_misled(&self, host: &impl Host<B>) -> bool {
-        self.method == Method::Drafted && host.now().since(self.began).0 < host.patience().0 / 4
+    /// Whether a refusal has come so soon that another way is worth a try. A slow one comes from a group that does not serve,
+    /// and would only take as long again.
+    fn is_young(&self, host: &impl Host<B>) -> bool {
+        host.now().since(self.began).0 < host.patience().0 / 4
+    }
+
+    /// Handles the refusal of a step that may lock keys. What a group refuses as a whole, its slots may take one by one.
+    fn refused(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
+        if self.grouping.is_some() && (matches!(error, Failure::TooOld) || self.is_young(host)) {
+            self.fall_back_to_slots();
+        } else {
+            self.fail(error, slot, host);
+        }
     }
 
     /// Fails the attempt after a step that has had no effect. `TooOld` is retried, because a group takes up a cluster
@@ -614,8 +653,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn meet_lock(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
-        host.note(Event::Met(slot));
-        self.conflicts.meet(slot, answer, host.now());
+        let wanted = Answer::wanted_slot(answer).filter(|_| self.grouping.is_some());
+        let contested = wanted.unwrap_or(slot);
+        host.note(Event::Met(contested));
+        self.conflicts.meet((slot, contested), answer, host.now());
     }
 
     /// Waits for the locks that the round has met, the first of them in `slot`.
@@ -660,6 +701,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
         (self.rounds, self.rehearsal, self.receipts, self.requests) = Default::default();
+        self.grouping.iter_mut().for_each(|it| it.keepers = None);
         self.propose_date(host);
         if let Some(ranges) = &mut self.ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
@@ -689,9 +731,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn end(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::Ending(!slots.is_empty());
         (self.call, self.rehearsal, self.receipts, self.requests) = Default::default();
-        for slot in slots {
-            self.participants.remove(slot);
-            self.send(*slot, Step::Run, host);
+        let keepers = self.grouping.take().and_then(|it| it.keepers);
+        let keeper_of = |slot| keepers.as_ref().and_then(|it| it.keeper_of(slot)).unwrap_or(slot);
+        for &slot in slots.iter().filter(|&&slot| keeper_of(slot) == slot) {
+            self.participants.remove(&slot);
+            self.send(slot, Step::Run, host);
         }
         self.drop_all(host);
         let calls = self.conflicts.leave(self.terms.ticket);

@@ -7,6 +7,7 @@ use super::host::{Buffer, Host};
 use super::{Coordinator, Phase};
 use crate::dating::Validity;
 use crate::encoding::bytes_of;
+use crate::planted::{PlantedBug, is_planted};
 use crate::rehearsal::{Cue, Plan};
 use crate::step::Step;
 use crate::transaction::NO_FENCE;
@@ -41,7 +42,17 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         let receipts = std::mem::take(&mut self.rehearsal.receipts);
         match host.rehearse(receipts, !self.participants.is_empty()) {
-            Cue::Ask(bodies) => self.begin_step(Step::Ask, bodies, pause, host),
+            Cue::Ask(bodies) => {
+                // With all slots locked no key is validated, so each read must see the locks' latest state.
+                self.rehearsal.is_provisional = self.ranges.is_none();
+                self.begin_step(Step::Ask, bodies, pause, host);
+            }
+            Cue::Validate(bodies) => {
+                self.rehearsal.is_provisional = is_planted(PlantedBug::ValidatedByDeposedLeader);
+                self.begin_step(Step::Ask, bodies, pause, host);
+            }
+            // A staged value is a record of its own slot.
+            Cue::Stage(..) if !self.go_on_by_slots() => {}
             Cue::Stage(slot, body) => {
                 self.settle_primary(&[slot], host);
                 self.begin_step(Step::Prepare, [(slot, body)], pause, host);
@@ -98,6 +109,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn prepare(&mut self, mut plan: Plan, pause: Micros, host: &mut impl Host<B>) {
         let slots: Vec<_> = plan.parts.iter().map(|&(slot, _)| slot).collect();
         self.settle_primary(&slots, host);
+        if !self.group_plan(&mut plan, host) {
+            return;
+        }
         (self.terms.date, self.terms.validity) = (plan.date, Validity::default());
         let primary = self.transaction.home;
         let others: Vec<_> = plan.parts.extract_if(.., |(slot, _)| *slot != primary).collect();
@@ -116,7 +130,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return;
         }
         self.renew(host.now());
-        let mut call = B::from(Step::Commit.on_terms(&self.transaction, &self.terms));
+        let mut call = B::from(self.head_of(Step::Commit));
         let own = plan.parts.first().map_or(&[][..], |(_, body)| body);
         call.add_bytes(&call_of([&bytes_of(&plan.writers)[..], &plan.closing, own]));
         self.add_last_slot(&mut call, self.transaction.home);

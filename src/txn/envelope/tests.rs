@@ -15,9 +15,10 @@ const TERMS: Terms = Terms {
     date: 7,
     age: 8,
     is_confirmed: false,
+    is_provisional: false,
     validity: Validity { locked_at: 9, expiry: 10, is_dated: true },
 };
-const HEADER: Header = Header { transaction: TRANSACTION, terms: Some(TERMS) };
+const HEADER: Header = Header { transaction: TRANSACTION, terms: Some(TERMS), is_grouped: false };
 const GET: Words<'_> = &[b"GET", b"k"];
 const SEVEN: &[u8] = &7_u64.to_le_bytes();
 const EIGHT: &[u8] = &8_u64.to_le_bytes();
@@ -34,8 +35,13 @@ fn named(step: Step) -> Vec<u8> {
 
 #[test]
 fn every_step_comes_back() {
-    let attempt =
-        |header, locks_primary| StepCall::Try { header, locks_primary, receipts: b"r", call: GET };
+    let attempt = |header, locks_primary| StepCall::Try {
+        header,
+        locks_primary,
+        receipts: b"r",
+        keepers: b"",
+        call: GET,
+    };
     let commit = |extent| StepCall::Commit {
         header: HEADER,
         writers: b"w",
@@ -151,4 +157,37 @@ fn a_malformed_call_is_no_ordinary_command() {
 
     let ordinary: [Words<'_>; 4] = [GET, &[b"cross", b"LOCAL"], &[READS], &[RUNS, b"f"]];
     assert_eq!(ordinary.map(Envelope::read), [None; 4]);
+}
+
+#[test]
+fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
+    let (grouped, header) =
+        (|step: Step| step.grouped(&TRANSACTION, &TERMS), Header { is_grouped: true, ..HEADER });
+    let attempt =
+        StepCall::Try { header, locks_primary: true, receipts: b"r", keepers: b"k", call: GET };
+    let cases: [(Step, Words<'_>, StepCall<'_>); 5] = [
+        (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
+        (Step::Hold, &[b"r"], StepCall::Hold(header, b"r", Extent::Slot)),
+        (Step::Hold, &[b"r", LAST], StepCall::Malformed(None)),
+        (Step::Ask, &[b"b"], StepCall::Malformed(None)),
+        (Step::Run, &[], StepCall::Malformed(None)),
+    ];
+    for (step, rest, expected) in cases {
+        assert_decodes(grouped(step), rest, Envelope::Step(expected));
+        assert_eq!(transaction_step(&grouped(step)), Some((step, TRANSACTION)));
+    }
+}
+
+#[test]
+fn encoded_calls_are_told_apart_without_splitting_them() {
+    let get = call_of(GET);
+    let (within, aged) =
+        ([&Step::Within.of_claim(7)[..], &get].concat(), [&Step::Age.head()[..], &get].concat());
+    assert_eq!([split_within(&within), split_within(&aged)], [Some((7, &get[..])), None]);
+    assert_eq!([split_aged(&aged), split_aged(&within)], [Some(&get[..]), None]);
+
+    let provisional = Terms { is_provisional: true, ..TERMS };
+    assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
+    let others = [named(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
+    assert!(!others.iter().any(|call| is_provisional_read(call)));
 }

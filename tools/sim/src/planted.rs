@@ -233,7 +233,18 @@ fn elsewhere(name: &str) -> Option<&'static str> {
             "takes a deletion at a node that holds more than its memory: the reactor's tests"
         }
         "ImagesOutgrowRoom" => "nobody makes backups: the reactor's tests",
-        "BackupIgnoresDecisions" => "nobody makes backups: the state machine's own tests",
+        "BackupIgnoresDecisions" | "BackupFinishesKeepersOnly" => {
+            "nobody makes backups: the state machine's own tests"
+        }
+        "GroupedSlotLeaves" | "KeepersShareGroup" => {
+            "takes a move between two steps of a transaction: the state machine's own tests"
+        }
+        "ScriptWritesNotPrepared" => {
+            "no client pipelines scripts for several groups: the reactor's tests"
+        }
+        "ValidatedByDeposedLeader" => {
+            "takes a leader that is deposed between two reads: the reactor's tests"
+        }
         "RunNeedsRoom" => {
             "takes memory that fills between a hold and its run: the state machine's own tests"
         }

@@ -13,9 +13,9 @@ use sunstar_txn::envelope::Extent;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{refuse, write_answer};
-use super::prepared::{ExecutionContext, Prepared};
+use super::prepared::{DRAWS_APART, ExecutionContext, Part, Prepared};
 use super::proposal::{Proposal, Refusal, validity_of};
-use super::{legacy, transfers};
+use super::{fetching, grouped, legacy, transfers};
 use crate::api::allowance::Room;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, limit};
@@ -23,16 +23,14 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::{LIMIT, digest_of};
 use crate::calls::reply::{Bound, Reply};
 use crate::calls::usage::Role;
+use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole, work};
 use crate::commands::blocking::OwedKeys;
 use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Each request has its own 2 to this power of random numbers.
-pub(crate) const DRAWS_APART: u32 = 40;
-
-/// `HOLD`: prepares these requests in this slot, or in the range from here to `last`. They replace the transaction's earlier ones.
+/// `HOLD`: prepares these requests in this slot, its group, or the range from here to `last`. They replace the transaction's earlier ones.
 pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     proposal: &Proposal,
@@ -138,11 +136,15 @@ fn grant(
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
     let data = space.tables().all_data().bytes;
     let owed = OwedKeys::new(proposal.terms.is_some_and(|it| it.is_shared));
-    let (tried, usage) = space.using(proposal.usage(&prepared), |space| {
+    let try_all = |space: &mut Keyspace<'_>| {
         space.with_working_memory(bytes, |space| {
             prepared.apply(space, |space| try_out(space, &requests, (owed, false), reply))
         })
+    };
+    let (tried, mut usage) = space.using(proposal.usage(&prepared), |space| {
+        if proposal.is_grouped { grouped::as_step(space, true, try_all) } else { try_all(space) }
     });
+    prepared.parts = usage.grouped.as_mut().and_then(|it| it.parts.take()).unwrap_or_default();
     let growth = space.tables().bytes().saturating_sub(before);
     let fits = space.check_prepared_data(prepared.transaction.nonce, data);
     // The record is larger than what its writes remove, and must not be refused where they would free memory.
@@ -168,7 +170,7 @@ pub(crate) fn keep(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<u
         space,
         if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start },
     );
-    if bytes.is_empty() && only_remove(space, &prepared.writes) {
+    if bytes.is_empty() && prepared.all_parts(space.slot).all(|it| only_remove(space, it.writes)) {
         space.exempt_record();
     }
     Ok(())
@@ -183,7 +185,7 @@ fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
 }
 
 /// Executes requests and writes their receipt, up to the first that meets a limit. Returns those that may write.
-/// `is_final`: the caller will not undo them.
+/// `is_final`: the caller will not undo them. A grouped step keeps its writes in the usage instead.
 pub(crate) fn try_out(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
@@ -191,16 +193,22 @@ pub(crate) fn try_out(
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
+    let is_grouped = space.usage.grouped.is_some();
+    if is_grouped {
+        fetching::fetch_requests(space.tables(), requests);
+    }
+    let mut arguments = Arguments::new();
     for (request, number) in requests.iter().zip(0..) {
-        let args = arguments_of(request).ok_or(MALFORMED)?;
-        let call = Call::resolve(space, &args);
-        if !is_request(call, space.range.is_some()) && !transfers::is_one(space, call) {
+        let call = Call::resolve(space, arguments.read(request).ok_or(MALFORMED)?);
+        let is_script = is_grouped && call.id().is_some_and(grouped::is_script);
+        if !is_request(call, space.range.is_some()) && !is_script && !transfers::is_one(space, call)
+        {
             return Err(MALFORMED);
         }
         // Only writes run again, so they are numbered by themselves.
         let reads = call.reads();
         space.draw_from(if reads { !number } else { written } << DRAWS_APART);
-        if !reads {
+        if !reads && !is_grouped {
             push_argument(&mut writes, request);
             written += 1;
         }
@@ -210,6 +218,8 @@ pub(crate) fn try_out(
         let outcome = if is_last && !is_final && keyspace::is_flush(call) {
             reply.ok();
             Ok(())
+        } else if is_grouped {
+            owed.guard(space, |space| grouped::run_request(space, (call, request), &mut reply))
         } else {
             owed.guard(space, |space| transfers::run(space, call, &mut reply))
         };
@@ -275,32 +285,56 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
     if is_planted(PlantedBug::HeldRunsLater) {
         prepared.context = ExecutionContext::of(space);
     }
+    execute(space, &prepared)?;
+    transfers::unstage(space, transaction.nonce);
+    space.usage.role = Role::Command;
+    if !commits_without_limits(space) {
+        space.begin_work();
+    }
+    Ok(())
+}
+
+/// Executes the writes of a record of the present slot. A slot that is not here is passed over: a recovery has given it
+/// to another group, or a backup is finishing one slot at a time.
+pub(crate) fn execute(space: &mut Keyspace<'_>, prepared: &Prepared) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
         space.room = Room::UNLIMITED;
     }
-    let is_unlimited =
-        space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit);
     space.usage.role = Role::Exempt;
-    prepared.apply(space, |space| -> Outcome {
-        let (mut writes, mut written) = (&prepared.writes[..], 0);
-        while let Some(args) = take_argument(&mut writes).and_then(arguments_of) {
-            space.draw_from(
-                (written + u64::from(is_planted(PlantedBug::RunDrawsAnew))) << DRAWS_APART,
-            );
-            written += 1;
-            let call = Call::resolve(space, &args);
-            if is_unlimited {
-                run_committed(space, call, writes.is_empty())?;
-            } else {
-                legacy::commit(space, call);
-            }
+    if !prepared.parts.is_empty() {
+        fetching::fetch_parts(space.tables(), prepared.all_parts(space.slot).skip(1));
+    }
+    let mut parts = prepared.all_parts(space.slot);
+    parts.next().map_or(Ok(()), |own| prepared.apply(space, |space| run_part(space, own)))?;
+    for mut part in parts {
+        if space.tables().owns(part.slot) {
+            space.within(part.slot, space.scope, |space| {
+                if is_planted(PlantedBug::HeldRunsLater) {
+                    part.context = ExecutionContext::of(space);
+                }
+                part.context.apply(space, |space| run_part(space, part))
+            })?;
         }
-        Ok(())
-    })?;
-    transfers::unstage(space, transaction.nonce);
-    space.usage.role = Role::Command;
-    if !is_unlimited {
-        space.begin_work();
+    }
+    Ok(())
+}
+
+fn commits_without_limits(space: &Keyspace<'_>) -> bool {
+    space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit)
+}
+
+fn run_part(space: &mut Keyspace<'_>, Part { ordinal, mut writes, .. }: Part<'_>) -> Outcome {
+    let mut ordinal = u64::from(ordinal) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
+    let mut arguments = Arguments::new();
+    while let Some(args) = take_argument(&mut writes).and_then(|it| arguments.read(it)) {
+        space.draw_from(ordinal << DRAWS_APART);
+        ordinal += 1;
+        let call = Call::resolve(space, args);
+        if commits_without_limits(space) {
+            run_committed(space, call, writes.is_empty())?;
+        } else {
+            legacy::commit(space, call);
+        }
     }
     Ok(())
 }

@@ -1,20 +1,23 @@
-//! The record of a transaction that is prepared in a slot, and the context in which its commands run.
+//! The record of a transaction that is prepared in a slot or a group, and the context in which its commands run.
 
+use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
 use sunstar_base::{Index, Slot};
-use sunstar_store::indexes::{KeyLock, LockKind};
+use sunstar_store::indexes::{KeyLock, Lock, LockKind};
 use sunstar_store::slots::Moment;
 use sunstar_store::table::Entry;
 use sunstar_store::table::records::hold_name;
-use sunstar_txn::encoding::{take, take_argument, take_word};
+use sunstar_txn::encoding::{take, take_argument, take_slot, take_word};
 use sunstar_txn::{Answer, Transaction};
 
 use crate::api::command::Place;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::usage::Usage;
 use crate::locks::conflicts::placeholder;
-use crate::locks::leases;
 use crate::state::transactions::transaction_of;
+
+/// Each request has its own 2 to this power of random numbers.
+pub(crate) const DRAWS_APART: u32 = 40;
 
 /// Everything besides its keys that a command's effect depends on. It stays the same from the prepare to the commit.
 #[derive(Clone, Copy)]
@@ -40,12 +43,65 @@ pub(crate) struct Prepared {
     pub(crate) is_renewed: bool,
     /// The requests that may change something, each as an argument.
     pub(crate) writes: Vec<u8>,
+    /// The writes of a grouped step instead, as encoded [`Part`]s.
+    pub(crate) parts: Vec<u8>,
+}
+
+/// Prepared writes of one slot. A part needs nothing from the slot of its record, so a backup can finish each slot by itself.
+#[derive(Clone, Copy)]
+pub(crate) struct Part<'a> {
+    pub(crate) slot: Slot,
+    pub(crate) context: ExecutionContext,
+    /// The ordinal by which the first write draws its random numbers.
+    pub(crate) ordinal: u32,
+    /// The writes, each as an argument.
+    pub(crate) writes: &'a [u8],
+}
+
+impl<'a> Part<'a> {
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
+        Self::write_head((self.slot, self.context, self.ordinal), self.writes.len(), out);
+        out.extend_from_slice(self.writes);
+    }
+
+    /// Appends a part that has a single write.
+    pub(crate) fn write_one(head: (Slot, ExecutionContext, u32), write: &[u8], out: &mut Vec<u8>) {
+        Self::write_head(head, size_of::<u32>() + write.len(), out);
+        push_argument(out, write);
+    }
+
+    fn write_head(
+        (slot, context, ordinal): (Slot, ExecutionContext, u32),
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) {
+        out.reserve(64 + bytes);
+        out.extend(slot.number().to_le_bytes());
+        context.write(out);
+        out.extend(ordinal.to_le_bytes());
+        out.extend(u32::try_from(bytes).expect("calls are far below 4 GiB").to_le_bytes());
+    }
+
+    fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+        let (slot, context) = (take_slot(bytes)?, ExecutionContext::take(bytes)?);
+        Some(Self {
+            slot,
+            context,
+            ordinal: u32::from_le_bytes(take(bytes)?),
+            writes: take_argument(bytes)?,
+        })
+    }
 }
 
 impl ExecutionContext {
     pub(crate) fn of(space: &Keyspace<'_>) -> Self {
         let (place, string_max) = (space.origin.place, space.string_max as u64);
-        Self { now_ms: space.now_ms(), date_ahead_ms: space.date_ahead(), place, string_max }
+        Self {
+            now_ms: space.tables().now_ms(space.slot),
+            date_ahead_ms: space.date_ahead(),
+            place,
+            string_max,
+        }
     }
 
     /// The context of a rehearsal in a slot whose time is `date_ahead_ms` behind the date.
@@ -62,7 +118,7 @@ impl ExecutionContext {
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let Self { now_ms, date_ahead_ms, place, string_max } = self;
         let words = [now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
-        out.extend(words.into_iter().flat_map(u64::to_le_bytes));
+        out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
         out.extend(place.position.to_le_bytes());
     }
 
@@ -130,7 +186,15 @@ impl Prepared {
             keys,
             is_renewed: kept.is_some(),
             writes: Vec::new(),
+            parts: Vec::new(),
         }
+    }
+
+    /// All writes of a record that is in the slot `keeper`, in their order.
+    pub(crate) fn all_parts(&self, keeper: Slot) -> impl Iterator<Item = Part<'_>> {
+        let own = Part { slot: keeper, context: self.context, ordinal: 0, writes: &self.writes };
+        let mut rest = &self.parts[..];
+        [own].into_iter().chain(std::iter::from_fn(move || Part::take(&mut rest)))
     }
 
     /// Drops the context. Others may still write in the range, so a later step fixes the context.
@@ -144,9 +208,7 @@ impl Prepared {
         space: &Keyspace<'_>,
         transaction: &Transaction,
     ) -> Result<Option<Self>, Answer<'static>> {
-        if let Some(lock) =
-            leases::owned(space.tables(), space.slot, LockKind::Prepared, transaction.nonce)
-        {
+        if let Some(lock) = kept_lock(space, transaction) {
             let record = space.tables().record_of(lock).and_then(Entry::text);
             let own = record.and_then(|text| Self::decode(&text.bytes(), None));
             return Ok(own.map(|own| Self { keys: Some(lock.keys.clone()), ..own }));
@@ -196,13 +258,7 @@ impl Prepared {
     pub(crate) fn remove(&self, space: &mut Keyspace<'_>) {
         let name = match self.keys {
             None => Some(hold_name(self.last)),
-            Some(_) => leases::owned(
-                space.tables(),
-                space.slot,
-                LockKind::Prepared,
-                self.transaction.nonce,
-            )
-            .map(|it| it.name.clone()),
+            Some(_) => kept_lock(space, &self.transaction).map(|it| it.name.clone()),
         };
         if let Some(name) = name {
             space.record_cursor(&name).remove();
@@ -224,11 +280,14 @@ impl Prepared {
 
     /// Stores the record, padded to reserve the `growth` in memory that its writes will cause.
     pub(crate) fn store(&self, space: &mut Keyspace<'_>, growth: u64) {
-        let mut bytes = Vec::with_capacity(80 + self.writes.len());
+        let mut bytes = Vec::with_capacity(88 + self.writes.len() + self.parts.len());
         bytes.extend(self.transaction.to_bytes());
         bytes.extend(self.until_ms.to_le_bytes());
         self.context.write(&mut bytes);
-        sunstar_base::call::push_argument(&mut bytes, &self.writes);
+        push_argument(&mut bytes, &self.writes);
+        if !self.parts.is_empty() {
+            push_argument(&mut bytes, &self.parts);
+        }
         let Transaction { nonce, since, .. } = self.transaction;
         // The lock needs a key, or a transaction that locks a range would not wait for it.
         let any = [placeholder(space.slot)];
@@ -249,6 +308,23 @@ impl Prepared {
         let (transaction, until_ms) = (Transaction::take(bytes)?, take_word(bytes)?);
         let context = ExecutionContext::take(bytes)?;
         let writes = take_argument(bytes)?.to_vec();
-        Some(Self { transaction, until_ms, context, last, keys: None, is_renewed: true, writes })
+        // Padding reads as no parts.
+        let parts = take_argument(bytes).unwrap_or_default().to_vec();
+        Some(Self {
+            transaction,
+            until_ms,
+            context,
+            last,
+            keys: None,
+            is_renewed: true,
+            writes,
+            parts,
+        })
     }
+}
+
+/// The transaction's lock whose record is in the present slot.
+fn kept_lock<'a>(space: &'a Keyspace<'_>, transaction: &Transaction) -> Option<&'a Lock> {
+    let mut owned = space.tables().locks_of(space.slot, LockKind::Prepared, transaction.nonce);
+    owned.find(|lock| lock.keeper == space.slot)
 }

@@ -9,13 +9,13 @@ use sunstar_store::table::records::{FENCE, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{Envelope, Extent};
-use sunstar_txn::{Answer, NO_FENCE, SlotRanges, Transaction};
+use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
 use super::answers::{begin_committed, write_answer};
 use super::participant::admit;
 use super::prepared::Prepared;
 use super::proposal::{Proposal, validity_of};
-use super::transfers;
+use super::{fetching, grouped, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
@@ -38,27 +38,32 @@ struct Run {
 
 /// A transaction's call, and the receipts of the other slots.
 #[derive(Clone, Copy)]
-struct Work<'a> {
-    receipts: &'a [u8],
-    call: &'a [&'a [u8]],
+pub(crate) struct Work<'a> {
+    pub(crate) receipts: &'a [u8],
+    /// The encoded keepers, if the step is grouped.
+    pub(crate) keepers: Option<&'a [u8]>,
+    pub(crate) call: &'a [&'a [u8]],
 }
 
 /// `TRY` and `TRYHOLD`: runs the call, and commits it if the receipts answer all its requests.
 pub(crate) fn attempt(
     space: &mut Keyspace<'_>,
     (mut proposal, locks_primary): (Proposal, bool),
-    (receipts, call): (&[u8], &[&[u8]]),
+    work: Work<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (fence, work) = (fence_of(space), Work { receipts, call });
+    let fence = fence_of(space);
     let opened = work.open(space)?;
-    let is_first = proposal.transaction.fence == NO_FENCE && receipts.is_empty();
+    let is_first = proposal.transaction.fence == NO_FENCE && work.receipts.is_empty();
     if !is_first && proposal.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         return write_answer(reply, &Answer::Aborted);
     }
     proposal.transaction.fence = fence;
     let Some(mut prepared) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
     proposal.date(space, &mut prepared);
+    if proposal.is_grouped {
+        fetching::fetch_call(space.tables(), work.call);
+    }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
@@ -105,8 +110,11 @@ pub(crate) fn attempt(
 impl<'a> Work<'a> {
     fn open(self, space: &Keyspace<'_>) -> Result<(Box<Remote>, &'a [&'a [u8]]), Failure> {
         let mut remote = Box::new(Remote::new(self.receipts).ok_or(MALFORMED)?);
+        if let Some(keepers) = self.keepers {
+            remote.keepers = Some(Keepers::read(keepers, space.slot).ok_or(MALFORMED)?);
+        }
         let call = match Envelope::read(self.call) {
-            Some(Envelope::Ranges(firsts, call)) => {
+            Some(Envelope::Ranges(firsts, call)) if self.keepers.is_none() => {
                 remote.ranges = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
                 call
             }
@@ -125,8 +133,11 @@ impl Run {
         let mut reply = space.outer_reply(Vec::new());
         space.remote = Some(remote);
         space.attempt = if proposal.is_woken() { Attempt::Last } else { Attempt::Only };
-        let (outcome, usage) = space.using(proposal.usage(prepared), |space| {
+        let mut run = |space: &mut Keyspace<'_>| {
             prepared.context.apply(space, |space| run_call(space, call, &mut reply))
+        };
+        let (outcome, usage) = space.using(proposal.usage(prepared), |space| {
+            if proposal.is_grouped { grouped::as_step(space, false, run) } else { run(space) }
         });
         let is_too_large = matches!(outcome, Err(Failure::NoRoom(_))) && space.working_memory() > 0;
         Self {

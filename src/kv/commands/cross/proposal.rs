@@ -1,7 +1,7 @@
 //! A transaction as its steps name it, and what follows for its locks and its date in one slot.
 
 use sunstar_base::Rules;
-use sunstar_store::indexes::{KeyLock, LockMode};
+use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_txn::dating::{Terms, Timing, Validity};
 use sunstar_txn::envelope::Header;
 use sunstar_txn::locks::ticket_of;
@@ -22,6 +22,8 @@ pub(crate) struct Proposal {
     pub(crate) transaction: Transaction,
     /// The ticket and the date. `None` before cluster version 5, and from the Rust clients of that time.
     pub(crate) terms: Option<Terms>,
+    /// The step may use all slots of its group.
+    pub(crate) is_grouped: bool,
 }
 
 /// Why a step cannot go on now.
@@ -30,11 +32,13 @@ pub(crate) enum Refusal {
     Locked(Conflict),
     /// This group's clock has yet to reach a date of expiry that the transaction has passed.
     Premature,
+    /// The group cannot take a grouped step, so the transaction has to go slot by slot.
+    Strayed,
 }
 
 impl Proposal {
-    pub(crate) fn of(Header { transaction, terms }: Header, rules: Rules) -> Self {
-        Self { transaction, terms: terms.filter(|_| rules.has_transaction_terms()) }
+    pub(crate) fn of(Header { transaction, terms, is_grouped }: Header, rules: Rules) -> Self {
+        Self { transaction, terms: terms.filter(|_| rules.has_transaction_terms()), is_grouped }
     }
 
     pub(crate) fn is_woken(&self) -> bool {
@@ -91,12 +95,24 @@ impl Proposal {
     ) -> Option<Refusal> {
         match usage.conflict.get().filter(|it| it.owner != 0) {
             Some(conflict) => Some(Refusal::Locked(conflict)),
+            None if self.is_grouped && self.has_strayed(space, &usage) => Some(Refusal::Strayed),
             None if self.terms.is_some() && prepared.context.is_premature(space, &usage) => {
                 Some(Refusal::Premature)
             }
-            None if locks => self.lock(space, prepared, usage).err().map(Refusal::Locked),
+            None if locks => self.lock(space, prepared, usage).err(),
             None => None,
         }
+    }
+
+    /// Whether a grouped step has strayed, or has used a slot that another of the transaction's keepers has locked. A move has
+    /// then brought the two into one group, and neither would see the other's writes.
+    fn has_strayed(&self, space: &Keyspace<'_>, usage: &Usage) -> bool {
+        let is_kept_elsewhere = |slot| {
+            let mut own = space.tables().locks_of(slot, LockKind::Prepared, self.transaction.nonce);
+            own.any(|lock| lock.keeper != space.slot) && !is_planted(PlantedBug::KeepersShareGroup)
+        };
+        usage.grouped.as_ref().is_some_and(|it| it.has_strayed)
+            || usage.keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
     }
 
     /// Adds the used keys to the record's locks. Fails if another client is ahead in the queue for one of them.
@@ -105,10 +121,14 @@ impl Proposal {
         space: &Keyspace<'_>,
         prepared: &mut Prepared,
         usage: Usage,
-    ) -> Result<(), Conflict> {
+    ) -> Result<(), Refusal> {
         let Some(locked) = &mut prepared.keys else { return Ok(()) };
         locked.extend(usage.keys.into_inner());
         KeyLock::normalize(locked);
+        // The keys were too many, and whole slots have taken their place.
+        if self.is_grouped && locked.iter().any(|key| key.is_whole()) {
+            return Err(Refusal::Strayed);
+        }
         let (tables, turn) = (space.tables(), self.turn(space));
         for &key in &*locked {
             // Too many keys have been replaced by a lock on the whole slot.
@@ -117,7 +137,7 @@ impl Proposal {
                 .then(|| Locker { seniority: Some(0), ..usage.locker }.blocker(tables, key));
             let waiter = (!self.is_woken() && !key.is_within(&usage.owned))
                 .then(|| turn.blocker(tables, key));
-            holder.flatten().or(waiter.flatten()).map_or(Ok(()), Err)?;
+            holder.flatten().or(waiter.flatten()).map_or(Ok(()), |it| Err(Refusal::Locked(it)))?;
         }
         Ok(())
     }
@@ -134,6 +154,7 @@ impl Proposal {
                 refuse(space, &Answer::Busy(it.since <= self.transaction.since), it, reply)
             }
             Refusal::Premature => write_answer(reply, &Answer::Busy(false)),
+            Refusal::Strayed => write_answer(reply, &Answer::Foreign),
         }
     }
 

@@ -1,5 +1,9 @@
 //! Prepared transactions and decisions as an operator sees them after a lost majority: with commands and keys, but no values.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use sunstar_base::Slot;
 use sunstar_store::slots::SlotTables;
 use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
@@ -10,14 +14,27 @@ use crate::commands::describing::describe_all;
 use crate::state::transactions::transaction_of;
 
 pub(crate) fn traces_in(tables: &SlotTables) -> impl Iterator<Item = (Transaction, Trace)> {
-    tables.unfinished_records().filter_map(|(slots, is_prepared, record)| {
-        let bytes = record.text()?.bytes();
-        let trace = if is_prepared {
-            let writes = describe_all(&Prepared::decode(&bytes, None)?.writes);
-            Trace::Hold { first: *slots.start(), last: *slots.end(), writes }
+    tables.unfinished_records().flat_map(|(slots, is_prepared, record)| {
+        let bytes = record.text().unwrap_or_default().bytes();
+        let traces = if is_prepared {
+            Prepared::decode(&bytes, None).map(|it| holds_of(&it, &slots))
         } else {
-            Trace::Decision(slots_of(bytes.get(Transaction::BYTES..)?)?)
+            bytes.get(Transaction::BYTES..).and_then(slots_of).map(|it| vec![Trace::Decision(it)])
         };
-        Some((transaction_of(record)?, trace))
+        let transaction = transaction_of(record);
+        traces.into_iter().flatten().filter_map(move |trace| Some((transaction?, trace)))
     })
+}
+
+/// One trace for the slot or range of a record, and one for each other slot in which it has writes.
+fn holds_of(prepared: &Prepared, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
+    let mut writes = BTreeMap::<_, Vec<u8>>::new();
+    for part in prepared.all_parts(*slots.start()) {
+        writes.entry(part.slot).or_default().extend_from_slice(part.writes);
+    }
+    let holds = writes.into_iter().map(|(first, writes)| {
+        let last = if first == *slots.start() { *slots.end() } else { first };
+        Trace::Hold { first, last, writes: describe_all(&writes) }
+    });
+    holds.collect()
 }

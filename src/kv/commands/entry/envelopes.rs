@@ -26,16 +26,21 @@ pub(super) fn run_step(
     let (rules, slot) = (space.rules(), space.slot);
     let proposal = |header| Proposal::of(header, rules);
     let is_primary = |transaction: Transaction| transaction.home == slot;
+    if step.header().is_some_and(|it| it.is_grouped) && !rules.prepares_groups() {
+        return Err(MALFORMED);
+    }
     match *step {
         StepCall::Local(call) => local::run(space, call, reply),
         StepCall::Claim(nonce, keys) if !rules.locks_keys() => {
             slot_locks::lock(space, nonce, keys, reply)
         }
         StepCall::Release(nonce) => pipelines::release(space, nonce, reply),
-        StepCall::Try { header, locks_primary, receipts, call }
+        StepCall::Try { header, locks_primary, receipts, keepers, call }
             if is_primary(header.transaction) =>
         {
-            primary::attempt(space, (proposal(header), locks_primary), (receipts, call), reply)
+            let work =
+                primary::Work { receipts, keepers: header.is_grouped.then_some(keepers), call };
+            primary::attempt(space, (proposal(header), locks_primary), work, reply)
         }
         StepCall::Hold(header, requests, extent) => {
             participant::prepare(space, &proposal(header), (requests, extent), reply)

@@ -37,6 +37,8 @@ pub(super) type Queries = BTreeMap<Slot, Vec<u8>>;
 pub(super) enum Target {
     /// The slots as they are.
     Slots,
+    /// The slots as they are, by replicas that are sure to be up to date.
+    Latest,
     /// The slots' scratch copies, with all that the run has written.
     Copies,
 }
@@ -226,7 +228,8 @@ impl Groups {
                 self.link.leases().begin(exchange.slot, exchange.header.scratch);
             }
             let sent_at = self.link.situation().now;
-            let mut receipts: Queries = self.wait(Cue::Ask(bodies))?.into_iter().collect();
+            let cue = if target == Target::Latest { Cue::Validate } else { Cue::Ask };
+            let mut receipts: Queries = self.wait(cue(bodies))?.into_iter().collect();
             for exchange in open.iter().filter(|it| !it.is_leased()) {
                 self.link.leases().end(exchange.header.scratch);
             }

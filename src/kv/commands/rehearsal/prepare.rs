@@ -9,7 +9,7 @@ use sunstar_store::table::Meta;
 use sunstar_store::table::records::staged_value_name;
 use sunstar_txn::Answer;
 use sunstar_txn::dating::Validity;
-use sunstar_txn::encoding::{slots_of, take, take_argument, take_word};
+use sunstar_txn::encoding::{slots_of, take, take_argument, take_slot, take_word};
 use sunstar_txn::envelope::Extent;
 use sunstar_txn::rehearsal::CHANGED;
 
@@ -21,8 +21,8 @@ use crate::calls::remote::LIMIT;
 use crate::calls::reply::{Bound, Reply};
 use crate::commands::blocking::OwedKeys;
 use crate::commands::cross::answers::write_answer;
-use crate::commands::cross::prepared::{ExecutionContext, Prepared};
-use crate::commands::cross::proposal::{Proposal, validity_of};
+use crate::commands::cross::prepared::{ExecutionContext, Part, Prepared};
+use crate::commands::cross::proposal::{Proposal, Refusal, validity_of};
 use crate::commands::cross::{participant, primary, transfers};
 use crate::commands::transactions::once;
 use crate::planted::{PlantedBug, is_planted};
@@ -42,6 +42,13 @@ struct Plan<'a> {
     writes: &'a [u8],
 }
 
+/// The body of a step.
+enum Plans<'a> {
+    One(Plan<'a>),
+    /// The plans of a grouped step, each with its slot.
+    Grouped(Vec<(Slot, Plan<'a>)>),
+}
+
 /// What only the primary slot does, if the transaction commits.
 struct Ending<'a> {
     writers: Vec<Slot>,
@@ -56,10 +63,10 @@ pub(crate) fn prepare(
     reply: &mut Reply,
 ) -> Outcome {
     let body = arguments_of(body).unwrap_or_default();
-    let plan = Plan::read(space, &body).ok_or(MALFORMED)?;
+    let plans = Plans::read(space, proposal, &body).ok_or(MALFORMED)?;
     let Some(prepared) = participant::admit(space, proposal, extent, reply)? else { return Ok(()) };
     let [PUT, head, &[flags], part] = body[..] else {
-        return settle(space, (proposal, prepared), &plan, None, reply);
+        return settle(space, (proposal, prepared), &plans, None, reply);
     };
     prepared.remove(space);
     participant::keep(space, &prepared, 0..0)?;
@@ -76,7 +83,8 @@ pub(crate) fn commit(
     reply: &mut Reply,
 ) -> Outcome {
     let writers = slots_of(writers).ok_or(MALFORMED)?;
-    let plan = Plan::read(space, &arguments_of(body).unwrap_or_default()).ok_or(MALFORMED)?;
+    let plans =
+        Plans::read(space, proposal, &arguments_of(body).unwrap_or_default()).ok_or(MALFORMED)?;
     let fence = primary::fence_of(space);
     if proposal.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         reply.encoded(&[&Answer::Aborted.to_bytes()[..], &fence.to_le_bytes()].concat());
@@ -85,29 +93,29 @@ pub(crate) fn commit(
     let closing = std::iter::from_fn(|| take_argument(&mut closing).and_then(arguments_of));
     let ending = Ending { writers, closing: closing.collect() };
     let Some(prepared) = participant::admit(space, proposal, extent, reply)? else { return Ok(()) };
-    settle(space, (proposal, prepared), &plan, Some(ending), reply)
+    settle(space, (proposal, prepared), &plans, Some(ending), reply)
 }
 
 fn settle(
     space: &mut Keyspace<'_>,
     (proposal, mut prepared): (&Proposal, Prepared),
-    plan: &Plan<'_>,
+    plans: &Plans<'_>,
     ending: Option<Ending<'_>>,
     reply: &mut Reply,
 ) -> Outcome {
     // The writes take memory twice: in the call, and in the record.
-    let (bytes, terms) = (2 * plan.writes.len(), proposal.terms.ok_or(MALFORMED)?);
+    let (bytes, terms) = (2 * plans.bytes(), proposal.terms.ok_or(MALFORMED)?);
     space.check_working_memory(bytes)?;
-    prepared.context = plan.context.unwrap_or(prepared.context);
+    if !plans.adopt_context(space, &mut prepared) {
+        return proposal.refuse(space, Refusal::Strayed, reply);
+    }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
     let data = space.tables().all_data().bytes;
-    let how = (OwedKeys::new(terms.is_shared), ending.is_some());
+    let how = (terms.is_shared, ending.is_some());
     let (compared, usage) = space.using(proposal.usage(&prepared), |space| {
-        space.with_working_memory(bytes, |space| {
-            prepared.apply(space, |space| plan.compare(space, how))
-        })
+        space.with_working_memory(bytes, |space| plans.compare(space, &prepared, how))
     });
     let own = validity_of(space, &usage);
     let validity = if prepared.context.date() == terms.date { own } else { own.apart() };
@@ -132,7 +140,7 @@ fn settle(
     }
     if is_same {
         compared.and(fits)?;
-        prepared.writes = plan.writes.to_vec();
+        plans.keep_writes(&mut prepared);
     }
     proposal.begin_answer(&Answer::Receipt(if is_same { &[] } else { CHANGED }), reply);
     proposal.end_answer(space, (&prepared, validity), reply);
@@ -161,6 +169,85 @@ fn stage(
     space.record_cursor(&staged_value_name(nonce, number)).load(form, part, meta);
     space.brings_data = true;
     Ok(true)
+}
+
+impl<'a> Plans<'a> {
+    fn read(space: &Keyspace<'_>, proposal: &Proposal, body: &[&'a [u8]]) -> Option<Self> {
+        if !proposal.is_grouped {
+            return Plan::read(space, body).map(Self::One);
+        }
+        let (pairs, []) = body.as_chunks() else { return None };
+        let plans = pairs.iter().map(|&[mut slot, body]| {
+            let slot =
+                if slot.len() == size_of::<u16>() { take_slot(&mut slot)? } else { return None };
+            Some((slot, Plan::read(space, &arguments_of(body)?).filter(|it| it.context.is_some())?))
+        });
+        plans.collect::<Option<_>>().map(Self::Grouped)
+    }
+
+    /// The bytes of all writes.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::One(plan) => plan.writes.len(),
+            Self::Grouped(plans) => plans.iter().map(|(_, plan)| plan.writes.len()).sum(),
+        }
+    }
+
+    /// Gives the record the date of the rehearsal. Returns false if a grouped step lacks a slot, or its plans differ in their dates.
+    fn adopt_context(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
+        match self {
+            Self::One(plan) => {
+                prepared.context = plan.context.unwrap_or(prepared.context);
+                true
+            }
+            Self::Grouped(plans) => {
+                let mut dates = plans.iter().filter_map(|(_, plan)| Some(plan.context?.date()));
+                let date = dates.next().unwrap_or(prepared.context.date());
+                prepared.context.set_date(date);
+                dates.all(|it| it == date) && plans.iter().all(|it| space.tables().serves(it.0))
+            }
+        }
+    }
+
+    /// Compares each plan in its slot. `is_shared`: several calls share the transaction. `is_final`: the writes will not be undone.
+    fn compare(
+        &self,
+        space: &mut Keyspace<'_>,
+        prepared: &Prepared,
+        (is_shared, is_final): (bool, bool),
+    ) -> Result<bool, Failure> {
+        let how = || (OwedKeys::new(is_shared), is_final);
+        let plans = match self {
+            Self::One(plan) => return prepared.apply(space, |space| plan.compare(space, how())),
+            Self::Grouped(plans) => plans,
+        };
+        // All plans are compared, so that all keys are locked. A limit counts only if none of the keys has changed.
+        let mut all = Ok(true);
+        for (slot, plan) in plans {
+            let context = plan.context.unwrap_or(prepared.context);
+            let own = space.within(*slot, space.scope, |space| {
+                context.apply(space, |space| plan.compare(space, how()))
+            });
+            if matches!(all, Ok(true)) || matches!(own, Ok(false)) {
+                all = own;
+            }
+        }
+        all
+    }
+
+    fn keep_writes(&self, prepared: &mut Prepared) {
+        match self {
+            Self::One(plan) => prepared.writes = plan.writes.to_vec(),
+            Self::Grouped(plans) => {
+                for &(slot, Plan { context, writes, .. }) in
+                    plans.iter().filter(|it| !it.1.writes.is_empty())
+                {
+                    let context = context.unwrap_or(prepared.context);
+                    Part { slot, context, ordinal: 0, writes }.write(&mut prepared.parts);
+                }
+            }
+        }
+    }
 }
 
 impl<'a> Plan<'a> {

@@ -412,7 +412,7 @@ impl Run {
     }
 
     /// Looks at all keys that were used a second time. If none has changed, there was a moment between the two rounds
-    /// at which all were as the run has found them.
+    /// at which all were as the run has found them. That holds however old the first reads were.
     pub(super) fn is_unchanged(&mut self) -> Result<bool, Failure> {
         let (mut keys, mut queries) =
             (self.used_keys().cloned().collect::<Vec<_>>(), Queries::new());
@@ -420,7 +420,7 @@ impl Run {
         for key in &keys {
             push_query(queries.entry(Slot::of_key(key)).or_default(), &[CHECK, key]);
         }
-        let replies = self.groups.ask(Target::Slots, queries)?.into_iter().flat_map(|(_, it)| it);
+        let replies = self.groups.ask(Target::Latest, queries)?.into_iter().flat_map(|(_, it)| it);
         for (key, response) in keys.iter().zip(replies) {
             let (found, known) = (Description::read(&response?).ok_or(MALFORMED)?, &self.keys[key]);
             // A key that is not there has no version, and may have come and gone.

@@ -53,6 +53,31 @@ fn under_once() {
     meet_all(Form::Once);
 }
 
+/// Whether a group prepares the call, runs it at the commit or leaves it to a rehearsal, all comes out as in one group.
+#[test]
+fn by_groups() {
+    let compare = |request: &Request, random: &mut Rng| {
+        for (fills, _) in states_of(request, random)
+            .into_iter()
+            .filter(|it| it.1.is_none())
+            .chain([(FILLED, None)])
+        {
+            let is_beside = random.u8(..3) == 0;
+            let _named = Named((fills, is_beside));
+            let mut groups = request.prepare(Route::Direct, fills);
+            groups.pass_time();
+            let call = request.call(&groups, 0);
+            let reply =
+                rehearsing::delegate(&mut groups, call, is_beside).expect("nothing is in its way");
+            let seen = fills.map(|fill| if fill == Fill::Expired { Fill::Absent } else { fill });
+            assert_eq!(Outcome::of(request, &reply, &groups), undisturbed(request, seen));
+        }
+    };
+    for form in [Form::Multi, Form::Script] {
+        for_each_row(form, compare, |row| !row.keys.is_empty());
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Disturbance {
     /// In the slot of the key of this number.

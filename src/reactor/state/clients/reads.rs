@@ -8,11 +8,16 @@
 //! read that meets a key which is due, but not yet by the log's time, waits until that time has
 //! caught up (`expiring`).
 //!
+//! A leader skips the round trip if all reads are *provisional*: those of a rehearsal, which validates its keys later.
+//!
 //! Source: Ongaro's thesis, section 6.4.
 
 use std::collections::VecDeque;
 
 use sunstar_base::{AlignedBuf, GroupId, Index, WallTime};
+use sunstar_txn::envelope::is_provisional_read;
+use sunstar_wire::client::{Operation, OperationKind, Request, parse_request};
+use sunstar_wire::frame;
 
 use crate::messages::requests::Waiting;
 
@@ -72,6 +77,15 @@ impl Reads {
     pub(crate) fn wants_round(&self) -> Option<u64> {
         let wanted = !self.gathering.waiting.is_empty() && self.asked.len() < ROUNDS_MAX;
         wanted.then_some(self.context + 1)
+    }
+
+    /// Whether all reads gathered so far may be answered from a state that is out of date.
+    pub(crate) fn are_provisional(&self) -> bool {
+        let is_provisional =
+            |it: Operation<'_>| it.kind == OperationKind::Call && is_provisional_read(it.value);
+        frame::trusted_frames(&self.gathering.frames).all(|frame| {
+            matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(is_provisional))
+        })
     }
 
     /// Notes that the round `context` has begun, with all reads gathered so far. `through`: the

@@ -7,7 +7,7 @@ use sunstar_client::Rejection;
 use sunstar_kv::{Rehearsal, Setting, Situation};
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
 use sunstar_txn::rehearsal::{Bodies, Cue};
-use sunstar_txn::{Answer, SlotRanges, Transaction, Unfinished};
+use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::Coordination;
 use super::legacy::SizeProbes;
@@ -131,8 +131,8 @@ impl Commit {
     }
 
     /// Replaces the transaction's call after more clients have joined.
-    pub(crate) fn extend(&mut self, call: (Vec<u8>, Rope)) {
-        self.machine.extend(call);
+    pub(crate) fn extend(&mut self, call: (Vec<u8>, Rope), slots: &[Slot]) {
+        self.machine.extend(call, slots);
     }
 
     /// Whether the transaction has ended, and its keys are unlocked.
@@ -201,8 +201,12 @@ impl Host<Rope> for GatewayHost<'_, '_> {
         ranges.into_iter().filter_map(|(first, ..)| Slot::new(first)).collect()
     }
 
-    fn draft(&mut self, call: &Rope) -> Option<Bodies> {
-        call.with_flat(sunstar_kv::draft)
+    fn draft(&mut self, call: &Rope, keepers: Option<&Keepers>) -> Option<Bodies> {
+        call.with_flat(|call| sunstar_kv::draft(call, keepers))
+    }
+
+    fn prepares_groups(&self) -> bool {
+        self.steps.rules.prepares_groups()
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {

@@ -9,7 +9,8 @@ const NIL: &str = "$-1";
 const OK: &str = "+OK";
 
 /// The name of each script in a history, its source, and how many of its keys it declares.
-const SCRIPTS: [(&str, &str, usize); 3] = [
+const SCRIPTS: [(&str, &str, usize); 4] = [
+    ("bump", "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[1])", 1),
     ("add", "return redis.call('incrby', KEYS[2], redis.call('get', KEYS[1]) or 1)", 2),
     ("choose", "return redis.call('incr', ARGV[1 + (redis.call('get', KEYS[1]) or 0) % 2])", 1),
     (
@@ -168,6 +169,7 @@ impl<'a> Model<'a> {
                 if name == "MSETNX" { integer(1) } else { OK.to_owned() }
             }
             ["INCR", key] => self.increment(key, 1),
+            ["bump", key] => self.increment(key, 2),
             ["add", from, to] => self.increment(to, self.string(from).unwrap_or(1)),
             ["choose", by, even, odd] => {
                 let is_even = self.string(by).unwrap_or(0).is_multiple_of(2);

@@ -21,6 +21,7 @@ const ON_STRINGS: &[&str] = &[
     "DEL S S",
     "EXISTS S S Q",
     "RENAME S S",
+    "bump S",
     "add S S",
     "choose S S S",
 ];
@@ -28,8 +29,17 @@ const ON_ANY_QUEUES: &[&str] = &["DEL Q", "DEL S Q", "EXISTS Q Q Q", "RENAME Q Q
 const ON_THE_KEYSPACE: &[&str] = &["DBSIZE", "DBSIZE", "FLUSHDB"];
 
 /// Pipelines of one kind of command take paths of their own.
-const UNIFORM: &[&str] =
-    &["GET S", "SET S #", "INCR S", "MSET S # S #", "MGET S S", "MULTI; INCR S ; INCR S ; EXEC"];
+const UNIFORM: &[&str] = &[
+    "GET S",
+    "SET S #",
+    "INCR S",
+    "MSET S # S #",
+    "MGET S S",
+    "MULTI; INCR S ; INCR S ; EXEC",
+    "bump S",
+    "add S S",
+    "choose S S S",
+];
 
 /// The patterns for a type of queue.
 struct Kind {
@@ -139,7 +149,7 @@ impl Workload {
 
     /// A command for each string, in any order.
     fn sweep(&mut self) -> Vec<String> {
-        let name = ["GET", "INCR", "INCR"][self.random.usize(..3)];
+        let name = ["GET", "INCR", "INCR", "bump"][self.random.usize(..4)];
         self.random.shuffle(&mut self.strings);
         self.strings.iter().map(|key| format!("{name} {key}")).collect()
     }

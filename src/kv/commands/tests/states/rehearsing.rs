@@ -1,4 +1,4 @@
-//! A gateway that rehearses one call, with the real coordinator and no delays.
+//! A gateway that leads one call across groups, with the real coordinator and no delays.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use sunstar_base::limits::CALL_MAX;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 use sunstar_txn::rehearsal::{Bodies, Cue};
-use sunstar_txn::{SlotRanges, Transaction};
+use sunstar_txn::{Keepers, SlotRanges, Transaction};
 
 use super::groups::{Groups, SLOTS};
 use crate::{Rehearsal, Setting, Situation};
@@ -17,15 +17,37 @@ struct Gateway {
     steps: VecDeque<(Slot, Vec<u8>, bool)>,
     rehearsal: Option<Rehearsal>,
     nonces: u64,
+    /// The slots that count as the primary's group, and all others as one more. Without any, each slot is a group.
+    beside_primary: Vec<Slot>,
 }
 
 /// Returns when the call's last step is answered, with its reply unless it has met a limit.
 pub(super) fn rehearse(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
-    let (mut gateway, mut told) = (Gateway::default(), None);
-    let how =
-        Start { since: WallTime(2), method: Method::Rehearsed, is_woken: false, is_shared: false };
-    let mut coordinator =
-        Coordinator::begin((Vec::new(), call), (&SLOTS[..1], None), how, &mut gateway);
+    lead(groups, Gateway::default(), (Method::Rehearsed, &SLOTS[..1]), call)
+}
+
+/// The same for a call that begins as a draft, in a cluster of two groups. The primary is the last of `SLOTS`, which the call
+/// does not name. `is_beside`: the call's keys are in the primary's group.
+pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> Option<Vec<u8>> {
+    let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
+    let beside_primary = slots[..if is_beside { slots.len() } else { 1 }].to_vec();
+    lead(
+        groups,
+        Gateway { beside_primary, ..Gateway::default() },
+        (Method::Delegated, &slots),
+        call,
+    )
+}
+
+fn lead(
+    groups: &mut Groups,
+    mut gateway: Gateway,
+    (method, slots): (Method, &[Slot]),
+    call: Vec<u8>,
+) -> Option<Vec<u8>> {
+    let how = Start { since: WallTime(2), method, is_woken: false, is_shared: false };
+    let mut coordinator = Coordinator::begin((Vec::new(), call), (slots, None), how, &mut gateway);
+    let mut told = None;
     while let Some((slot, step, is_read)) = gateway.steps.pop_front() {
         let answer = match is_read {
             _ if step.is_empty() => None,
@@ -35,8 +57,8 @@ pub(super) fn rehearse(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
         let outcome = answer.filter(|it| !it.starts_with(b"-")).ok_or(Failure::Refused(()));
         told = coordinator.take(slot, outcome, &mut gateway).or(told);
     }
-    told.expect("the transaction has ended").ok()?;
-    gateway.rehearsal?.into_reply(&mut Vec::new())?.ok()
+    let reply = told.expect("the transaction has ended").ok()?;
+    gateway.rehearsal.map_or(Some(reply), |it| it.into_reply(&mut Vec::new())?.ok())
 }
 
 impl Host<Vec<u8>> for Gateway {
@@ -46,6 +68,21 @@ impl Host<Vec<u8>> for Gateway {
 
     fn patience(&self) -> Micros {
         Micros(0)
+    }
+
+    fn prepares_groups(&self) -> bool {
+        true
+    }
+
+    fn group_of(&self, slot: Slot) -> u32 {
+        match &self.beside_primary[..] {
+            [] => slot.number().into(),
+            slots => slots.contains(&slot).into(),
+        }
+    }
+
+    fn draft(&mut self, call: &Vec<u8>, keepers: Option<&Keepers>) -> Option<Bodies> {
+        crate::draft(call, keepers)
     }
 
     fn nonce(&mut self) -> u64 {

@@ -1,0 +1,215 @@
+//! Steps for all of a transaction's slots in a group, sent by hand to one machine that has all slots. `o` is the keeper.
+
+use sunstar_txn::dating::Terms;
+use sunstar_txn::traces::{self, Trace};
+use sunstar_txn::{Answer as Told, Keepers, Step, Transaction};
+
+use super::cross::other;
+use super::*;
+use crate::{Decisions, SlotContent};
+
+fn slot_of(key: &str) -> Slot {
+    Slot::of_key(key.as_bytes())
+}
+
+fn transaction() -> Transaction {
+    Transaction { since: 5, nonce: 5, home: slot(), fence: 0, lease_ms: 100, joins: 0 }
+}
+
+fn requests_of(commands: &[&str]) -> Vec<u8> {
+    call_of(commands.iter().map(|words| call_of(words.split(' '))))
+}
+
+fn script_on_o(source: &str) -> Vec<u8> {
+    call_of([call_of(["RUN", "", "", "", source, "1", "o"])])
+}
+
+impl Host {
+    /// Returns the receipt, unless the group has sent the transaction away.
+    fn hold_grouped(&mut self, keeper: &str, requests: &[u8]) -> Option<Vec<u8>> {
+        let head = Step::Hold.grouped(&transaction(), &Terms::default());
+        match Told::read(&self.step(slot_of(keeper), &[head, call_of([requests])].concat())) {
+            Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
+            Some(Told::Foreign) => None,
+            told => panic!("{told:?}"),
+        }
+    }
+
+    /// Commits a transaction whose keys `o`, `p` and `q` count as another group than `{t}` and `u`.
+    fn commit_grouped(&mut self, receipt: &[u8], commands: &[&str]) -> (Vec<Slot>, String) {
+        let mut keepers = Keepers::new(slot(), 1);
+        for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
+            keepers.add(slot_of(key), group);
+        }
+        let head = Step::TryHolding.grouped(&transaction(), &Terms::default());
+        let rest = call_of([&call_of([receipt])[..], &keepers.to_bytes(), b"EXEC", b"0"]);
+        let answer = self.step(slot(), &[head, rest, requests_of(commands)].concat());
+        let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
+        (slots, text(reply))
+    }
+
+    fn end(&mut self, step: Step, key: &str) {
+        self.step(slot_of(key), &step.of(&transaction()));
+    }
+
+    fn at(&mut self, words: &str) -> String {
+        let key = words.split(' ').nth(1).expect("a key");
+        text(&self.step(slot_of(key), &call_of(words.split(' '))))
+    }
+
+    fn is_locked(&self, key: &str) -> bool {
+        self.machine.get(key.as_bytes()).is_err()
+    }
+}
+
+#[test]
+fn one_record_locks_the_keys_of_all_slots_until_its_keeper_has_run() {
+    let mut host = Host::new();
+    let receipt = host.hold_grouped("o", &requests_of(&["INCR o", "INCR p", "INCR p"])).unwrap();
+    let (slots, reply) = host.commit_grouped(&receipt, &["INCR o", "INCR u", "INCR p", "INCR p"]);
+    assert_eq!(reply, "*4 :1 :1 :1 :2");
+    assert!(
+        slots.contains(&other()) && slots.contains(&slot_of("p")) && !slots.contains(&slot_of("u"))
+    );
+
+    let mut host = host.restored();
+    assert_eq!(host.machine.unfinished().count(), 2, "one prepare, and the decision");
+    assert_eq!(host.at("GET u"), "$1 1", "the primary's group has needed no prepare");
+    // A resolver sends `RUN` to every slot of the decision.
+    host.end(Step::Run, "p");
+    assert!(host.is_locked("o") && host.is_locked("p") && !host.is_locked("{p}free"));
+    host.end(Step::Run, "o");
+    host.end(Step::Run, "o");
+    assert_eq!([host.at("GET o"), host.at("GET p")], ["$1 1", "$1 2"]);
+}
+
+#[test]
+fn no_slot_leaves_while_a_record_has_keys_of_several() {
+    let mut host = Host::new();
+    host.hold_grouped("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
+    for key in ["o", "p"] {
+        assert!(host.machine.freeze_slot(slot_of(key)).is_err(), "{key}");
+    }
+    assert!(host.machine.tables().has_queue(), "new locks are kept away meanwhile");
+    host.now_ms += 2_000;
+    host.at("DEL x");
+    assert!(host.machine.freeze_slot(slot_of("p")).is_err());
+    assert!(!host.machine.tables().has_queue(), "but not for a transaction that was abandoned");
+    host.end(Step::Drop, "o");
+    assert!(host.machine.freeze_slot(slot_of("p")).is_ok());
+    assert_eq!(host.hold_grouped("o", &requests_of(&["INCR o", "INCR p"])), None);
+    assert!(!host.is_locked("o"));
+}
+
+#[test]
+fn two_keepers_in_one_group_do_not_share_a_slot() {
+    let mut host = Host::new();
+    host.hold_grouped("p", &requests_of(&["INCR p"])).unwrap();
+    assert_eq!(host.hold_grouped("o", &script_on_o("return redis.call('incr', 'p')")), None);
+    assert!(host.hold_grouped("o", &script_on_o("return redis.call('incr', 'q')")).is_some());
+}
+
+#[test]
+fn a_script_s_writes_run_later_as_its_reply_has_said() {
+    let mut host = Host::new();
+    host.at("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
+    let source = "redis.call('select', 0) redis.pcall('incr', 'p') redis.call('srandmember', 'p') \
+        local taken = redis.call('spop', 'p', 3) redis.call('set', 'o', table.concat(taken, '_'), 'px', 500)";
+    host.hold_grouped("o", &script_on_o(source)).unwrap();
+    host.now_ms += 200;
+    host.end(Step::Run, "o");
+    assert_eq!([host.at("PTTL o"), host.at("SCARD p")], [":300", ":17"]);
+    let taken = host.at("GET o").split(' ').nth(1).unwrap().replace('_', " ");
+    assert_eq!(host.at(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
+}
+
+#[test]
+fn a_script_that_its_writes_cannot_stand_for_leaves_nothing() {
+    let mut host = Host::new();
+    host.machine.freeze_slot(slot_of("q")).unwrap();
+    for call in [
+        "'get', 'q'",
+        "'set', 'q', 1",
+        "'del', 'o', 'p'",
+        "'publish', 'news', 1",
+        "'dbsize'",
+        "'sort', 'p', 'by', 'nosort', 'store', '{p}2'",
+        "'set', 'p', string.rep('x', 2000000)",
+    ] {
+        let source = format!("redis.call('incr', 'o') redis.pcall({call}) return 1");
+        assert_eq!(host.hold_grouped("o", &script_on_o(&source)), None, "{call}");
+        assert_eq!(host.at("EXISTS o"), ":0");
+    }
+}
+
+#[test]
+fn a_group_of_version_5_refuses_grouped_steps() {
+    let mut host = Host::of_version(ClusterVersion::FIFTH);
+    let head = Step::Hold.grouped(&transaction(), &Terms::default());
+    let answer = host.step(other(), &[head, call_of([requests_of(&["INCR o"])])].concat());
+    assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", text(&answer));
+}
+
+#[test]
+fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
+    let slots = ["{t}", "o", "p", "q", "u"].map(slot_of);
+    // One `Decisions` sees all backups, as when rounds that begin with nothing follow each other.
+    let mut decisions = Decisions::default();
+    let mut backed_up = |host: &Host| {
+        let (image, mut contents) = (host.machine.image(), slots.map(SlotContent::new));
+        for content in &mut contents {
+            let mut pieces = image.pieces(content.slot(), None);
+            while let Some(piece) = pieces.next_piece(100) {
+                decisions.note(&piece);
+                content.apply(&piece).expect("as it was made");
+            }
+        }
+        contents.map(|mut content| {
+            decisions.complete(&mut content);
+            content.digest()
+        })
+    };
+    // The slot of `q` is empty, and its write makes the record a long string.
+    let commands = ["INCR o", "SPOP p", "PEXPIRE p 900", "SETRANGE q 3000000 x", "INCR u"];
+    let mut host = Host::new();
+    host.at("SADD p 1 2 3 4 5 6 7 8 9");
+    let before = backed_up(&host);
+    let receipt = host.hold_grouped("o", &requests_of(&commands[..4])).unwrap();
+    assert_eq!(backed_up(&host), before);
+    host.commit_grouped(&receipt, &commands);
+    let between = backed_up(&host);
+    host.now_ms += 50;
+    host.end(Step::Run, "o");
+    assert_eq!(backed_up(&host), between, "the decision is still there, and the record is not");
+    assert!((1..5).all(|at| between[at] != before[at]));
+}
+
+#[test]
+fn an_operator_is_told_the_writes_of_each_slot() {
+    let mut host = Host::new();
+    host.hold_grouped("o", &requests_of(&["INCR p", "INCR o", "DEL p"])).unwrap();
+    let bytes = traces::encode(crate::commands::cross::traces::traces_in(host.machine.tables()));
+    let found: Vec<_> = traces::decode(&bytes).map(|it| it.1).collect();
+    for (key, writes) in [("o", r#"INCR "o""#), ("p", r#"INCR "p", DEL "p""#)] {
+        let hold =
+            Trace::Hold { first: slot_of(key), last: slot_of(key), writes: writes.to_owned() };
+        assert!(found.contains(&hold), "{found:?}");
+    }
+}
+
+#[test]
+fn a_copy_that_a_recovery_keeps_writes_to_no_other_slot() {
+    let mut host = Host::new();
+    host.hold_grouped("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
+    let export = host.machine.export(other()).unwrap();
+    host.end(Step::Run, "o");
+    host.machine.discard_slot(other());
+    let mut pieces = export.contents(host.machine.begin_arrival(other()).unwrap());
+    while let Some(piece) = pieces.next_piece(1_000) {
+        host.machine.take_piece(&piece).unwrap();
+    }
+    assert!(host.machine.has_copy(other()) && !host.is_locked("p"));
+    host.machine.keep_slot(other());
+    host.end(Step::Run, "o");
+    assert_eq!(host.at("GET p"), "$1 1");
+}

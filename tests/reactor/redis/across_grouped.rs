@@ -1,0 +1,189 @@
+//! A transaction pays for its groups, and a pipeline's scripts run where their keys are. `a`, `b` and `c` lie in three groups,
+//! and `f` in that of `b`.
+
+use sunstar::base::{ClusterVersion, ConnectionId, NodeId};
+
+use super::across_scripts::{count_sent, eval, three_groups};
+use super::rivals::{QUIET, Repeater, STEPS, begin_move, interrupt, owner, repeat, serves};
+use crate::front_door::Door;
+
+const KEYS: usize = 30;
+
+fn keys() -> String {
+    (0..KEYS).map(|number| format!("key:{number}")).collect::<Vec<_>>().join(" ")
+}
+
+fn mset(value: usize) -> String {
+    format!("MSET {} {value}", keys().replace(' ', &format!(" {value} ")))
+}
+
+/// The value that all keys have, once no transaction is left in any replica.
+fn common_value(door: &mut Door) -> String {
+    let client = door.connect_to(1);
+    let all = door.call(client, &format!("MGET {}", keys()));
+    let mut values: Vec<_> = all.split(' ').filter(|it| !it.starts_with(['*', '$'])).collect();
+    assert_eq!(values.len(), KEYS, "{all}");
+    values.dedup();
+    assert_eq!(values.len(), 1, "{all}");
+    values[0].to_owned()
+}
+
+/// How many prepares and how many `RUN`s the gateways send for these commands.
+fn count_steps(door: &mut Door, client: ConnectionId, commands: &str) -> (usize, usize) {
+    door.frames.clear();
+    door.say(client, commands);
+    let prepares = count_sent(door, b"\x04\0\0\0HOLD") + count_sent(door, b"\x07\0\0\0PREPARE");
+    (prepares, count_sent(door, b"CROSS\x03\0\0\0RUN"))
+}
+
+/// A pipeline of a script for each of these keys.
+fn pipeline(source: &str, keys: &str) -> String {
+    keys.split(' ').map(|key| eval(source, key)).collect::<Vec<_>>().join("\r\n")
+}
+
+#[test]
+fn each_other_group_gets_one_prepare_and_one_commit() {
+    let script = eval("for _, key in ipairs(KEYS) do redis.call('incr', key) end", &keys());
+    let mut door = Door::atomic_of(3, ClusterVersion::NEWEST);
+    let client = door.connect(1);
+    door.say(client, &mset(0));
+    assert_eq!(count_steps(&mut door, client, &mset(1)), (2, 2));
+    assert_eq!(count_steps(&mut door, client, &script), (2, 2));
+    assert_eq!(door.say(client, "MGET key:0 key:1 key:2 key:29"), "*4 $1 2 $1 2 $1 2 $1 2");
+
+    let mut door = Door::atomic_of(3, ClusterVersion::FIFTH);
+    let client = door.connect(1);
+    door.say(client, &mset(0));
+    assert_eq!(count_steps(&mut door, client, &mset(1)), (KEYS - 1, KEYS - 1));
+}
+
+#[test]
+fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
+    let mut door = three_groups();
+    let writer = door.connect_to(1);
+    let outcomes = STEPS.map(|step| {
+        door.call(writer, &mset(0));
+        door.pass(QUIET);
+        interrupt(&mut door, &mset(1), step);
+        door.kill_gateway(NodeId(3), false);
+        door.stalled.clear();
+        door.start_gateway(NodeId(3));
+        door.pass(3_500);
+        assert_eq!(door.cluster.reactor(NodeId(1)).unfinished(), []);
+        super::rivals::warm_client(&mut door, 3);
+        common_value(&mut door)
+    });
+    assert!(outcomes.is_sorted() && outcomes[0] == "0" && outcomes[5] == "1", "{outcomes:?}");
+}
+
+#[test]
+fn a_slot_moves_under_transactions_that_never_end_and_none_is_torn() {
+    let mut door = three_groups();
+    let mut writers: Vec<_> =
+        (1..=3).map(|node| Repeater::start(&mut door, node as u64, &mset(node))).collect();
+    for key in ["key:0", "key:7", "key:20"] {
+        let others = ["a", "b"].map(|it| owner(&door, it));
+        let to = others.into_iter().find(|&it| it != owner(&door, key)).expect("they differ");
+        begin_move(&mut door, key, to);
+        for _ in 0..100 {
+            if !serves(&door, to, key) {
+                repeat(&mut door, &mut writers, 20);
+                common_value(&mut door);
+            }
+        }
+        assert!(serves(&door, to, key), "{key} has not moved");
+        // The gateways still go by the old map for a while.
+        repeat(&mut door, &mut writers, 100);
+        common_value(&mut door);
+        door.update_view();
+    }
+    assert!(writers.iter().all(|it| it.answered > 3));
+}
+
+#[test]
+fn the_scripts_of_a_pipeline_run_in_their_groups() {
+    let mut door = three_groups();
+    let client = door.connect_to(1);
+    let source = "redis.call('sadd', KEYS[1], 1, 2, 3, 4, 5, 6, 7, 8, 9) \
+        local it = redis.call('spop', KEYS[1]) redis.call('set', '{' .. KEYS[1] .. '}taken', it) return tonumber(it)";
+    door.frames.clear();
+    let replies = door.call(client, &pipeline(source, "a b c f"));
+    assert!(door.has_sent(b"GROUPED") && !door.has_sent(b"\0ASK"), "nothing is fetched");
+    for (key, reply) in "a b c f".split(' ').zip(replies.split(' ')) {
+        let taken = &reply[1..];
+        let reads = format!("SISMEMBER {key} {taken}\r\nSCARD {key}\r\nGET {{{key}}}taken");
+        assert_eq!(door.call(client, &reads), format!(":0 :8 $1 {taken}"));
+    }
+    door.cluster.run_until(1_000, |it| it.is_settled());
+    door.cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_script_that_fails_in_its_group_keeps_its_writes_and_stops_no_other() {
+    let mut door = three_groups();
+    let client = door.connect_to(1);
+    let source = "local n = redis.call('incr', KEYS[1]) if n == 1 then return n end return redis.error_reply('MINE no')";
+    assert_eq!(
+        door.call(client, &pipeline(source, "a b b c c f")),
+        ":1 :1 -MINE no :1 -MINE no :1"
+    );
+    assert_eq!(door.call(client, "MGET a b c f"), "*4 $1 1 $1 2 $1 2 $1 1");
+}
+
+#[test]
+fn a_script_that_strays_from_its_group_keeps_its_place_in_the_pipeline() {
+    let count = "return redis.call('incr', KEYS[1])";
+    for (stray, expected) in [
+        ("return redis.call('incrby', 'c', 10)", ":1 :1 :11 :12 :1"),
+        ("return redis.call('dbsize')", ":1 :1 :2 :2 :1"),
+        ("return redis.call('del', 'b', 'f') + redis.call('publish', 'news', 1)", ":1 :1 :0 :2 :1"),
+    ] {
+        for key in ["b", "c", "a"] {
+            let mut door = three_groups();
+            let client = door.connect_to(1);
+            let commands = [pipeline(count, "a c"), eval(stray, key), pipeline(count, "c b")];
+            assert_eq!(door.call(client, &commands.join("\r\n")), expected, "{stray} on {key}");
+        }
+    }
+}
+
+#[test]
+fn the_time_never_goes_back_between_the_scripts_on_a_key() {
+    let source = "local time = redis.call('time') local now = time[1] * 1000000 + time[2] \
+        if now < tonumber(redis.call('get', KEYS[1]) or 0) then return redis.error_reply('BACK') end \
+        redis.call('set', KEYS[1], string.format('%.0f', now)) return 1";
+    let mut door = three_groups();
+    let mut clients: Vec<_> = [(1, "a b c f"), (2, "b"), (3, "c"), (2, "f"), (3, "f c b a")]
+        .iter()
+        .map(|&(node, keys)| Repeater::start(&mut door, node, &pipeline(source, keys)))
+        .collect();
+    door.frames.clear();
+    repeat(&mut door, &mut clients, 1_500);
+    assert!(door.has_sent(b"GROUPED") && !door.has_sent(b"\0ASK"));
+    assert!(clients.iter().all(|it| it.answered > 5));
+}
+
+/// Cuts the leader of `key`'s group off from the other nodes, but not from the gateways. Returns that node.
+fn isolate_leader(door: &mut Door, key: &str) -> NodeId {
+    let leader = door.cluster.leader(owner(door, key)).expect("the cluster has settled");
+    for other in door.cluster.ids().into_iter().filter(|&it| it != leader) {
+        door.cluster.cuts.extend([(leader, other), (other, leader)]);
+    }
+    leader
+}
+
+#[test]
+fn a_leader_answers_the_first_reads_of_a_script_alone_but_not_the_last() {
+    let mut door = three_groups();
+    let client = door.connect_to(1);
+    door.call(client, "MSET a 1 b 1");
+    door.pass(QUIET);
+    isolate_leader(&mut door, "b");
+    door.frames.clear();
+    door.ask(client, &eval("return redis.call('get', 'a') + redis.call('get', 'b')", "a b"));
+    door.pass(QUIET);
+    assert_eq!(count_sent(&door, b"\x05\0\0\0CHECK"), 2, "it has got as far as the validation");
+    assert_eq!(door.heard(client), "", "another leader may have changed the key");
+    door.cluster.cuts.clear();
+    assert_eq!(door.await_replies(client, 1), ":2");
+}
