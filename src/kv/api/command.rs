@@ -2,6 +2,7 @@
 
 use sunstar_base::{Index, Sequence, Slot};
 use sunstar_store::table::Located;
+use sunstar_txn::envelope::{split_aged, split_within};
 
 use super::reply_bytes::ReplyBytes;
 
@@ -73,7 +74,7 @@ impl<'a> Operation<'a> {
     #[inline]
     pub(crate) fn locate(&self) -> Located {
         match *self {
-            Self::Call { slot, call } => Located::in_call(slot, call),
+            Self::Call { slot, call } => locate_call(slot, call),
             _ => Located::of_key(self.key()),
         }
     }
@@ -102,6 +103,13 @@ impl<'a> Operation<'a> {
             Self::Call { .. } => &[],
         }
     }
+}
+
+/// Where a key of a call probably is. The envelopes of a locked batch are not searched.
+#[inline]
+pub(crate) fn locate_call(slot: Slot, call: &[u8]) -> Located {
+    let within = split_within(call).map(|(_, rest)| rest).or_else(|| split_aged(call));
+    Located::in_call(slot, within.unwrap_or(call))
 }
 
 /// An operation and its number within the session.

@@ -18,8 +18,8 @@ use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::Origin;
 use crate::commands::entry;
+use crate::commands::native::direct;
 use crate::commands::native::execute::{Outcome, execute, execute_at};
-use crate::commands::native::lifetimes;
 use crate::locks::queue::WantedKeys;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
@@ -251,7 +251,7 @@ impl<'a> Batch<'a> {
             Operation::Call { slot, call }
                 if self.surely_fits(call)
                     && let Some(reply) =
-                        lifetimes::maybe_execute(&mut self.state.tables, slot, call) =>
+                        direct::maybe_execute(&mut self.state.tables, slot, call) =>
             {
                 ((Status::Ok, 0), Some(reply))
             }
@@ -309,7 +309,7 @@ impl<'a> Batch<'a> {
         let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
         let fits_data = |limit: DataLimit| growth + 2 * STEP_MAX <= limit.growth_max(tables);
         self.rules.undoes_calls()
-            && self.limits.work_max >= lifetimes::WORK_MAX
+            && self.limits.work_max >= direct::WORK_MAX
             && tables.bytes() + self.replied as u64 + growth <= self.safe_bytes
             && self.grant.data_limit.is_none_or(fits_data)
     }

@@ -85,7 +85,7 @@ fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
         return has_slot_lock;
     };
     tables.enter_slot(slot);
-    if tables.lease_left(lock) < LEASE_MS / 2 && space.is_in_entry() {
+    if leases::is_due(tables, lock) && space.is_in_entry() {
         let (keeper, name) = (lock.keeper, lock.name.clone());
         leases::put(space.tables_mut(), keeper, &name, &[], LEASE_MS);
     }

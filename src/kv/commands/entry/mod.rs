@@ -77,6 +77,9 @@ pub(crate) fn read(
     call: &[u8],
     bounds: (Origin, &Limits),
 ) -> (Status, Vec<u8>) {
+    if let Some(answer) = peeking::age_of_get(state, (bounds.0, whose.0), call) {
+        return (Status::Ok, answer);
+    }
     let answer = answer_read(state, whose, call, bounds);
     state.tables.leave_slot();
     answer

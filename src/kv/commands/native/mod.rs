@@ -1,5 +1,5 @@
 //! The operations of the native protocol, alone or gathered in a call.
 
+pub(crate) mod direct;
 pub(crate) mod execute;
-pub(crate) mod lifetimes;
 pub(super) mod operations;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index, Slot, sources};
+use sunstar_client::core::Tail;
 use sunstar_client::{self as client, Applied};
 use sunstar_txn::{Answer, Step as Kind};
 
@@ -224,16 +225,15 @@ fn send(
     reads: bool,
 ) {
     let &Queued { pending, slot, .. } = command;
-    // Sources stay in front, where the client core leaves out those that the group has.
-    let (sources, call) =
-        call.split_at(sources::split(call).map_or(0, |(_, rest)| call.len() - rest.len()));
-    let mut whole = std::mem::take(&mut cx.calls.buffer);
-    whole.clear();
-    for part in [sources, head, call] {
-        whole.extend_from_slice(part);
-    }
-    let ticket = cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot));
-    cx.calls.buffer = whole;
+    let ticket = if let Some((_, rest)) = sources::split(call) {
+        // Sources stay in front, where the client core leaves out those that the group has.
+        let whole = [&call[..call.len() - rest.len()], head, rest].concat();
+        cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot))
+    } else {
+        let write = |frame: &mut Vec<u8>| frame.extend_from_slice(call);
+        let begun = client::Command::CallSlot { slot, call: head, reads };
+        cx.submit_with_tail(begun, Some(&Tail::new(call.len(), &write)), Some(slot))
+    };
     let way = if command.reads() && !reads { Way::LoggedRead } else { pending.reach.way };
     let pending = Pending { shape: Shape::Sequenced(what), reach: way.on(slot), ..pending };
     cx.put_in_flight(ticket.expect("a locked batch has only short calls"), pending);

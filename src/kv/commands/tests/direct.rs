@@ -1,7 +1,10 @@
-//! Writes with lifetimes have the same effect on their direct path as by their handlers.
+//! Calls have the same effect on their direct path as by their handlers.
 
+use sunstar_txn::Step;
+
+use super::locks::take;
 use super::*;
-use crate::commands::native::lifetimes::{WORK_MAX, maybe_execute};
+use crate::commands::native::direct::{WORK_MAX, maybe_execute};
 use crate::{Allowance, Limits};
 
 fn random_command(rng: &mut fastrand::Rng) -> String {
@@ -17,6 +20,7 @@ fn random_command(rng: &mut fastrand::Rng) -> String {
         &format!("SET {key} {value} {unit} {number} {new}"),
         &format!("SET {key} {value} {new} {unit} {number}"),
         &format!("SET {key} {value} {new}"),
+        &format!("SET {key} {value}"),
         &format!("SET {key} {value} {new} {new} {new}"),
         &format!("{setex} {key} {number} {value}"),
         &format!("{expire} {key} {number}"),
@@ -27,6 +31,17 @@ fn random_command(rng: &mut fastrand::Rng) -> String {
         &format!("DEL {key}"),
         "SWAPSLOTS 0 1",
     ])
+}
+
+/// A command, alone or under one of two pipelines' locks, or a call that takes or releases such a lock.
+fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
+    let (nonce, command) = (rng.u64(1..3), call_of(random_command(rng).split(' ')));
+    match rng.u8(..40) {
+        0 => take(nonce, &[["{t}a", "{t}b"][rng.usize(..2)]]),
+        1 => Step::Release.of_claim(nonce),
+        2..16 => [Step::Within.of_claim(nonce), command].concat(),
+        _ => command,
+    }
 }
 
 /// Applies a call in an entry that lets the state grow by `room`.
@@ -48,16 +63,18 @@ fn both_ways_give_the_same_replies_and_state() {
         let (mut direct, mut handled) = (Host::of_version(version), Host::of_version(version));
         handled.machine.set_limits(Limits { work_max: WORK_MAX - 1, ..Limits::STANDARD });
         for step in 0..3_000 {
-            let (command, pause_ms) = (random_command(&mut rng), rng.u64(..30));
+            let (call, pause_ms) = (random_call(&mut rng), rng.u64(..30));
             let room = [u64::MAX / 2, 200_000, 1_000, 0][rng.usize(..8).saturating_sub(4)];
             let outcomes = [&mut direct, &mut handled].map(|host| {
                 host.now_ms += pause_ms;
-                (
-                    apply_with_room(host, &call_of(command.split(' ')), room),
-                    host.machine.state_hash(),
-                )
+                (apply_with_room(host, &call, room), host.machine.state_hash())
             });
-            assert_eq!(outcomes[0], outcomes[1], "seed {seed}, step {step}: {command}");
+            assert_eq!(
+                outcomes[0],
+                outcomes[1],
+                "seed {seed}, step {step}: {}",
+                call.escape_ascii()
+            );
         }
         direct.check();
     }
@@ -84,5 +101,38 @@ fn the_usual_forms_take_the_direct_path() {
     }
     for words in ["SET {t}k v EX 0", "SET {t}k v GET", "SET other v NX", "EXPIRE {t}k 9 GT"] {
         assert_eq!(reply(words), None, "{words}");
+    }
+}
+
+#[test]
+fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
+    let mut host = Host::new();
+    host.step(slot(), &take(1, &["{t}a"]));
+    host.step(slot(), &take(2, &["{t}b"]));
+    let mut is_direct = |nonce: Option<u64>, key| {
+        let head = nonce.map(|it| Step::Within.of_claim(it)).unwrap_or_default();
+        let call = [head, call_of(["SET", key, "v"])].concat();
+        maybe_execute(host.machine.tables_mut(), slot(), &call).is_some()
+    };
+    assert!(is_direct(Some(1), "{t}a") && is_direct(None, "{t}free"));
+    assert!(
+        !is_direct(Some(1), "{t}b") && !is_direct(None, "{t}a") && !is_direct(Some(3), "{t}free")
+    );
+}
+
+#[test]
+fn an_aged_get_has_the_same_answer_both_ways() {
+    let (mut rng, mut host) = (fastrand::Rng::with_seed(80), Host::new());
+    for step in 0..2_000 {
+        host.now_ms += rng.u64(..30);
+        apply_with_room(&mut host, &random_call(&mut rng), u64::MAX / 2);
+        let key = ["{t}a", "{t}b", "{t}c", "elsewhere"][rng.usize(..4)];
+        // A call that names its database goes to its handler.
+        let answers = [&["GET", key][..], &["IN", "0", "GET", key]].map(|words| {
+            host.machine.take_lookups();
+            let call = [Step::Age.head(), call_of(words)].concat();
+            (host.machine.answer_call(None, slot(), &call), host.machine.take_lookups())
+        });
+        assert_eq!(answers[0], answers[1], "step {step}: {key}");
     }
 }

@@ -1,4 +1,4 @@
-//! The calls that caches, sessions, locks and rate limits send, run as directly as a native operation.
+//! The calls that caches, sessions, locks and rate limits send, run as directly as a native operation, also in a locked batch.
 //!
 //! A call needs a keyspace, a journal and a reply of its own, since it may do anything and be undone. These cannot fail once
 //! their arguments are read. Whatever is unusual about one, an error included, is left to its handler. Both ways have the same
@@ -6,18 +6,22 @@
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Slot, decimal};
+use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Located, Name};
+use sunstar_txn::envelope::split_within;
 
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::arguments::is;
 use crate::calls::words::Arguments;
 use crate::calls::work;
+use crate::locks::conflicts::Locker;
+use crate::locks::leases;
 
 /// More instructions than such a call takes, even if it replaces the longest value that an entry holds in its own bytes.
 pub(crate) const WORK_MAX: u64 = VALUE_MAX as u64;
 
-/// `SET` with `EX`, `PX` or `NX`, `SETEX`, `PSETEX`, `EXPIRE` or `PEXPIRE`.
+/// `SET`, alone or with `EX`, `PX` or `NX`, `SETEX`, `PSETEX`, `EXPIRE` or `PEXPIRE`.
 struct Write<'a> {
     key: &'a [u8],
     /// The new value, or `None` if only the lifetime changes.
@@ -36,20 +40,40 @@ pub(crate) fn maybe_execute(
     slot: Slot,
     call: &[u8],
 ) -> Option<ReplyBytes> {
+    let (nonce, call) =
+        split_within(call).map_or((None, call), |(nonce, rest)| (Some(nonce), rest));
     // The first two letters of the name rule out most other calls.
     let may_be =
         matches!(call.get(4..6)?, b"SE" | b"EX" | b"PS" | b"PE") && call.len() <= VALUE_MAX;
-    let is_plain = || tables.serves(slot) && !tables.has_locks() && !tables.recorder().wants_keys();
-    if may_be && is_plain() { execute(tables, slot, call) } else { None }
+    let is_plain = || tables.serves(slot) && !tables.recorder().wants_keys();
+    if may_be && is_plain() { execute(tables, (slot, nonce), call) } else { None }
+}
+
+/// Whether a key may be written without more ado: it is free, or in the pipeline's lock with this nonce, which needs no renewal.
+#[inline(never)]
+fn may_write(tables: &SlotTables, at: Located, nonce: Option<u64>) -> bool {
+    let is_entered = nonce.is_none_or(|nonce| {
+        leases::owned(tables, at.slot, LockKind::Pipeline, nonce)
+            .is_some_and(|it| !leases::is_due(tables, it))
+    });
+    let locker = Locker { owner: nonce, seniority: None };
+    is_entered && locker.blocker(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none()
 }
 
 #[inline(never)]
-fn execute(tables: &mut SlotTables, slot: Slot, call: &[u8]) -> Option<ReplyBytes> {
+fn execute(
+    tables: &mut SlotTables,
+    (slot, nonce): (Slot, Option<u64>),
+    call: &[u8],
+) -> Option<ReplyBytes> {
     let mut arguments = Arguments::new();
     let args = arguments.read(call)?;
     let Write { key, value, lifetime_ms, only_new } = Write::read(args)?;
     let (at, name) = (Located::of_key(key), Name::of_key(key));
     if at.slot != slot || key.len() > tables.moment().key_max() {
+        return None;
+    }
+    if (nonce.is_some() || tables.has_locks()) && !may_write(tables, at, nonce) {
         return None;
     }
     let expiry = match lifetime_ms {
@@ -86,6 +110,7 @@ impl<'a> Write<'a> {
     fn read(args: &[&'a [u8]]) -> Option<Self> {
         let (key, value, lifetime, only_new) = match *args {
             [b"SET", key, value, ref options @ ..] => match *options {
+                [] => (key, Some(value), None, false),
                 [word] if is(word, "NX") => (key, Some(value), None, true),
                 [unit, number] => (key, Some(value), Some((unit_of(unit)?, number)), false),
                 [word, unit, number] | [unit, number, word] if is(word, "NX") => {
