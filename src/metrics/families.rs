@@ -168,7 +168,7 @@ const COMMANDS: &[Family] = &[
     ),
     gauge(
         "sunstar_cross_group_held_slots",
-        "Slots in which transactions hold locks, in the groups that this node leads",
+        "Slots that keep the record of a prepared transaction, in the groups that this node leads",
         Sum(|it| it.meters.cross.held_slots),
     ),
     gauge(

@@ -47,7 +47,7 @@ impl Router {
             }
         }
 
-        for shared in self.merger.take_batches() {
+        for shared in self.merger.take_batches(&cx.view, cx.rules) {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) = (cx.steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
             let commit = Commit::begin(
@@ -79,8 +79,9 @@ impl BatchCommit {
 
     /// Takes up the members that have joined while the transaction was yielding.
     fn take_members(&mut self) {
-        if let Some(call) = self.batch.borrow_mut().take_call() {
-            self.commit.extend(call);
+        let mut batch = self.batch.borrow_mut();
+        if let Some(call) = batch.take_call() {
+            self.commit.extend(call, &batch.slots().collect::<Vec<_>>());
         }
     }
 

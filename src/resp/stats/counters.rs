@@ -92,7 +92,7 @@ pub struct CrossTotals {
     pub conflicts: u64,
     /// Abandoned transactions that the gateway has finished by asking their primary slots.
     pub resolved: u64,
-    /// Slots that are prepared now in the groups that the gateway's core leads.
+    /// Slots that keep the record of a prepared transaction, in the groups that the gateway's core leads.
     pub held_slots: u64,
     /// For how many milliseconds the oldest of `held_slots` is known to have been prepared.
     pub oldest_hold_ms: u64,

@@ -58,6 +58,25 @@ fn each_other_group_gets_one_prepare_and_one_commit() {
 }
 
 #[test]
+fn clients_share_a_commit_if_they_need_the_same_groups() {
+    let mut door = three_groups();
+    let clients = [door.connect_to(1), door.connect_to(1), door.connect_to(1)];
+    door.call(clients[0], "MSET a 0 b 0 c 0");
+    door.pass(QUIET);
+    door.frames.clear();
+    door.ask(clients[0], "MSET a 1 b 1");
+    door.ask(clients[1], "MULTI\r\nINCR f\r\nRPUSH {a}list x y\r\nEXEC");
+    door.ask(clients[2], "DEL {a}none c");
+    door.pass(QUIET);
+    assert_eq!(clients.map(|it| door.heard(it)), ["+OK", "+OK +QUEUED +QUEUED *2 :1 :2", ":1"]);
+    assert_eq!(
+        count_sent(&door, b"\x04\0\0\0HOLD"),
+        2,
+        "one for the first two, and one for the third"
+    );
+}
+
+#[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
     let mut door = three_groups();
     let writer = door.connect_to(1);
@@ -68,7 +87,8 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
         door.kill_gateway(NodeId(3), false);
         door.stalled.clear();
         door.start_gateway(NodeId(3));
-        door.pass(3_500);
+        // A new gateway's first attempt meets the fence that the last abort has raised, and doubles its lease.
+        door.pass(5_500);
         assert_eq!(door.cluster.reactor(NodeId(1)).unfinished(), []);
         super::rivals::warm_client(&mut door, 3);
         common_value(&mut door)

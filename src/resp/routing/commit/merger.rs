@@ -4,6 +4,9 @@
 //! flight for a key. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
 //! The more clients compete, the more each round carries.
 //!
+//! Drafted transactions that can begin in the same turn and need the same groups share a commit too. They would send the same
+//! steps to the same groups, so none waits for a group that it does not need.
+//!
 //! ```text
 //! waiting ── its keys are free ───▶ one commit of all that share keys ──┬─ committed ─▶ each gets its reply
 //!                                                                       └─ refused ───▶ each tries again by itself
@@ -18,7 +21,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::{Map, Set};
-use sunstar_base::{ConnectionId, Slot, Time};
+use sunstar_base::{ConnectionId, GroupId, Rules, Slot, Time};
 use sunstar_kv::{KeyLock, LockMode, named_keys};
 use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
@@ -26,6 +29,7 @@ use sunstar_wire::resp::elements_of;
 
 use super::driver::Whose;
 use crate::connection::Pending;
+use crate::node::View;
 use crate::plan::{Merged, Request, Sources, Step};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
@@ -37,7 +41,11 @@ const CALLS_MAX: usize = 512 << 10;
 const WEIGHT_MAX: usize = 1_024;
 const SCRIPT_WEIGHT: usize = 4;
 
-/// The most batches that are rehearsed at a time. Each has a stack, and may have an interpreter.
+/// The weight up to which a batch takes members that need none of its keys. A heavier batch saves little more, and is
+/// ever more likely to meet another gateway's locks.
+const STRANGERS_WEIGHT_MAX: usize = 256;
+
+/// The most batches that may be rehearsed at a time. Each has a stack, and may have an interpreter.
 const REHEARSED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
@@ -50,7 +58,7 @@ pub(crate) struct Merger {
     releasing: Map<Need, usize>,
     /// The connections whose work is set aside, each with the number of such batches.
     aside: Map<ConnectionId, usize>,
-    /// How many batches in flight are rehearsed, not counting those that are set aside.
+    /// How many batches in flight may be rehearsed, not counting those that are set aside.
     rehearsed: usize,
     /// Work has been added since `take_batches` last looked at `waiting`.
     has_changed: bool,
@@ -127,8 +135,9 @@ impl Merger {
         let Request { step, call, merged, .. } = request;
         let work = merged.expect("the caller has looked");
         let mut keys = Vec::with_capacity(work.slots.len());
-        // A script counts as using its whole slots: scripts that name different keys of a slot mostly share others.
-        if !call.with_flat(|call| named_keys(call, &mut keys)) {
+        // A rehearsed script counts as using its whole slots: scripts that name different keys of a slot mostly share
+        // others, and would have to run again. A delegated one only waits for their locks.
+        if !call.with_flat(|call| named_keys(call, &mut keys)) && work.method != Method::Delegated {
             keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
         }
         let keys = keys.into_iter().map(|key| Need::Key(key.exclusive()));
@@ -168,7 +177,7 @@ impl Merger {
             self.taken.remove(&need);
         }
         *self.aside.entry(member.pending.connection).or_default() += 1;
-        self.rehearsed -= usize::from(batch.method == Method::Rehearsed);
+        self.rehearsed -= usize::from(batch.method.may_rehearse());
         batch.is_aside = true;
     }
 
@@ -187,7 +196,7 @@ impl Merger {
             let count = self.aside.remove(&connection).expect("it was set aside");
             self.aside.extend((count > 1).then_some((connection, count - 1)));
         } else {
-            self.rehearsed -= usize::from(batch.method == Method::Rehearsed);
+            self.rehearsed -= usize::from(batch.method.may_rehearse());
         }
         for need in batch.needs() {
             self.taken.remove(&need);
@@ -229,7 +238,7 @@ impl Merger {
     }
 
     /// Batches the waiting work that can go, and returns the new batches. Later work cannot overtake work that stays.
-    pub(crate) fn take_batches(&mut self) -> Vec<SharedBatch> {
+    pub(crate) fn take_batches(&mut self, view: &View, rules: Rules) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.events.has_opened.set(false);
         for need in self.events.released.take() {
@@ -237,6 +246,8 @@ impl Merger {
             self.releasing.extend((count > 1).then_some((need, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
+        // The newest batch for each set of groups.
+        let mut by_groups = Map::<_, SharedBatch>::default();
         for member in std::mem::take(&mut self.waiting) {
             if !self.aside.is_empty() && self.aside.contains_key(&member.pending.connection) {
                 self.waiting.push(member);
@@ -248,23 +259,34 @@ impl Merger {
             let fits = |batch: &SharedBatch| {
                 batch.borrow().has_room(&member) && shared.all(|other| Rc::ptr_eq(other, batch))
             };
-            let is_rehearsed = member.work.method == Method::Rehearsed;
-            let is_early = is_rehearsed
-                && (self.rehearsed >= REHEARSED_MAX
-                    || needs.iter().any(|need| self.releasing.contains_key(need)));
+            let may_rehearse = member.work.method.may_rehearse();
+            let is_early = may_rehearse && self.rehearsed >= REHEARSED_MAX
+                || member.work.method == Method::Rehearsed
+                    && needs.iter().any(|need| self.releasing.contains_key(need));
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|need| wanted.contains(need))
             {
-                let batch = found.unwrap_or_else(|| {
+                let mut begin = || {
                     let new =
                         Rc::new(RefCell::new(Batch { entry: Entry::Anybody, ..Batch::default() }));
                     batches.push(new.clone());
                     new
-                });
+                };
+                let batch = match found {
+                    Some(batch) => batch,
+                    None if rules.prepares_groups() && member.may_go_with_strangers() => {
+                        let batch = by_groups.entry(member.groups(view)).or_insert_with(&mut begin);
+                        if !batch.borrow().takes_stranger(&member) {
+                            *batch = begin();
+                        }
+                        batch.clone()
+                    }
+                    None => begin(),
+                };
                 self.taken.extend(needs.iter().map(|&need| (need, batch.clone())));
                 let mut batch = batch.borrow_mut();
-                self.rehearsed += usize::from(is_rehearsed && batch.method != Method::Rehearsed);
+                self.rehearsed += usize::from(may_rehearse && !batch.method.may_rehearse());
                 batch.add(member);
             } else {
                 wanted.extend(needs.iter().copied());
@@ -284,12 +306,36 @@ impl BatchEvents {
 }
 
 impl Member {
+    /// Whether the work may share a commit with work that needs none of its keys. Not after a batch has failed: that is
+    /// how the member which made it fail is found.
+    fn may_go_with_strangers(&self) -> bool {
+        self.work.method == Method::Drafted
+            && self.work.primary.is_none()
+            && self.members_max == usize::MAX
+    }
+
+    /// The groups that the work needs, in ascending order.
+    fn groups(&self, view: &View) -> Vec<GroupId> {
+        let mut groups: Vec<_> = self.work.slots.iter().map(|&slot| view.group_of(slot)).collect();
+        groups.sort_unstable();
+        groups.dedup();
+        groups
+    }
+
     fn weight(&self) -> usize {
         self.work.slots.len() + if self.work.method == Method::Drafted { 0 } else { SCRIPT_WEIGHT }
     }
 }
 
 impl Batch {
+    /// Whether a member may join that needs none of the batch's keys.
+    fn takes_stranger(&self, member: &Member) -> bool {
+        self.members.is_empty()
+            || self.method == Method::Drafted
+                && self.weight + member.weight() <= STRANGERS_WEIGHT_MAX
+                && self.has_room(member)
+    }
+
     fn has_room(&self, member: &Member) -> bool {
         let method = self.method.max(member.work.method);
         let is_open = match self.entry {
@@ -300,7 +346,7 @@ impl Batch {
             Entry::Nobody => false,
         };
         is_open
-            && !(method == Method::Rehearsed && (self.has_records || member.work.has_records))
+            && !(method.may_rehearse() && (self.has_records || member.work.has_records))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
             && self.bytes + member.call.len() <= CALLS_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
