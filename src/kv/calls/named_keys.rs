@@ -9,6 +9,7 @@ use sunstar_store::table::{Located, Name};
 use sunstar_txn::envelope::Envelope;
 
 use super::arguments::{Args, split_exec};
+use super::words::Arguments;
 
 /// How deep calls within calls are followed. No gateway nests them so deep, and a made-up call must not exhaust the stack.
 const NESTING_MAX: u32 = 12;
@@ -76,8 +77,9 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
                 .for_each(visit);
         }
     };
+    let mut arguments = Arguments::new();
     for call in calls {
-        visit_nested(&arguments_of(call).unwrap_or_default(), depth_left, visit);
+        visit_nested(arguments.read(call).unwrap_or_default(), depth_left, visit);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use sunstar_base::call::arguments_of;
+use sunstar_txn::encoding::take_argument;
 
 /// How many arguments fit on the stack, which is enough for most calls.
 const FEW: usize = 12;
@@ -25,7 +25,7 @@ impl<'a> Arguments<'a> {
         Self { few: [&[]; FEW], many: Vec::new() }
     }
 
-    /// Splits a call into its arguments like [`arguments_of`], but without an allocation for most calls.
+    /// Splits a call into its arguments like [`sunstar_base::call::arguments_of`], but without an allocation for most calls.
     #[inline]
     pub(crate) fn read(&mut self, call: &'a [u8]) -> Option<&[&'a [u8]]> {
         let mut rest = call;
@@ -36,7 +36,18 @@ impl<'a> Arguments<'a> {
                 return Some(&self.few[..=at]);
             }
         }
-        self.many = arguments_of(call)?;
+        self.read_many(rest)
+    }
+
+    /// Goes on behind the first `FEW` arguments.
+    #[inline(never)]
+    fn read_many(&mut self, mut rest: &'a [u8]) -> Option<&[&'a [u8]]> {
+        self.many.clear();
+        self.many.reserve(4 * FEW);
+        self.many.extend(self.few);
+        while !rest.is_empty() {
+            self.many.push(take_argument(&mut rest)?);
+        }
         Some(&self.many)
     }
 }
@@ -61,7 +72,7 @@ impl Deref for Keyword {
 
 #[cfg(test)]
 mod tests {
-    use sunstar_base::call::call_of;
+    use sunstar_base::call::{arguments_of, call_of};
 
     use super::*;
 

@@ -3,9 +3,10 @@
 //! A lock is a record whose name lists its keys, so whatever adds or removes the record says all there is to know.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
 use std::rc::Rc;
 
+use sunstar_base::collections::Map;
 use sunstar_base::{Slot, SlotSet};
 
 use super::key_lock::{KeyLock, LockMode};
@@ -60,7 +61,9 @@ pub struct Lock {
 pub(crate) struct LockIndex {
     /// The locks of one slot, and those of transactions, under each slot that they have keys in. A slot has two sorted lists: first
     /// the shared locks, then the others. Thousands of readers may share a key, and must not each look at all others.
-    narrow: BTreeMap<Slot, [Vec<Rc<Lock>>; 2]>,
+    narrow: Map<Slot, [Vec<Rc<Lock>>; 2]>,
+    /// How many of those each slot has the record of. This gives them an order.
+    keepers: BTreeMap<Slot, usize>,
     /// The other locks, with their slots: a few for each gateway.
     wide: Vec<(Lock, SlotSet)>,
     counts: [usize; KINDS.len()],
@@ -136,6 +139,7 @@ impl LockIndex {
         if lock.is_grouped() || lock.keys.iter().all(|key| key.slot() == Some(lock.keeper)) {
             let (is_exclusive, lock) =
                 (lock.keys.iter().any(|key| key.is_exclusive()), Rc::new(lock));
+            *self.keepers.entry(lock.keeper).or_default() += 1;
             for slot in lock.other_slots().chain([lock.keeper]) {
                 let list = &mut self.narrow.entry(slot).or_default()[usize::from(is_exclusive)];
                 list.insert(list.partition_point(|it| it.order() < lock.order()), lock.clone());
@@ -152,6 +156,8 @@ impl LockIndex {
             self.counts[self.wide.remove(at).0.kind as usize] -= 1;
         } else if let Some(lock) = self.unlist(keeper, (name, keeper)) {
             self.counts[lock.kind as usize] -= 1;
+            let kept = self.keepers.remove(&keeper).expect("the lock was listed");
+            self.keepers.extend((kept > 1).then_some((keeper, kept - 1)));
             for slot in lock.other_slots() {
                 self.unlist(slot, lock.order());
             }
@@ -222,8 +228,8 @@ impl LockIndex {
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
-        let kept = self.narrow.iter().flat_map(|(&slot, lists)| {
-            lists.iter().flatten().map(Rc::as_ref).filter(move |it| it.keeper == slot)
+        let kept = self.keepers.keys().flat_map(|&slot| {
+            self.narrow[&slot].iter().flatten().map(Rc::as_ref).filter(move |it| it.keeper == slot)
         });
         kept.chain(self.wide.iter().map(|it| &it.0))
     }

@@ -304,15 +304,19 @@ pub(crate) fn execute(space: &mut Keyspace<'_>, prepared: &Prepared) -> Outcome 
     if !prepared.parts.is_empty() {
         fetching::fetch_parts(space.tables(), prepared.all_parts(space.slot).skip(1));
     }
+    // Nobody reads the replies: the receipts had them.
+    let reply = &mut Reply::outer(Vec::new(), Bound::NONE);
     let mut parts = prepared.all_parts(space.slot);
-    parts.next().map_or(Ok(()), |own| prepared.apply(space, |space| run_part(space, own)))?;
+    parts
+        .next()
+        .map_or(Ok(()), |own| prepared.apply(space, |space| run_part(space, own, reply)))?;
     for mut part in parts {
         if space.tables().owns(part.slot) {
             space.within(part.slot, space.scope, |space| {
                 if is_planted(PlantedBug::HeldRunsLater) {
                     part.context = ExecutionContext::of(space);
                 }
-                part.context.apply(space, |space| run_part(space, part))
+                part.context.apply(space, |space| run_part(space, part, reply))
             })?;
         }
     }
@@ -323,7 +327,11 @@ fn commits_without_limits(space: &Keyspace<'_>) -> bool {
     space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit)
 }
 
-fn run_part(space: &mut Keyspace<'_>, Part { ordinal, mut writes, .. }: Part<'_>) -> Outcome {
+fn run_part(
+    space: &mut Keyspace<'_>,
+    Part { ordinal, mut writes, .. }: Part<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let mut ordinal = u64::from(ordinal) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
     let mut arguments = Arguments::new();
     while let Some(args) = take_argument(&mut writes).and_then(|it| arguments.read(it)) {
@@ -331,7 +339,7 @@ fn run_part(space: &mut Keyspace<'_>, Part { ordinal, mut writes, .. }: Part<'_>
         ordinal += 1;
         let call = Call::resolve(space, args);
         if commits_without_limits(space) {
-            run_committed(space, call, writes.is_empty())?;
+            run_committed(space, call, writes.is_empty(), reply)?;
         } else {
             legacy::commit(space, call);
         }
@@ -339,14 +347,19 @@ fn run_part(space: &mut Keyspace<'_>, Part { ordinal, mut writes, .. }: Part<'_>
     Ok(())
 }
 
-fn run_committed(space: &mut Keyspace<'_>, call: Call<'_>, is_last: bool) -> Outcome {
-    let mut reply = Reply::outer(Vec::new(), Bound::NONE);
+fn run_committed(
+    space: &mut Keyspace<'_>,
+    call: Call<'_>,
+    is_last: bool,
+    reply: &mut Reply,
+) -> Outcome {
+    reply.truncate(0);
     // This flush was not tried out, so no memory is reserved for its journal.
     let outcome = if is_last && space.range.is_some() && keyspace::is_flush(call) {
-        flush_without_limits(space, call, &mut reply)
+        flush_without_limits(space, call, reply)
     } else {
         work::begin(u64::MAX, &Terms::UNLIMITED);
-        transfers::run(space, call, &mut reply)
+        transfers::run(space, call, reply)
     };
     match outcome {
         // The receipt had the same error, so the client has been told.

@@ -4,7 +4,6 @@
 //! only under the fence that it began with. So an abort needs no record of its own, and no clock.
 
 use sunstar_base::Slot;
-use sunstar_base::call::arguments_of;
 use sunstar_store::table::records::{FENCE, decision_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
@@ -22,6 +21,7 @@ use crate::calls::remote::Remote;
 use crate::calls::reply::Reply;
 use crate::calls::usage::Usage;
 use crate::calls::wait::Attempt;
+use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole};
 use crate::commands::blocking::OwedKeys;
 use crate::planted::{PlantedBug, is_planted};
@@ -218,10 +218,11 @@ pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Rep
 fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
     let mut owed = OwedKeys::new(space.rules().serves_waiters_between_calls());
+    let mut arguments = Arguments::new();
     for call in calls {
         let start = reply.len();
-        let args = arguments_of(call).ok_or(MALFORMED)?;
-        let outcome = owed.guard(space, |space| space.call(&args, reply));
+        let args = arguments.read(call).ok_or(MALFORMED)?;
+        let outcome = owed.guard(space, |space| space.call(args, reply));
         reply.catch(start, outcome)?;
         whole::check_reply(space, reply)?;
     }
