@@ -79,16 +79,16 @@ fn clients_share_a_commit_if_they_need_the_same_groups() {
 #[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
     let mut door = three_groups();
-    let writer = door.connect_to(1);
     let outcomes = STEPS.map(|step| {
+        // The new gateway also learns the fence that the last abort has raised.
+        let writer = door.connect_to(3);
         door.call(writer, &mset(0));
         door.pass(QUIET);
         interrupt(&mut door, &mset(1), step);
         door.kill_gateway(NodeId(3), false);
         door.stalled.clear();
         door.start_gateway(NodeId(3));
-        // A new gateway's first attempt meets the fence that the last abort has raised, and doubles its lease.
-        door.pass(5_500);
+        door.pass(3_500);
         assert_eq!(door.cluster.reactor(NodeId(1)).unfinished(), []);
         super::rivals::warm_client(&mut door, 3);
         common_value(&mut door)
@@ -196,11 +196,13 @@ fn isolate_leader(door: &mut Door, key: &str) -> NodeId {
 fn a_leader_answers_the_first_reads_of_a_script_alone_but_not_the_last() {
     let mut door = three_groups();
     let client = door.connect_to(1);
+    let script = eval("return redis.call('get', 'a') + redis.call('get', 'b')", "a b");
     door.call(client, "MSET a 1 b 1");
+    door.call(client, &script);
     door.pass(QUIET);
     isolate_leader(&mut door, "b");
     door.frames.clear();
-    door.ask(client, &eval("return redis.call('get', 'a') + redis.call('get', 'b')", "a b"));
+    door.ask(client, &script);
     door.pass(QUIET);
     assert_eq!(count_sent(&door, b"\x05\0\0\0CHECK"), 2, "it has got as far as the validation");
     assert_eq!(door.heard(client), "", "another leader may have changed the key");
