@@ -21,9 +21,9 @@ use crate::calls::{Args, Outcome};
 use crate::commands::dispatch::run_command;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The most bytes that the writes of a step, or the reply of a script, may have. Both go through the log, and a short script
-/// can make much of either.
-const BYTES_MAX: usize = 1 << 20;
+/// The most bytes that the writes of a prepare, or its receipt, may have. Both go through the log, and a short request can
+/// make much of either.
+pub(super) const BYTES_MAX: usize = 1 << 20;
 
 /// Runs `work` as a grouped step. `prepares`: its writes are to be kept for a later commit.
 pub(crate) fn as_step<T>(
@@ -56,7 +56,6 @@ pub(super) fn run_request(
         let ordinal = begin_command(space);
         call.run(space, reply)?;
         match call.id() {
-            Some(id) if is_script(id) && reply.len() > BYTES_MAX => Err(space.stray()),
             Some(id) if is_script(id) || call.reads() => Ok(()),
             _ => keep_write(space, ordinal, encoded),
         }

@@ -239,6 +239,9 @@ pub(crate) fn try_out(
                 reply.error(failure.text());
             }
         }
+        if is_grouped && receipt.len() + reply.len() > grouped::BYTES_MAX {
+            return Err(space.stray());
+        }
         buffer = reply.into_bytes();
         let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;
         receipt.encoded(&digest_of(request).to_le_bytes());
