@@ -47,7 +47,7 @@ impl Router {
             }
         }
 
-        for shared in self.merger.take_batches(&cx.view, cx.rules) {
+        for shared in self.merger.take_batches() {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) = (cx.steps(Mode::Plain, 0), batch.slots().collect::<Vec<_>>());
             let commit = Commit::begin(
@@ -100,7 +100,9 @@ impl BatchCommit {
         }
         let is_open = self.commit.is_yielding() && !self.batch.borrow().is_aside;
         self.batch.borrow_mut().entry = if is_open { Entry::Unbound } else { Entry::Nobody };
-        self.events.has_opened.update(|it| it || is_open);
+        let is_delayed =
+            !self.commit.is_prompt() && std::mem::take(&mut self.batch.borrow_mut().paces);
+        self.events.has_opened.update(|it| it || is_open || is_delayed);
     }
 }
 

@@ -153,7 +153,7 @@ impl Router {
         while let Some(request) = requests.pop() {
             let step = request.step;
             if request.merged.is_some() {
-                self.merger.add(cx.now, number, request, pending);
+                self.merger.add(cx, number, request, pending);
             } else if request.pause > Micros(0) {
                 self.delayed
                     .entry(cx.now + request.pause)

@@ -240,6 +240,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         matches!(self.phase, Phase::Yielding(_)) && self.ranges.is_none()
     }
 
+    /// Whether the transaction is in its first attempt, and waits only for the answers to its steps.
+    pub const fn is_prompt(&self) -> bool {
+        self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::Trying)
+    }
+
     /// Whether the transaction has ended, and every slot has been told so.
     pub const fn has_released(&self) -> bool {
         matches!(self.phase, Phase::Ending(_)) && self.in_flight == 0

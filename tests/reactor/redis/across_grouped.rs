@@ -77,6 +77,30 @@ fn clients_share_a_commit_if_they_need_the_same_groups() {
 }
 
 #[test]
+fn clients_that_come_behind_four_commits_share_the_next_unless_those_wait_for_a_lock() {
+    for is_locked in [false, true] {
+        let mut door = three_groups();
+        let clients: Vec<_> = (0..9).map(|_| door.connect_to(1)).collect();
+        door.call(clients[0], "MSET a 0 b 0");
+        if is_locked {
+            interrupt(&mut door, "MSET {a}0 0 {b}0 0 {b}1 0 {b}2 0 {b}3 0", 3);
+        }
+        door.frames.clear();
+        for (number, &client) in clients.iter().enumerate() {
+            door.ask(client, &format!("MSET {{a}}{number} 1 {{b}}{number} 1"));
+            door.pass(0);
+        }
+        door.pass(QUIET);
+        let answered = clients.iter().filter(|&&it| door.heard(it) == "+OK").count();
+        if is_locked {
+            assert_eq!(answered, 5);
+        } else {
+            assert_eq!((answered, count_sent(&door, b"\x04\0\0\0HOLD")), (9, 5));
+        }
+    }
+}
+
+#[test]
 fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
     let mut door = three_groups();
     let outcomes = STEPS.map(|step| {

@@ -120,6 +120,11 @@ impl Commit {
         self.machine.is_stalled()
     }
 
+    /// Whether the transaction is in its first attempt, and has had to wait for nothing.
+    pub(crate) const fn is_prompt(&self) -> bool {
+        self.machine.is_prompt()
+    }
+
     /// Lets a stalled transaction make no further attempt.
     pub(crate) fn give_up(&mut self) {
         self.machine.give_up();

@@ -4,8 +4,9 @@
 //! flight for a key. Those that come meanwhile wait, and then go together as one call, in the order in which they came.
 //! The more clients compete, the more each round carries.
 //!
-//! Drafted transactions that can begin in the same turn and need the same groups share a commit too. They would send the same
-//! steps to the same groups, so none waits for a group that it does not need.
+//! Drafted transactions that need the same groups share a commit too, as *strangers*. They would send the same steps to the
+//! same groups, so none waits for a group that it does not need. Those of one turn go together. While a few such commits are
+//! under way the next ones wait, so batches grow by themselves under load.
 //!
 //! ```text
 //! waiting ── its keys are free ───▶ one commit of all that share keys ──┬─ committed ─▶ each gets its reply
@@ -20,8 +21,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use sunstar_base::call::call_of;
-use sunstar_base::collections::{Map, Set};
-use sunstar_base::{ConnectionId, GroupId, Rules, Slot, Time};
+use sunstar_base::collections::{Map, Set, VecMap};
+use sunstar_base::{ConnectionId, GroupId, Slot, Time};
 use sunstar_kv::{KeyLock, LockMode, named_keys};
 use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
@@ -29,7 +30,7 @@ use sunstar_wire::resp::elements_of;
 
 use super::driver::Whose;
 use crate::connection::Pending;
-use crate::node::View;
+use crate::context::Context;
 use crate::plan::{Merged, Request, Sources, Step};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Answered, Code, Failure, Refusal, Rope, UNANSWERED};
@@ -45,6 +46,9 @@ const SCRIPT_WEIGHT: usize = 4;
 /// ever more likely to meet another gateway's locks.
 const STRANGERS_WEIGHT_MAX: usize = 256;
 
+/// The most batches of strangers that are under way to the same groups. Batches that are full or delayed do not count.
+const STRANGER_BATCHES_MAX: usize = 4;
+
 /// The most batches that may be rehearsed at a time. Each has a stack, and may have an interpreter.
 const REHEARSED_MAX: usize = 256;
 
@@ -56,6 +60,8 @@ pub(crate) struct Merger {
     taken: Map<Need, SharedBatch>,
     /// The keys and pipelines of decided batches that still have their locks, each with the number of such batches.
     releasing: Map<Need, usize>,
+    /// The batches that strangers have begun, by their groups, oldest first.
+    strangers: VecMap<Vec<GroupId>, Vec<SharedBatch>>,
     /// The connections whose work is set aside, each with the number of such batches.
     aside: Map<ConnectionId, usize>,
     /// How many batches in flight may be rehearsed, not counting those that are set aside.
@@ -81,7 +87,7 @@ pub(crate) struct BatchEvents {
     pub(crate) stalled: RefCell<Vec<SharedBatch>>,
     /// The keys and pipelines of decided batches that have released their last lock.
     pub(crate) released: RefCell<Vec<Need>>,
-    /// A batch in flight accepts new members again.
+    /// A batch in flight accepts new members again, or no longer keeps strangers waiting.
     pub(crate) has_opened: Cell<bool>,
 }
 
@@ -95,11 +101,14 @@ pub(crate) struct Member {
     call: Rope,
     work: Box<Merged>,
     needs: Vec<Need>,
+    /// The groups that the work needs, in ascending order, if it may go with strangers.
+    groups: Option<Vec<GroupId>>,
     /// The most members that this member's batch may have. Low after a failed batch, if later commands wait for this one.
     members_max: usize,
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Batch {
     members: Vec<Member>,
     bytes: usize,
@@ -114,6 +123,8 @@ pub(crate) struct Batch {
     has_grown: bool,
     /// The batch is set aside while its group seems down, and no longer keeps other work off its keys.
     pub(crate) is_aside: bool,
+    /// Further strangers wait for this batch to end, once there are enough such batches.
+    pub(crate) paces: bool,
 }
 
 /// A batch to which the merger adds members. Its commit in flight takes them up before its next step.
@@ -131,7 +142,7 @@ pub(crate) enum Entry {
 }
 
 impl Merger {
-    pub(crate) fn add(&mut self, since: Time, number: u64, request: Request, pending: Pending) {
+    pub(crate) fn add(&mut self, cx: &Context, number: u64, request: Request, pending: Pending) {
         let Request { step, call, merged, .. } = request;
         let work = merged.expect("the caller has looked");
         let mut keys = Vec::with_capacity(work.slots.len());
@@ -143,14 +154,22 @@ impl Merger {
         let keys = keys.into_iter().map(|key| Need::Key(key.exclusive()));
         let needs =
             keys.chain(work.is_pipelined.then_some(Need::Pipeline(pending.connection))).collect();
+        let is_sociable = work.method == Method::Drafted && work.primary.is_none();
+        let groups = (is_sociable && cx.rules.prepares_groups()).then(|| {
+            let mut groups: Vec<_> = work.slots.iter().map(|&it| cx.view.group_of(it)).collect();
+            groups.sort_unstable();
+            groups.dedup();
+            groups
+        });
         self.waiting.push(Member {
-            since,
+            since: cx.now,
             number,
             step,
             pending,
             call,
             work,
             needs,
+            groups,
             members_max: usize::MAX,
         });
         self.has_changed = true;
@@ -207,7 +226,8 @@ impl Merger {
             let stuck: Set<_> = batch.needs().collect();
             let is_doomed = |it: &mut Member| {
                 let is_behind = aside == Some(it.pending.connection)
-                    || it.needs.iter().any(|need| stuck.contains(need));
+                    || it.needs.iter().any(|need| stuck.contains(need))
+                    || it.groups.is_some() && it.groups == batch.members[0].groups;
                 it.since <= late && is_behind
             };
             doomed.extend(
@@ -233,12 +253,16 @@ impl Merger {
         }
         let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
         let sizes = (0_usize..).map(|at| 1 << at.max(1).ilog2());
-        let ordered = ordered.zip(sizes).map(|((it, _), members_max)| Member { members_max, ..it });
+        let ordered = ordered.zip(sizes).map(|((it, _), members_max)| Member {
+            members_max,
+            groups: None,
+            ..it
+        });
         self.waiting.splice(..0, ordered);
     }
 
     /// Batches the waiting work that can go, and returns the new batches. Later work cannot overtake work that stays.
-    pub(crate) fn take_batches(&mut self, view: &View, rules: Rules) -> Vec<SharedBatch> {
+    pub(crate) fn take_batches(&mut self) -> Vec<SharedBatch> {
         self.has_changed = false;
         self.events.has_opened.set(false);
         for need in self.events.released.take() {
@@ -246,8 +270,10 @@ impl Merger {
             self.releasing.extend((count > 1).then_some((need, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
-        // The newest batch for each set of groups.
-        let mut by_groups = Map::<_, SharedBatch>::default();
+        self.strangers.retain(|_, batches| {
+            batches.retain(|batch| batch.borrow().paces);
+            !batches.is_empty()
+        });
         for member in std::mem::take(&mut self.waiting) {
             if !self.aside.is_empty() && self.aside.contains_key(&member.pending.connection) {
                 self.waiting.push(member);
@@ -266,24 +292,8 @@ impl Merger {
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|need| wanted.contains(need))
+                && let Some(batch) = found.or_else(|| self.find_batch(&member, &mut batches))
             {
-                let mut begin = || {
-                    let new =
-                        Rc::new(RefCell::new(Batch { entry: Entry::Anybody, ..Batch::default() }));
-                    batches.push(new.clone());
-                    new
-                };
-                let batch = match found {
-                    Some(batch) => batch,
-                    None if rules.prepares_groups() && member.may_go_with_strangers() => {
-                        let batch = by_groups.entry(member.groups(view)).or_insert_with(&mut begin);
-                        if !batch.borrow().takes_stranger(&member) {
-                            *batch = begin();
-                        }
-                        batch.clone()
-                    }
-                    None => begin(),
-                };
                 self.taken.extend(needs.iter().map(|&need| (need, batch.clone())));
                 let mut batch = batch.borrow_mut();
                 self.rehearsed += usize::from(may_rehearse && !batch.method.may_rehearse());
@@ -294,6 +304,29 @@ impl Merger {
             }
         }
         batches
+    }
+
+    /// The batch for work that shares no key with any: one of strangers, or a `new` one. `None` if the work is to wait.
+    fn find_batch(&mut self, member: &Member, new: &mut Vec<SharedBatch>) -> Option<SharedBatch> {
+        let mut begin = |paces| {
+            let batch = Batch { entry: Entry::Anybody, paces, ..Batch::default() };
+            new.push(Rc::new(RefCell::new(batch)));
+            new.last().cloned()
+        };
+        let Some(groups) = &member.groups else { return begin(false) };
+        let batches = self.strangers.entry(groups.clone()).or_default();
+        if let Some(last) = batches.last().filter(|it| matches!(it.borrow().entry, Entry::Anybody))
+        {
+            if last.borrow().takes_stranger(member) {
+                return Some(last.clone());
+            }
+            batches.pop();
+        }
+        if batches.len() >= STRANGER_BATCHES_MAX {
+            return None;
+        }
+        batches.extend(begin(true));
+        batches.last().cloned()
     }
 }
 
@@ -306,22 +339,6 @@ impl BatchEvents {
 }
 
 impl Member {
-    /// Whether the work may share a commit with work that needs none of its keys. Not after a batch has failed: that is
-    /// how the member which made it fail is found.
-    fn may_go_with_strangers(&self) -> bool {
-        self.work.method == Method::Drafted
-            && self.work.primary.is_none()
-            && self.members_max == usize::MAX
-    }
-
-    /// The groups that the work needs, in ascending order.
-    fn groups(&self, view: &View) -> Vec<GroupId> {
-        let mut groups: Vec<_> = self.work.slots.iter().map(|&slot| view.group_of(slot)).collect();
-        groups.sort_unstable();
-        groups.dedup();
-        groups
-    }
-
     fn weight(&self) -> usize {
         self.work.slots.len() + if self.work.method == Method::Drafted { 0 } else { SCRIPT_WEIGHT }
     }
@@ -330,10 +347,9 @@ impl Member {
 impl Batch {
     /// Whether a member may join that needs none of the batch's keys.
     fn takes_stranger(&self, member: &Member) -> bool {
-        self.members.is_empty()
-            || self.method == Method::Drafted
-                && self.weight + member.weight() <= STRANGERS_WEIGHT_MAX
-                && self.has_room(member)
+        self.method == Method::Drafted
+            && self.weight + member.weight() <= STRANGERS_WEIGHT_MAX
+            && self.has_room(member)
     }
 
     fn has_room(&self, member: &Member) -> bool {
