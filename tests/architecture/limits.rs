@@ -104,6 +104,7 @@ const INTERNAL: &[&str] = &[
     "kv/commands/rehearsal/combining.rs LOOKUPS_MAX",
     "kv/calls/words.rs KEYWORD_MAX",
     "kv/commands/native/direct.rs WORK_MAX",
+    "kv/commands/rehearsal/driver.rs ROUND_TIME_MAX",
     "kv/commands/rehearsal/driver.rs RUNS_MAX",
     "kv/commands/rehearsal/prepare.rs ANNOUNCED_MAX",
     "kv/commands/streams/lookup.rs SHOWN_MAX",

@@ -6,6 +6,7 @@ mod across_copies;
 mod across_grouped;
 mod across_isolation;
 mod across_keyspace;
+mod across_killing;
 mod across_locks;
 mod across_memory;
 mod across_pipelines;

@@ -6,6 +6,7 @@ use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
 use self::Form::{Bytes, Choice, Names, Number, Numbers, Policy, Switch};
 use self::Kind::{Cluster, Events, Fixed, Limits, MaxMemory, MinReplicas, Node};
+use super::script_kill::{BUSY_THRESHOLD, BUSY_THRESHOLD_MS};
 use super::sentinel::FIRST_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
@@ -74,6 +75,7 @@ const EFFECTIVE: &[(&str, Kind)] = &[
     ("appendfsync", Fixed(|_, _| "always".to_owned())),
     ("appendonly", Fixed(|_, _| "yes".to_owned())),
     ("bind", Fixed(|_, listener| listener.ip.to_string())),
+    (BUSY_THRESHOLD, Cluster(COUNT, BUSY_THRESHOLD_MS)),
     ("client-output-buffer-limit", Limits),
     ("client-query-buffer-limit", Node(Parameter::QueryMax, Bytes(SIZE_MIN, QUERY_MAX))),
     ("cluster-enabled", Fixed(|_, listener| yes_no(!listener.mode.forwards()))),
@@ -117,7 +119,6 @@ const WITHOUT_EFFECT: &[(&str, Kind)] = &[
     ("activerehashing", Cluster(Switch, "yes")),
     ("auto-aof-rewrite-min-size", Cluster(Bytes(0, i64::MAX), "67108864")),
     ("auto-aof-rewrite-percentage", Cluster(Number(0, INT_MAX), "100")),
-    ("busy-reply-threshold", Cluster(COUNT, "5000")),
     ("dynamic-hz", Cluster(Switch, "yes")),
     ("hash-max-listpack-entries", Cluster(COUNT, "512")),
     ("hash-max-listpack-value", Cluster(Bytes(0, i64::MAX), "64")),

@@ -5,7 +5,7 @@ use sunstar_commands::Id;
 use super::{
     acl, acl_log, client, client_list, cluster, command, config, connection, databases, eval,
     function, get_keys, help, info, keyspace, latency, memory, once, pubsub, saving, script,
-    sentinel, server, slow_log, tracking, transaction, watch,
+    script_kill, sentinel, server, slow_log, tracking, transaction, watch,
 };
 use crate::connection::Connection;
 use crate::context::Question;
@@ -122,7 +122,7 @@ pub(crate) const fn run_of(id: Id) -> Run {
         Id::FUNCTION_DELETE => Alone(&function::delete),
         Id::FUNCTION_DUMP => Alone(&function::dump),
         Id::FUNCTION_FLUSH => Alone(&function::flush),
-        Id::FUNCTION_KILL | Id::SCRIPT_KILL => Alone(&script::kill),
+        Id::FUNCTION_KILL | Id::SCRIPT_KILL => Alone(&script_kill::kill),
         Id::FUNCTION_LIST => Alone(&function::list),
         Id::FUNCTION_LOAD => Alone(&function::load),
         Id::FUNCTION_RESTORE => Alone(&function::restore),

@@ -25,6 +25,7 @@ mod pubsub;
 mod queries;
 mod saving;
 mod script;
+mod script_kill;
 mod sentinel;
 mod server;
 mod slow_log;

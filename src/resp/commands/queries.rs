@@ -7,6 +7,7 @@ use sunstar_wire::pubsub::{Answer, Batch, Request};
 use sunstar_wire::resp::RequestParser;
 
 use super::client_list::serve_clients;
+use super::script_kill::serve_kill;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeFigures;
@@ -41,6 +42,8 @@ fn answer(
         Answer::default()
     } else if args.is(0, "client") {
         serve_clients(gateway, asker, args)
+    } else if args.is(0, "script") {
+        serve_kill(gateway, asker, args)
     } else if args.is(0, "info") {
         Answer { names: [encode_keys(&gateway.cx, &figures())].into(), ..Answer::default() }
     } else {

@@ -1,18 +1,14 @@
 //! `SCRIPT`, and finding a script by its source or its SHA-1.
 
-use std::collections::BTreeMap;
-
+use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::sources::Name;
-use sunstar_base::{Slot, Time};
-use sunstar_client::Reply;
 
 use crate::connection::Connection;
 use crate::context::Question;
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Answered, Args, Failure, Refusal, Unresolved, Verdict};
-use crate::routing::{MultiStep, READ, WRITE};
+use crate::protocol::{Args, Failure, Refusal, Unresolved, Verdict};
+use crate::routing::{READ, WRITE};
 use crate::scripts::Program;
 
 const NO_SCRIPT: Failure = Failure::Refused(Refusal::NoScript);
@@ -88,41 +84,6 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     match gateway.router.consult_registry(&mut gateway.cx, state, &[WRITE, b"FORGET"]) {
         Ok(_) => gateway.broadcast(state, Question::ForgetScripts),
         Err(unresolved) => state.give_up(unresolved),
-    }
-}
-
-/// `SCRIPT KILL` and `FUNCTION KILL`. A script runs on every replica, so none may cut it short. But a runaway script is
-/// soon stopped by its limit, and undone. A read of each group waits for that.
-pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let job = Kill { began: gateway.cx.now, is_stopped: false };
-    gateway.begin_steps(state, Way::Read, job, |steps| {
-        let firsts = steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
-        for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
-            if steps.served_from(slot.number()) == Some(slot) {
-                steps.send(Step { slot, part: 0 }, call_of(["STOPPED"]), true);
-            }
-        }
-    })
-}
-
-#[derive(Debug)]
-struct Kill {
-    began: Time,
-    /// Whether a group has stopped a script since the `KILL` began.
-    is_stopped: bool,
-}
-
-impl MultiStep for Kill {
-    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let waited_ms = (steps.now.since(self.began).0 / 1_000).cast_signed();
-        let reply = outcome.ok().and_then(|it| Reply::read(&it));
-        self.is_stopped |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
-        Ok(())
-    }
-
-    fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
-        let not_busy = "-NOTBUSY No scripts in execution right now.\r\n";
-        Some(if self.is_stopped { ExecReply::ok() } else { ExecReply::encoded(not_busy) })
     }
 }
 

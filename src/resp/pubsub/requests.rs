@@ -4,7 +4,7 @@ use sunstar_wire::pubsub::{Answer, Audience, BATCH_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{Format, Waiter};
-use crate::connection::{BURST_MAX, Connection, HeldMessage, SHORT_MAX};
+use crate::connection::{Awaited, BURST_MAX, Connection, HeldMessage, SHORT_MAX};
 use crate::context::{Context, Output};
 use crate::node_wide::Inquiries;
 use crate::protocol::Verdict;
@@ -85,6 +85,19 @@ impl PubSub {
         self.submit_command(cx, state, audience, batch, format)
     }
 
+    /// Asks the gateways that [`Self::query`] would, for a command that is executed again once they have answered.
+    pub(crate) fn prefetch(
+        &mut self,
+        cx: &mut Context,
+        state: &mut Connection,
+        batch: Batch,
+    ) -> Verdict {
+        let audience = if state.mode().forwards() { Audience::Cluster } else { Audience::Node };
+        let waiter = Waiter::Prefetch(state.begin_alone(cx.now));
+        self.submit_to_broker(cx, audience, batch, waiter);
+        Verdict::Wait
+    }
+
     pub(crate) fn submit_command(
         &mut self,
         cx: &mut Context,
@@ -127,6 +140,13 @@ impl PubSub {
             Waiter::Inquiry(mut inquiry) => {
                 inquiry.merged = answers.and_then(<[Answer]>::first).cloned();
                 inquiries.asked.push_back(*inquiry);
+            }
+            Waiter::Prefetch(Awaited { connection, place, .. }) => {
+                let Some(state) = cx.connections.get_mut(connection) else { return };
+                let answer = answers.and_then(<[Answer]>::first).cloned().unwrap_or_default();
+                state.prefetch.get_or_insert_default().answer = Some(answer);
+                state.settle(place, true, |_| {});
+                cx.proceed(connection);
             }
             Waiter::Nobody => {}
         }

@@ -18,6 +18,8 @@ const TOO_MANY_CLIENTS: &str =
 pub(crate) enum Waiter {
     Command(Awaited, Format),
     Inquiry(Box<Inquiry>),
+    /// A command that is executed again, and then finds the answer in its `Prefetch`.
+    Prefetch(Awaited),
     Nobody,
 }
 

@@ -10,11 +10,11 @@
 
 use std::rc::Rc;
 
-use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 use sunstar_base::scope::Scope;
+use sunstar_base::{Slot, Time};
 use sunstar_client::Outcome;
-use sunstar_commands::Command;
+use sunstar_commands::{Command, Id};
 use sunstar_txn::Answer;
 
 use super::atomic::Atomic;
@@ -124,6 +124,18 @@ impl Router {
             (pending.shape, pending.reach) = (Shape::Reply, plan.reach);
             self.local_scripts.release(step.part);
         }
+    }
+
+    /// Whether a command that began by `time` is still in flight, and may be running a script across groups or go on to do so.
+    pub(crate) fn has_script_from(&self, cx: &Context, time: Time) -> bool {
+        let unanswered = self.multi_steps.values().filter(|it| !it.is_answered);
+        // A tentative script is no multi-step command yet, but its call is a step.
+        let steps = cx.calls.pending.iter().flatten();
+        let steps = steps.filter(|it| matches!(it.shape, Shape::Step { .. }));
+        unanswered.map(|it| &it.pending).chain(steps).any(|it| {
+            it.began <= time
+                && (it.command.runs_script() || matches!(it.command.id, Id::EXEC | Id::ONCE))
+        })
     }
 
     /// Turns a tentative script into a multi-step command, after its call has had any outcome but a commit.

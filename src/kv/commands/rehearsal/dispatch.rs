@@ -1,7 +1,7 @@
 //! Runs a command in a rehearsal. Scripts and transactions have their usual handlers, whose commands come back here.
 
-use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
+use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
 
 use super::combining::combine;
@@ -33,7 +33,7 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         _ if space.rehearsal.is_none() || !args.command.accepts(args.len()) => {
             run_command(space, args, reply)
         }
-        Id::CALL_RUN | Id::CALL_RUN_RO => scripts::run(space, args, reply),
+        Id::CALL_RUN | Id::CALL_RUN_RO => run_script(space, args, reply),
         Id::CALL_EXEC => run_transaction(space, args, reply),
         Id::CALL_ONCE => run_once(space, args, reply),
         Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
@@ -67,6 +67,15 @@ fn with_rehearsal<T>(
     space.state_mut().distant.1 = state.run.growth;
     space.rehearsal = Some(any);
     result
+}
+
+/// Runs a script, and has its time counted for `SCRIPT KILL`.
+fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let link = with_rehearsal(space, |state, _| state.run.groups.link.clone());
+    link.0.borrow_mut().script_time = Some(Micros(0));
+    let outcome = scripts::run(space, args, reply);
+    link.0.borrow_mut().script_time = None;
+    outcome
 }
 
 fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {

@@ -6,9 +6,10 @@ use std::rc::Rc;
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::LONG_KEY_MAX;
-use sunstar_base::{Rules, Slot, sources};
+use sunstar_base::{Micros, Rules, Slot, sources};
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
+use sunstar_txn::envelope::Envelope;
 use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
 
 use super::dispatch::{RunState, dispatch};
@@ -28,6 +29,9 @@ const UNLOCKED_RUNS: u32 = 2;
 
 /// Each run keeps the locks of those before it. After this many runs the rehearsal locks all slots, and then has to succeed.
 const RUNS_MAX: u32 = 16;
+
+/// The most that one round adds to a script's time. A longer round has waited for a lock or a group, which is not the script's fault.
+const ROUND_TIME_MAX: Micros = Micros::from_millis(50);
 
 const UNSTEADY: Failure =
     fixed_limit("TRYAGAIN its keys have changed each time that it ran. Nothing was executed");
@@ -57,6 +61,8 @@ impl Rehearsal {
     /// Resumes the rehearsal with the receipts for its last cue, until it needs more or has used its slice of time.
     pub fn resume(&mut self, receipts: Bodies, situation: Situation) -> Cue {
         let mut mailbox = self.link.0.borrow_mut();
+        let round = situation.now.since(mailbox.situation.now).min(ROUND_TIME_MAX);
+        mailbox.script_time = mailbox.script_time.map(|time| Micros(time.0 + round.0));
         (mailbox.receipts, mailbox.situation) = (receipts, situation);
         mailbox.memory_max = mailbox.memory.saturating_add(situation.room);
         drop(mailbox);
@@ -72,6 +78,22 @@ impl Rehearsal {
         let Progress::Suspended(task) = progress else { return Cue::Done };
         self.task = Some(task);
         self.link.0.borrow_mut().cue.take().unwrap_or(Cue::Pause)
+    }
+
+    /// For how long the script has run in which the rehearsal is suspended; `None` if it is suspended outside scripts.
+    pub fn script_time(&self) -> Option<Micros> {
+        self.link.0.borrow().script_time
+    }
+
+    /// Whether the rehearsal runs the calls of several clients.
+    pub fn is_shared(&self) -> bool {
+        self.link.0.borrow().is_shared
+    }
+
+    /// Makes this error the reply. The caller must not resume the rehearsal again, and so nothing of it is committed.
+    pub fn abandon(&mut self, error: &str) {
+        let mut mailbox = self.link.0.borrow_mut();
+        (mailbox.reply, mailbox.notes) = (Some(Err(error.to_owned())), Vec::new());
     }
 
     /// About how many bytes of memory the rehearsal takes.
@@ -117,6 +139,7 @@ fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
     let sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
     let mut script =
         Script { args: arguments_of(call).unwrap_or_default(), sources, keys: Vec::new() };
+    link.0.borrow_mut().is_shared = matches!(Envelope::read(&script.args), Some(Envelope::Each(_)));
     visit_keys(&script.args, &mut |key| {
         script.keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
     });

@@ -3,7 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
-use sunstar_base::{Rules, Slot, Time};
+use sunstar_base::{Micros, Rules, Slot, Time};
 use sunstar_meter as meter;
 use sunstar_txn::SlotRanges;
 use sunstar_txn::rehearsal::{Bodies, Cue};
@@ -56,6 +56,10 @@ pub(super) struct Mailbox {
     /// What the scripts of that run have done.
     pub(super) notes: Vec<u8>,
     pub(super) leases: Leases,
+    /// For how long the present script has run; `None` between scripts.
+    pub(super) script_time: Option<Micros>,
+    /// The call merges those of several clients.
+    pub(super) is_shared: bool,
     /// Nobody waits for the rehearsal any more.
     pub(super) is_cancelled: bool,
 }

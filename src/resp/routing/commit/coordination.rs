@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
+use super::runaways::Runaways;
 use crate::node::{Settings, View};
 use crate::protocol::Charge;
 use crate::stats::CrossTotals;
@@ -27,6 +28,7 @@ pub(crate) struct Coordination {
     totals: Cell<CrossTotals>,
     /// A group has answered an `ACROSS` call, which proves that the cluster's version supports such calls.
     pub(crate) knows_across: Cell<bool>,
+    pub(crate) runaways: Runaways,
 }
 
 impl Coordination {
@@ -43,6 +45,7 @@ impl Coordination {
             last_since,
             totals,
             knows_across,
+            runaways: Runaways::default(),
         }
     }
 

@@ -99,7 +99,8 @@ impl Commit {
         let mut host = GatewayHost { shared: &self.shared, steps, rehearsal: &mut self.rehearsal };
         let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host)?;
         let rehearsal = self.rehearsal.take().filter(|_| result.is_ok());
-        let own = rehearsal.and_then(|(it, _)| it.into_reply(&mut steps.script_notes));
+        let (runaways, notes) = (&self.shared.runaways, &mut steps.script_notes);
+        let own = rehearsal.and_then(|(it, _)| runaways.take_reply(it, steps.now, notes));
         Some(own.map_or(result.map_err(failure_of), |own| {
             own.map(Into::into).map_err(Failure::of_error)
         }))
@@ -231,6 +232,9 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     fn rehearse(&mut self, receipts: Bodies, has_locks: bool) -> Cue {
         let (rehearsal, charge) = self.rehearsal.as_mut().expect("it has begun");
         let &mut Steps { now, room, .. } = self.steps;
+        if self.shared.runaways.maybe_kill(rehearsal, now) {
+            return Cue::Done;
+        }
         let cue = rehearsal.resume(receipts, Situation { now, has_locks, room });
         *charge = self.shared.charge.another(rehearsal.memory());
         if matches!(cue, Cue::Done) {

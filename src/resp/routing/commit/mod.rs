@@ -4,6 +4,7 @@ mod coordination;
 mod driver;
 mod legacy;
 mod merger;
+mod runaways;
 
 pub(super) use coordination::Coordination;
 pub(super) use driver::{Commit, Whose};
