@@ -74,6 +74,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("RunOverHeldSlots", &["redis::across_keyspace::a_held_run"]),
     ("HeldRunFrozen", &["redis::across_keyspace::a_held_run"]),
     ("MergedRepliesSwapped", &["redis::across::transactions_on_the_same"]),
+    ("GuestSkipsEarlierKeys", &["redis::across_guests::a_guest_takes_nothing"]),
     ("OwnDates", &["redis::across_time::"]),
     ("RehearsedReadIgnored", &["redis::across_scripts::a_key_that_was_only_read"]),
     ("RehearsalNotValidated", &["redis::across_scripts::reads_see"]),

@@ -248,6 +248,8 @@ rules! {
             cuts_stream_nodes,
             /// Whether trimming with `ACKED` remembers how far it has looked.
             keeps_trim_frontier,
+            /// Whether clients that wait across groups can be served by the pop of the first in their line: `BLOCK JOIN` and `SERVE`.
+            serves_guests,
             /// Whether a full node accepts an element that moves between groups: `CARRY`.
             carries_elements,
             /// Whether the first part of a value that moves between groups names the cost of the whole.

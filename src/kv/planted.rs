@@ -81,6 +81,8 @@ sunstar_base::planted_bugs! {
     MoveStarves,
     /// A key stays reserved for a blocked client that has been served from another.
     ReservationLeftBehind,
+    /// A guest is served from a later key although an earlier one has an element.
+    GuestSkipsEarlierKeys,
     /// Each slot of a transaction goes by its own clock.
     OwnDates,
     /// A rehearsed transaction commits although a key that it has only read has changed.

@@ -25,6 +25,7 @@ pub mod coordinator;
 pub mod dating;
 pub mod encoding;
 pub mod envelope;
+pub mod guests;
 mod keepers;
 pub mod locks;
 mod planted;

@@ -4,6 +4,7 @@ mod across;
 mod across_blocking;
 mod across_copies;
 mod across_grouped;
+mod across_guests;
 mod across_isolation;
 mod across_keyspace;
 mod across_killing;

@@ -8,6 +8,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::GROUPED;
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::{Envelope, StepCall};
+use sunstar_txn::guests::{JOIN, SERVE};
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -48,7 +49,9 @@ fn describe_call(args: &[&[u8]], depth: u32) -> String {
         _ if depth > DEPTH_MAX => "...".to_owned(),
         [] => "a malformed call".to_owned(),
         _ if let Some(envelope) = Envelope::read(all) => describe_envelope(&envelope, all, depth),
-        [SOURCES, _, call @ ..] | [b"BLOCK", b"START", _, call @ ..] => inner(call),
+        [SOURCES | SERVE, _, call @ ..]
+        | [b"BLOCK", b"START", _, call @ ..]
+        | [b"BLOCK", JOIN, _, _, call @ ..] => inner(call),
         [b"ONCE", _, _, _, call @ ..] => format!("ONCE {}", inner(call)),
         [b"BLOCK", step, _, call @ ..] if *step != b"PUSH" => {
             format!("BLOCK {}: {}", shown(step), inner(call))

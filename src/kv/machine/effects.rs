@@ -6,7 +6,7 @@ use sunstar_txn::locks::FREE;
 
 use super::Machine;
 use crate::api::lookups::Lookups;
-use crate::commands::blocking::lost;
+use crate::commands::blocking::{invitations, lost};
 use crate::locks::queue;
 use crate::state::script_notes::Stop;
 
@@ -31,6 +31,7 @@ impl Machine {
     /// The token and the reply of each waiter that the current entry has served, or whose turn at a lock has come.
     pub fn take_served(&mut self) -> Vec<(u64, Vec<u8>)> {
         lost::wake(self.state_mut());
+        invitations::send(self.state_mut());
         let mut served = std::mem::take(&mut self.state_mut().served);
         let woken = queue::take_woken(self.tables_mut());
         served.extend(woken.into_iter().map(|token| (token, FREE.to_vec())));

@@ -165,6 +165,7 @@ impl Machine {
         (self.grant.allowance, self.grant.data_limit) = (Allowance::UNLIMITED, None);
         self.tables().spare_written_keys();
         self.state_mut().served.clear();
+        self.state_mut().stopped_lines.clear();
         self.state_mut().overruns.clear();
         self.expire_read_copies(clock);
         self.tell_moment();

@@ -14,6 +14,7 @@ pub(crate) mod transactions;
 pub(crate) mod waiters;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use sunstar_base::SlotSet;
 use sunstar_store::slots::{Moment, Ownership, Savepoint, SlotTables};
@@ -23,6 +24,7 @@ use self::removals::Removals;
 use self::scratches::Scratches;
 use self::script_notes::ScriptNotes;
 use self::sources::Sources;
+use self::waiters::StoppedLine;
 use crate::api::allowance::Room;
 use crate::api::lookups::Lookups;
 
@@ -40,6 +42,8 @@ pub(crate) struct State {
     pub(crate) multi_slot_calls: Cell<u64>,
     /// The token and reply of each waiter that the current entry has served.
     pub(crate) served: Vec<(u64, Vec<u8>)>,
+    /// The lines that the current entry has stopped, and whose further waiters are invited at its end.
+    pub(crate) stopped_lines: BTreeSet<StoppedLine>,
     /// Hashes of the scripts that have exceeded a limit in the current entry.
     pub(crate) overruns: Vec<u64>,
     /// Random numbers drawn by reads, so that two at the same entry differ.
@@ -86,6 +90,7 @@ impl State {
             script_notes: RefCell::default(),
             multi_slot_calls: Cell::default(),
             served: Vec::new(),
+            stopped_lines: BTreeSet::new(),
             overruns: Vec::new(),
             draws: Cell::default(),
             read_room: Room::UNLIMITED,

@@ -18,6 +18,8 @@ pub(crate) struct Waiter {
     pub(crate) lines: Vec<u64>,
     /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
     pub(crate) positions: Vec<StreamId>,
+    /// The encoded `Seat` of a guest that waits. Empty for all others.
+    pub(crate) seat: Vec<u8>,
     pub(crate) call: Vec<u8>,
     /// The waiter's reply. Empty until it is served.
     pub(crate) reply: Vec<u8>,
@@ -40,6 +42,17 @@ pub(crate) type Stamp = [u64; 3];
 /// The bit that is set in a record's length of the command if a [`Source`] follows.
 const HAS_SOURCE: u64 = 1 << 63;
 
+/// The bit that is set there if a seat precedes the command, behind its length.
+const HAS_SEAT: u64 = 1 << 62;
+
+/// A line whose key was reserved for its first waiter.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StoppedLine {
+    pub(crate) line: u64,
+    pub(crate) database: u8,
+    pub(crate) key: Vec<u8>,
+}
+
 pub(crate) fn name_of(id: &[u8]) -> Vec<u8> {
     [&[WAITER], id].concat()
 }
@@ -54,17 +67,28 @@ impl Waiter {
         Self::decode(&tables.live(slot, Name::of_record(name))?.text()?.bytes()).ok()
     }
 
+    pub(crate) const fn is_guest(&self) -> bool {
+        !self.seat.is_empty()
+    }
+
+    /// Whether the waiter, whose record is in `slot`, may be served now.
+    pub(crate) fn has_lease(&self, tables: &SlotTables, slot: Slot) -> bool {
+        tables.now_ms(slot) < self.lease && self.leadership == tables.moment().leadership
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let [lines, positions, call] =
             [self.lines.len(), self.positions.len(), self.call.len()].map(|count| count as u64);
-        let call = call | self.source.map_or(0, |_| HAS_SOURCE);
+        let seat = (!self.seat.is_empty()).then_some(self.seat.len() as u64);
+        let call = call | self.source.map_or(0, |_| HAS_SOURCE) | seat.map_or(0, |_| HAS_SEAT);
         let head = [self.deadline, self.lease, self.leadership, lines, positions, call];
         let source =
             self.source.map(|Source { line, expiry, stamp: [a, b, c] }| [line, expiry, a, b, c]);
         let words = head.iter().chain(source.iter().flatten()).chain(&self.lines);
         let words = words.flat_map(|word| word.to_le_bytes());
         let words = words.chain(self.positions.iter().flat_map(|id| id.to_bytes()));
-        [&words.collect::<Vec<_>>()[..], &self.call, &self.reply].concat()
+        let words = words.chain(seat.into_iter().flat_map(u64::to_le_bytes));
+        [&words.collect::<Vec<_>>()[..], &self.seat, &self.call, &self.reply].concat()
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
@@ -83,9 +107,12 @@ impl Waiter {
         let lines = (0..lines).map(|_| reader.word()).collect::<Result<_, _>>()?;
         let positions = (0..positions).map(|_| reader.take(16).map(StreamId::from_bytes));
         let positions = positions.collect::<Result<_, _>>()?;
-        let call =
-            reader.take(usize::try_from(call & !HAS_SOURCE).map_err(|_| CutShort)?)?.to_vec();
+        let seat = if call & HAS_SEAT == 0 { 0 } else { reader.word()? };
+        let mut take = |length| -> Result<_, CutShort> {
+            Ok(reader.take(usize::try_from(length).map_err(|_| CutShort)?)?.to_vec())
+        };
+        let (seat, call) = (take(seat)?, take(call & !(HAS_SOURCE | HAS_SEAT))?);
         let reply = reader.0.to_vec();
-        Ok(Self { deadline, lease, leadership, lines, positions, call, reply, source })
+        Ok(Self { deadline, lease, leadership, lines, positions, seat, call, reply, source })
     }
 }

@@ -8,4 +8,4 @@ mod waits;
 pub(crate) use handover::release_record;
 pub(crate) use returns::RETURN_TIMEOUT;
 pub(crate) use state::Blocking;
-pub(crate) use waits::{block, new_name, unblock, unblock_clients, wait_of};
+pub(crate) use waits::{block, join, new_name, unblock, unblock_clients, wait_of};

@@ -40,9 +40,33 @@ pub(crate) fn block(
     if call.len() > SHORT_MAX {
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
-    let ending = cx.is_stopping.then_some(Ending::Stopping);
     let wait = wait_of(cx, state, slot, call);
-    let mut blocked = Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_part };
+    begin(cx, state, command, wait, (may_part, None))
+}
+
+/// Puts a guest in flight, like [`block`]. `call` pops from the one key that the client is invited to.
+pub(crate) fn join(
+    cx: &mut Context,
+    state: &mut Connection,
+    command: &'static Command,
+    (slot, seat): (Slot, Vec<u8>),
+    call: Vec<u8>,
+) -> Verdict {
+    // With the prefix of the client's watchers, cancelling the guest would release what is reserved for those.
+    let wait = Wait { slot, id: new_name(cx, state), command: call };
+    begin(cx, state, command, wait, (false, Some(seat)))
+}
+
+fn begin(
+    cx: &mut Context,
+    state: &mut Connection,
+    command: &'static Command,
+    wait: Wait,
+    (may_part, seat): (bool, Option<Vec<u8>>),
+) -> Verdict {
+    let ending = cx.is_stopping.then_some(Ending::Stopping);
+    let mut blocked =
+        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_part, seat };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
@@ -73,12 +97,7 @@ fn submit_step(
     blocked: &mut Blocked,
     has_ended: bool,
 ) -> Result<(), client::CommandError> {
-    let call = blocked.wait.call(match blocked.ending {
-        _ if !blocked.has_waited => "START",
-        Some(_) => "CANCEL",
-        None => "RENEW",
-    });
-    let slot = blocked.wait.slot;
+    let (call, slot) = (blocked.next_call(), blocked.wait.slot);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
     blocked.ticket = cx.submit(native, Some(slot))?;
     cx.calls.core.hurry(blocked.ticket as u64, has_ended || blocked.ending.is_some());
@@ -92,7 +111,7 @@ impl Blocking {
         cx: &mut Context,
         tracker: &mut Tracker,
         pending: Pending,
-        progress: Progress,
+        mut progress: Progress,
     ) {
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
@@ -106,6 +125,9 @@ impl Blocking {
             // The end of the client's input is noticed only if its socket is read.
             cx.outbox.ready.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
+        }
+        if blocked.is_turned_away(&progress) {
+            progress = Progress::Replied { reply: NOTHING.to_vec().into(), is_kept: false };
         }
         if let Progress::Replied { reply, is_kept } = &progress
             && let Some(request) = blocked.request_across(reply)

@@ -6,6 +6,7 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
+use sunstar_txn::guests::JOIN;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::protocol::{INNER, STOPPING, Shared};
@@ -38,6 +39,8 @@ pub(crate) struct Blocked {
     pub(crate) ending: Option<Ending>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
     pub(crate) may_part: bool,
+    /// The encoded seat, if this is a guest: the part of a wait across groups that stands in one line.
+    pub(crate) seat: Option<Vec<u8>>,
 }
 
 /// Why a wait is cancelled.
@@ -120,6 +123,32 @@ impl Wait {
 }
 
 impl Blocked {
+    /// The call of the wait's next step.
+    pub(crate) fn next_call(&self) -> Vec<u8> {
+        let Wait { id, command, .. } = &self.wait;
+        match (self.has_waited, &self.seat, self.ending) {
+            (false, Some(seat), _) => {
+                [&call_of([b"BLOCK", JOIN, id.as_bytes(), seat])[..], command].concat()
+            }
+            (false, None, _) => self.wait.call("START"),
+            (true, _, Some(_)) => self.wait.call("CANCEL"),
+            (true, _, None) => self.wait.call("RENEW"),
+        }
+    }
+
+    /// Whether this last outcome says that a guest was cancelled or not let in. Its wait across groups then goes on.
+    pub(crate) fn is_turned_away(&self, progress: &Progress) -> bool {
+        self.seat.is_some()
+            && match progress {
+                Progress::Cancelled => true,
+                Progress::Rejected(_) => !self.has_waited,
+                Progress::Replied { reply, is_kept } => {
+                    !self.has_waited && !is_kept && reply.starts_with(b"-")
+                }
+                _ => false,
+            }
+    }
+
     /// If the wait is to be taken over after this reply: its command as a client would send it, with each `$` resolved.
     pub(crate) fn request_across(&self, reply: &[u8]) -> Option<Vec<u8>> {
         let signal = Signal::in_reply(reply).filter(|_| self.may_part && self.ending.is_none());

@@ -5,7 +5,7 @@ use sunstar_commands::Id;
 use super::state::Connection;
 use super::wait_across::WaitPhase;
 use crate::plan::ABORTED;
-use crate::protocol::{Answered, UNANSWERED};
+use crate::protocol::{Answered, Code, UNANSWERED};
 
 /// The reply of a command that has timed out.
 pub(crate) const NOTHING: &[u8] = b"*-1\r\n";
@@ -29,6 +29,8 @@ impl Connection {
         let is_read = matches!(phase, Some(WaitPhase::Resolving | WaitPhase::Confirming));
         // Under `ONCE`, the null array is a timeout that is remembered.
         let may_go_on = called.id != Id::ONCE && phase != Some(WaitPhase::Concluding);
+        // The error of a try that serves guests may be theirs.
+        let is_serving = matches!(phase, Some(WaitPhase::Serving(_)));
         prefetch.outcome = match outcome {
             Some(Ok(reply))
                 if is_read || **reply == *ABORTED || **reply == *NOTHING && may_go_on =>
@@ -37,7 +39,9 @@ impl Connection {
             }
             // The wait goes on only if the try changed nothing. A write that may have run is for the client to repeat.
             Some(Err(error))
-                if error.is_outage() || *error == UNANSWERED && (is_read || called.reads()) =>
+                if error.is_outage()
+                    || is_serving && error.code() != Code::Uncertain
+                    || *error == UNANSWERED && (is_read || called.reads()) =>
             {
                 Some(Err(error.clone()))
             }

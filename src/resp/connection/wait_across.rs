@@ -24,6 +24,8 @@ pub(crate) struct WaitAcross {
     pub(crate) serial: u32,
     /// How many of the command's last keys have no watcher, because a group seems to be down.
     pub(crate) unwatched: usize,
+    /// The client can be a guest, and can serve guests (`routing/waiting/guests.rs`); set with the first watcher.
+    pub(crate) is_sociable: bool,
 }
 
 /// What a wait at the gateway has in flight, or has just got the outcome of.
@@ -39,6 +41,10 @@ pub(crate) enum WaitPhase {
     Trying {
         is_whole: bool,
     },
+    /// The command runs without waiting on the key at this position and those before it, and serves that key's guests too.
+    Serving(usize),
+    /// The client is a guest in the line of the key at this position.
+    Guest(usize),
     /// At the timeout, one read of all the command's lists shows whether any exists.
     Confirming,
     /// The command runs once more at its timeout.

@@ -66,6 +66,16 @@ fn waits_on_twelve_groups_are_serial() {
 }
 
 #[test]
+fn crowds_of_waiters_on_three_groups_are_serial() {
+    run_each(3, Workload::crowded);
+}
+
+#[test]
+fn crowds_of_waiters_on_twelve_groups_are_serial() {
+    run_each(12, Workload::crowded);
+}
+
+#[test]
 fn a_gateway_that_splits_its_work_is_found_out() {
     let mut door = door(3, 0);
     door.gateway.split_cross_group();
@@ -90,6 +100,10 @@ fn door(groups: u32, seed: u64) -> Door {
 }
 
 fn run(groups: u32, blocks: bool) {
+    run_each(groups, |random| Workload::new(random, blocks));
+}
+
+fn run_each(groups: u32, draw: impl Fn(Rng) -> Workload) {
     for seed in seeds() {
         let change = match seed % 5 {
             3 => Change::Leader,
@@ -102,7 +116,7 @@ fn run(groups: u32, blocks: bool) {
         let mut random = Rng::with_seed(seed ^ u64::from(groups) << 56);
         let before = placement(&door);
         for number in 0..HISTORIES_PER_SEED {
-            let mut workload = Workload::new(random.fork(), blocks);
+            let mut workload = draw(random.fork());
             if let Err(report) = history(&mut door, &mut workload, change, &mut random) {
                 let place = |key: &&str| format!("{key} in {}", owner(&door, key));
                 let places: Vec<_> = workload.keys().iter().map(place).collect();

@@ -192,6 +192,7 @@ fn elsewhere(name: &str) -> Option<&'static str> {
         "LockPassesQueue" | "MoveStarves" | "ReservationLeftBehind" => {
             "only delays: the tests of the lock table see it"
         }
+        "GuestSkipsEarlierKeys" => "clients push one element at a time: the reactor's tests",
         "OwnDates" => "no client compares deadlines: the reactor's tests do",
         "WritesWhenFull" | "ReserveUsedUp" => {
             "disks are not full for long enough to use up what is set aside"

@@ -4,13 +4,14 @@ use sunstar_base::Slot;
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
+use sunstar_txn::locks::Notice;
 
 use super::records::{KEPT_MS, place_of};
 use crate::calls::Outcome;
 use crate::calls::failure::fixed;
 use crate::calls::keyspace::Keyspace;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::Waiter;
+use crate::state::waiters::{Waiter, token_of};
 
 /// How often a waiter must be renewed, and how long its lease lasts, in milliseconds.
 const RENEWAL_MS: u64 = 1_000;
@@ -58,6 +59,35 @@ pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) 
     }
 }
 
+/// Gives a waiter of this slot the place right before another one. Returns false if that is not in the line.
+pub(super) fn stand_before(
+    space: &mut Keyspace<'_>,
+    name: &[u8],
+    line: u64,
+    (slot, other): (Slot, &[u8]),
+) -> bool {
+    let score = line_in(space, line).and_then(|line| line.score(&member_of(slot, other)));
+    let Some(score) = score else { return false };
+    let (member, (slot, line)) = (member_of(space.slot, name), place_of(line));
+    let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
+    // The scores of others are at least 1 apart.
+    cursor.edit(Kind::SortedSet, |line| line.set_score(&member, score - 0.5));
+    true
+}
+
+/// Takes a waiter out of its lines, keeps its reply, and has that sent to its client.
+pub(super) fn hand_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
+    leave(space, name, &waiter.lines);
+    let mut waiter = Waiter { lines: Vec::new(), seat: Vec::new(), reply, ..waiter };
+    space.put_record(name, &waiter.encode(), space.now_ms() + KEPT_MS);
+    let token = token_of(name);
+    if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
+        // The reply fits no frame, so the client is told to renew at once and fetch it.
+        waiter.reply = Notice { token, pause_ms: 0 }.encode();
+    }
+    space.state_mut().served.push((token, waiter.reply));
+}
+
 /// The line in which all watchers of a slot also stand. Locks name keys by other hashes than lines do, so a lock cannot
 /// find the line of its key.
 pub(super) fn line_of_slot(slot: Slot) -> u64 {
@@ -96,11 +126,22 @@ pub(super) fn waiter_at(
     rank: usize,
 ) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
     let members = line_in(space, line)?;
-    let (slot, name) = members.range(rank..rank + 1).next()?.name.split_first_chunk()?;
-    let (slot, tables) = (Slot::new(u16::from_le_bytes(*slot))?, space.tables());
+    let member = members.range(rank..rank + 1).next()?.name;
+    let (slot, name, waiter) = waiter_of(space.tables(), line, member)?;
+    Some((slot, name.to_vec(), waiter))
+}
+
+/// The slot and name in a member of a line, and its waiter if that still waits there.
+pub(super) fn waiter_of<'m>(
+    tables: &SlotTables,
+    line: u64,
+    member: &'m [u8],
+) -> Option<(Slot, &'m [u8], Option<Waiter>)> {
+    let (slot, name) = member.split_first_chunk()?;
+    let slot = Slot::new(u16::from_le_bytes(*slot))?;
     let waiter =
         Waiter::find(tables, slot, name).filter(|it| tables.owns(slot) && it.lines.contains(&line));
-    Some((slot, name.to_vec(), waiter))
+    Some((slot, name, waiter))
 }
 
 /// The member that stands for a waiter in a line's sorted set.
@@ -109,7 +150,11 @@ fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
+    members_of(space.tables(), line)
+}
+
+pub(super) fn members_of(tables: &SlotTables, line: u64) -> Option<Collection<'_>> {
     let (slot, name) = place_of(line);
-    let record = space.tables().live(slot, Name::of_record(&name))?;
+    let record = tables.live(slot, Name::of_record(&name))?;
     record.collection().filter(|line| line.kind() == Kind::SortedSet)
 }

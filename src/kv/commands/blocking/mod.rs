@@ -8,13 +8,15 @@
 //!
 //! Waiters and lines are records of their slot, so they are hashed, snapshotted and moved with it. A waiter for
 //! keys of several slots stands in each key's slot; once these are in different groups, its wait ends with `TRYAGAIN`,
-//! and its gateway goes on with `watchers`.
+//! and its gateway goes on with `watchers`, which share their rounds as `guests`.
 //!
 //! An element popped for a dead client is lost. So a waiter is served only while it holds a *lease*, which ends after
 //! a few seconds, with the leader's term, when the slot moves, and when the leader loses the connection. Without one it
 //! keeps its place, and tries again when it is renewed. What is popped for a client that its node has seen leave goes
 //! back (`returns`).
 
+mod guests;
+pub(crate) mod invitations;
 mod lines;
 pub(crate) mod lost;
 mod owed;
@@ -28,12 +30,14 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
+use sunstar_txn::guests::JOIN;
 use sunstar_txn::locks::Notice;
 
+pub(super) use self::guests::serve_guests;
 pub(super) use self::lines::has_watchers;
-use self::lines::{forget, leave, make_room, next_renewal, stand, waiter_at};
+use self::lines::{forget, hand_reply, leave, make_room, next_renewal, stand, waiter_at};
 pub(super) use self::owed::OwedKeys;
-use self::records::{ID_MAX, KEPT_MS};
+use self::records::ID_MAX;
 use self::reservations::YOUNGEST;
 pub(super) use self::watchers::{answer_watcher, unwatch, watch};
 use crate::calls::call::Call;
@@ -56,12 +60,17 @@ const COPIES_MAX: i64 = 16 << 20;
 /// gets a copy of it.
 const GROWTH_MAX: u64 = 64 << 20;
 
-/// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…`.
+/// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…` and `BLOCK JOIN id seat command…`.
 pub(super) fn block(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let (step, id, command) = (args[1], args[2], &args[3..]);
     let may_return = space.rules().returns_elements();
     if step == b"PUSH" && may_return {
         return returns::push(space, command, reply);
+    }
+    if let (JOIN, [seat, command @ ..]) = (step, command)
+        && space.rules().serves_guests()
+    {
+        return join(space, (id, seat), command, reply);
     }
     if id.len() > ID_MAX || !Call::resolve(space, command).blocks(space) {
         return Err(SYNTAX);
@@ -91,7 +100,8 @@ fn take_step(
         (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
             return Err(fixed(signal::WAIT_FORGOTTEN));
         }
-        (b"RENEW", Some(waiter)) if waiter.reply.is_empty() => {
+        // A guest is not renewed, but cancelled: its invitation is out of date.
+        (b"RENEW", Some(waiter)) if waiter.reply.is_empty() && !waiter.is_guest() => {
             return renew(space, name, waiter, reply);
         }
         // A client that takes no long reply must not lose the element.
@@ -127,6 +137,29 @@ fn start(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]], reply: &mut R
     }
     make_room(space, &lines)?;
     wait(space, name, Waiter { deadline, lines, positions, call, ..Waiter::default() }, reply);
+    Ok(())
+}
+
+/// Makes a client a guest, or replies as at a timeout if it has nothing to gain by that.
+fn join(
+    space: &mut Keyspace<'_>,
+    (id, seat): (&[u8], &[u8]),
+    command: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
+    let (name, call) = (name_of(id), call_of(command));
+    let is_long = id.len() > ID_MAX || seat.len() + call.len() > COMMAND_MAX;
+    if is_long || command.is_empty() || space.record(&name).is_some() {
+        return Err(SYNTAX);
+    }
+    match guests::take_seat(space, &name, seat, command)? {
+        Some(line) => {
+            let (lines, seat) = (vec![line], seat.to_vec());
+            let guest = Waiter { deadline: u64::MAX, lines, seat, call, ..Waiter::default() };
+            wait(space, &name, guest, reply);
+        }
+        None => reply.null_array(),
+    }
     Ok(())
 }
 
@@ -188,17 +221,15 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
     }
 }
 
-/// Tries to serve a waiter, and returns whether it has. `ready`: the key that has an element, with its database.
-fn maybe_serve(
-    space: &mut Keyspace<'_>,
-    name: &[u8],
-    mut waiter: Waiter,
-    ready: (u8, &[u8]),
-) -> bool {
-    let (now, mut reply) = (space.now_ms(), space.waiter_reply(Vec::new()));
-    let has_lease = now < waiter.lease && waiter.leadership == space.tables().moment().leadership;
-    let tried = match has_lease {
+/// Tries to serve a waiter, and returns whether its wait has ended. `ready`: the key that has an element, with its database.
+fn maybe_serve(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready: (u8, &[u8])) -> bool {
+    let mut reply = space.waiter_reply(Vec::new());
+    let tried = match waiter.has_lease(space.tables(), space.slot) {
         false => Ok(false),
+        true if waiter.is_guest() => {
+            guests::serve_or_dismiss(space, name, waiter);
+            return true;
+        }
         true if watchers::is_watcher(&waiter) => {
             watchers::wake(space, name, waiter, ready);
             return false;
@@ -220,15 +251,7 @@ fn maybe_serve(
     if is_planted(PlantedBug::WaiterServedTwice) {
         _ = retry(space, &waiter, Attempt::Again, &mut Reply::default());
     }
-    leave(space, name, &std::mem::take(&mut waiter.lines));
-    waiter.reply = reply.into_bytes();
-    space.put_record(name, &waiter.encode(), now + KEPT_MS);
-    let token = token_of(name);
-    if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
-        // The reply fits no frame, so the client is told to renew at once and fetch it.
-        waiter.reply = Notice { token, pause_ms: 0 }.encode();
-    }
-    space.state_mut().served.push((token, waiter.reply));
+    hand_reply(space, name, waiter, reply.into_bytes());
     true
 }
 

@@ -170,7 +170,7 @@ fn hash_of(value: &[u8]) -> u64 {
 const HASHED_MAX: usize = 1_024;
 
 /// The strings and doubles of a reply, in order.
-fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
+pub(super) fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
     let (mut reader, mut texts) = (Reader::new(reply), Vec::new());
     while let Ok(token) = reader.token() {
         if let Token::Bulk(text) | Token::Double(text) = token {

@@ -9,6 +9,7 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::encoding::{take_argument, take_word};
+use sunstar_txn::guests::{FIRST, SOCIABLE};
 use sunstar_txn::locks::{LOCKS, Notice, READY};
 
 use super::lines::{forget, line_of_slot, make_room, next_renewal, stand};
@@ -22,7 +23,7 @@ use crate::calls::usage::{Role, Usage};
 use crate::calls::wait::{Attempt, line_of};
 use crate::calls::{Args, Outcome};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{Waiter, name_of, token_of};
+use crate::state::waiters::{StoppedLine, Waiter, name_of, token_of};
 
 /// A blocking command on those of a client's keys that are in this group.
 struct Watch<'a> {
@@ -77,10 +78,10 @@ pub(crate) fn answer_watcher(
 ) {
     let pause_ms = left_ms.min(next_renewal(space.now_ms()) - space.now_ms());
     let pause_ms = pause_ms.min(space.ready_in_ms.unwrap_or(u64::MAX));
-    reply.encoded(
-        &ready
-            .map_or_else(|| Notice { token: token_of(&name_of(id)), pause_ms }.encode(), ready_at),
-    );
+    reply.encoded(&match ready {
+        Some(position) => ready_at(space, id, position),
+        None => Notice { token: token_of(&name_of(id)), pause_ms }.encode(),
+    });
 }
 
 /// `LOCKS UNWATCH`: removes a watcher, and releases its reserved keys.
@@ -116,7 +117,8 @@ pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready:
         return;
     };
     watch.reserve(space, name, at);
-    space.state_mut().served.push((token_of(name), ready_at(at)));
+    let notice = ready_at(space, name, at);
+    space.state_mut().served.push((token_of(name), notice));
     if watch.takes() {
         space.record_cursor(name).put_keeping(&Waiter { lease: 0, ..waiter }.encode());
     }
@@ -164,6 +166,12 @@ impl<'a> Watch<'a> {
     fn reserve(&self, space: &mut Keyspace<'_>, name: &[u8], at: usize) {
         let key = (self.call.scope.database, self.keys[at]);
         reservations::reserve(space, (name, self.since), key, LockMode::of(!self.takes()));
+        if self.kind != Kind::Stream && space.rules().serves_guests() {
+            let (database, key) = key;
+            let line = line_of(self.kind, database, key);
+            let stopped = StoppedLine { line, database, key: key.to_vec() };
+            space.state_mut().stopped_lines.insert(stopped);
+        }
     }
 
     /// Tries the command on one stream, and undoes that. A consumer is woken by the loss of its group too.
@@ -190,6 +198,13 @@ impl<'a> Watch<'a> {
     }
 }
 
-fn ready_at(position: usize) -> Vec<u8> {
-    [READY, format!("{position}\r\n").as_bytes()].concat()
+/// Whether the watcher of this name or ID is of a client that can be a guest, and can serve guests.
+pub(super) fn is_sociable(name: &[u8]) -> bool {
+    name.ends_with(SOCIABLE.as_bytes())
+}
+
+/// The notice for the watcher of this name or ID that the key at `position` is reserved for it.
+fn ready_at(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
+    let head = if space.rules().serves_guests() && is_sociable(name) { FIRST } else { READY };
+    [head, format!("{position}\r\n").as_bytes()].concat()
 }

@@ -7,10 +7,11 @@
 //! a watcher in each group's lines ── a write reserves its key      the watchers have kept their places
 //! ```
 //!
-//! Only a try makes a reply, so that is atomic and takes the keys in the order named. Under `ONCE` the same commit remembers
-//! it. The command stays in its connection's input, and is looked at again whenever something has happened.
+//! Only a try makes a reply: the client's own, or one that it joins as a guest. So the reply is atomic, and takes the keys in the
+//! order named. Under `ONCE` the same commit remembers it. The command stays in its connection's input, and is looked at again whenever something has happened.
 
 mod command;
+mod guests;
 mod phases;
 mod tries;
 mod watchers;

@@ -45,6 +45,9 @@ impl Router {
             (_, Some(Err(error))) if error.is_outage() || error == UNANSWERED => {
                 outwait(cx, state, command)
             }
+            (WaitPhase::Serving(position), Some(Err(_))) => {
+                self.try_up_to(cx, state, command, (position, false))
+            }
             (_, Some(Err(error))) => state.fail(&error.to_string()),
             (WaitPhase::Resolving, Some(Ok(reply))) => {
                 let Some((ids, found)) = command.read_last_entries(&reply) else {
@@ -67,7 +70,7 @@ impl Router {
             }
             (WaitPhase::Confirming, Some(Ok(_))) => self.conclude(cx, state, command),
             (WaitPhase::Looking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
-                self.try_up_to(cx, state, command, u32::from_le_bytes(position) as usize)
+                self.try_up_to(cx, state, command, (u32::from_le_bytes(position) as usize, false))
             }
             (WaitPhase::Looking | WaitPhase::Trying { is_whole: true }, _) => {
                 self.watch(cx, state, command)
@@ -99,7 +102,7 @@ impl Router {
         }
         // Trying at once lets busy workers share their commits. A look would wait for the locks of the last pop.
         match command.keys.iter().position(|key| Some(Slot::of_key(key)) == last) {
-            Some(position @ 1..) => self.try_up_to(cx, state, command, position),
+            Some(position @ 1..) => self.try_up_to(cx, state, command, (position, false)),
             _ => self.look(cx, state, command),
         }
     }
@@ -116,6 +119,7 @@ impl Router {
             return Verdict::Wait;
         }
         if wait_in(state).name.is_none() {
+            wait_in(state).is_sociable = Self::is_sociable(cx, state, command);
             wait_in(state).name =
                 Some((new_name(cx, state), self.coordination.next_since(cx.now, cx.wall_time())));
         }
@@ -135,18 +139,21 @@ impl Router {
         }
         (wait.phase, wait.has_waited) = (WaitPhase::Watching, true);
         match (watchers::take_wakeup(cx, wait, command), left) {
-            (Wakeup::Ready(position), _) => self.try_up_to(cx, state, command, position),
+            (Wakeup::Ready(position, serves), _) => {
+                self.try_up_to(cx, state, command, (position, serves))
+            }
+            (Wakeup::Invited(position), Some(_)) => self.join_line(cx, state, command, position),
             (Wakeup::Failed(error), _) => state.fail(&error.to_string()),
             // A last try gives the reply, because only a try is remembered by `ONCE`, or tracked for a caching client.
             (_, None) if command.once.is_some() || is_tracked => self.conclude(cx, state, command),
-            (Wakeup::Nothing, _)
+            (Wakeup::Nothing | Wakeup::Invited(_), _)
                 if wait.watchers.iter().any(|it| !it.is_last || it.ticket.is_some()) =>
             {
                 watchers::renew(cx, connection, wait);
                 Verdict::Wait
             }
             // The watchers have looked at different moments, between which another client's `BLMOVE` may have been served.
-            (Wakeup::Nothing, None)
+            (Wakeup::Nothing | Wakeup::Invited(_), None)
                 if wait.unwatched == 0
                     && is_atomic
                     && let Some(work) = command.count_of_lists() =>

@@ -2,6 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
+use sunstar_txn::guests::SERVE;
 
 use super::command::BlockingCommand;
 use crate::blocking::{block, wait_of};
@@ -68,13 +69,19 @@ impl Router {
     }
 
     /// Tries the command because the key at `position` has an element. A pop takes from an earlier key if that has one too.
+    /// `serves`: a transaction serves that key's guests as well.
     pub(super) fn try_up_to(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &BlockingCommand<'_>,
-        position: usize,
+        (position, serves): (usize, bool),
     ) -> Verdict {
+        if command.moves() && serves {
+            let work = whole(wait_in(state), command);
+            let work = Work { primary: Some(work.slots[0]), ..work };
+            return self.try_work(cx, state, (command, WaitPhase::Serving(position)), work);
+        }
         if !command.pops() {
             return self.try_whole(cx, state, command);
         }
@@ -88,6 +95,7 @@ impl Router {
         }
         // With the element in the primary slot, the draft is always right, and the pops of many workers share a commit.
         let primary = slots.last().copied();
+        let phase = if serves { WaitPhase::Serving(position) } else { phase };
         self.try_work(
             cx,
             state,
@@ -121,6 +129,10 @@ impl Router {
             let wait = wait_of(cx, state, work.slots[0], &work.calls);
             let popped = Popped { wait, reply: Vec::new().into(), is_kept: false };
             state.prefetch.get_or_insert_default().popped = Some(popped);
+        }
+        if let (WaitPhase::Serving(_), Some((name, _))) = (phase, &wait_in(state).name) {
+            let pop = std::mem::replace(&mut work.calls, call_of([SERVE, name.as_bytes()]).into());
+            work.calls.append(&pop);
         }
         self.run_try(cx, state, phase, work)
     }
@@ -158,7 +170,7 @@ fn whole(wait: &WaitAcross, command: &BlockingCommand<'_>) -> Work {
 }
 
 /// Keeps a command waiting unless it was rejected, so that it is executed again when its try has ended.
-const fn looks_again(verdict: Verdict) -> Verdict {
+pub(super) const fn looks_again(verdict: Verdict) -> Verdict {
     match verdict {
         Verdict::Rejected => Verdict::Rejected,
         _ => Verdict::Wait,

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
+use sunstar_txn::guests::{FIRST, INVITED, SOCIABLE};
 use sunstar_txn::locks::{READY, Verb, WAITING};
 
 use super::command::BlockingCommand;
-use crate::connection::{Pending, Shape, WaitAcross, WaitPhase, Watcher};
+use crate::connection::{Ending, Pending, Shape, WaitAcross, WaitPhase, Watcher};
 use crate::context::Context;
 use crate::plan::Way;
 use crate::protocol::{Code, Failure};
@@ -17,8 +18,10 @@ use crate::protocol::{Code, Failure};
 /// What a blocked client's watchers have reported.
 pub(super) enum Wakeup {
     Nothing,
-    /// The key at this position has an element, which is reserved for the client.
-    Ready(usize),
+    /// The key at this position has an element, which is reserved for the client. `true`: its try may serve guests.
+    Ready(usize, bool),
+    /// The key at this position has an element for the client, but is reserved for one that is ahead of it.
+    Invited(usize),
     /// A group cannot take a watcher just now.
     Refused,
     Failed(Failure),
@@ -52,11 +55,14 @@ pub(super) fn take_wakeup(
     wait: &mut WaitAcross,
     command: &BlockingCommand<'_>,
 ) -> Wakeup {
-    let (mut wakeup, mut ready) = (Wakeup::Nothing, None);
+    let (mut wakeup, mut ready, mut invited) = (Wakeup::Nothing, None, None);
     for mut watcher in std::mem::take(&mut wait.watchers) {
         match watcher.outcome.take() {
             Some(Ok(answer)) => {
-                ready = ready.into_iter().chain(position_in(&answer, &watcher)).min();
+                let after = |head| position_in(&answer, head, &watcher);
+                let own = after(READY).map(|it| (it, false)).or(after(FIRST).map(|it| (it, true)));
+                ready = ready.into_iter().chain(own).min();
+                invited = invited.into_iter().chain(after(INVITED)).min();
             }
             // The watcher's slots are moving apart, so each slot gets a watcher of its own.
             Some(Err(Failure::Foreign)) => {
@@ -75,7 +81,13 @@ pub(super) fn take_wakeup(
         }
         wait.watchers.push(watcher);
     }
-    ready.map_or(wakeup, Wakeup::Ready)
+    // Clients that share a transaction would all wait for a group that only one of them needs.
+    let may_share = !has_failures(cx);
+    match (ready, invited, wakeup) {
+        (Some((position, serves)), ..) => Wakeup::Ready(position, serves && may_share),
+        (None, Some(position), Wakeup::Nothing) if may_share => Wakeup::Invited(position),
+        (.., wakeup) => wakeup,
+    }
 }
 
 /// Sends a call for each watcher that has none in flight, unless it has made its last one.
@@ -100,7 +112,8 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitA
     }
 }
 
-/// Takes the outcome of a watcher's call. If nothing has happened, renews the watcher without executing the command.
+/// Takes the outcome of a watcher's call. If nothing has happened, renews the watcher without executing the command. Otherwise
+/// the client's guest is cancelled, so that the command can act on the news.
 pub(crate) fn note_watcher(
     cx: &mut Context,
     (connection, ticket): (ConnectionId, usize),
@@ -111,19 +124,28 @@ pub(crate) fn note_watcher(
     if let Some(wait) = &mut state.waiting.across
         && let Some(watcher) = wait.watchers.iter_mut().find(|it| it.ticket == Some(ticket))
     {
-        let is_calm = wait.phase == WaitPhase::Watching
+        let is_no_news = |answer: &Vec<u8>| match wait.phase {
+            WaitPhase::Watching => answer.starts_with(WAITING),
+            WaitPhase::Guest(own) => {
+                answer.starts_with(WAITING)
+                    || position_in(answer, INVITED, watcher).is_some_and(|it| it >= own)
+            }
+            _ => false,
+        };
+        let is_calm = outcome.as_ref().is_ok_and(is_no_news)
             && wait.unwatched == 0
             && cx.now < wait.deadline
             && !has_failures(cx);
         (watcher.ticket, state.client.heard) = (None, cx.now);
-        if is_calm
-            && !state.is_postponed
-            && outcome.as_ref().is_ok_and(|it| it.starts_with(WAITING))
-        {
+        if is_calm && !state.is_postponed {
             renew(cx, connection, wait);
         } else {
             watcher.outcome = Some(outcome);
             cx.outbox.ready.push_back(connection);
+            if let Some(guest) = state.waiting.blocked.as_mut().filter(|it| it.seat.is_some()) {
+                guest.ending.get_or_insert(Ending::Timeout);
+                cx.calls.core.hurry(guest.ticket as u64, true);
+            }
         }
     }
     cx.connections.put_back(state);
@@ -170,7 +192,8 @@ fn add_by(
 
 fn add(wait: &mut WaitAcross, command: &BlockingCommand<'_>, slot: Slot, positions: Vec<usize>) {
     wait.serial += 1;
-    let id = format!("{}/{}", wait.name.as_ref().map_or("", |(name, _)| name), wait.serial);
+    let name = wait.name.as_ref().map_or("", |(name, _)| name);
+    let id = format!("{name}/{}{}", wait.serial, if wait.is_sociable { SOCIABLE } else { "" });
     let command = command.watched(&positions, wait.last_ids.as_deref().unwrap_or_default());
     wait.watchers.push(Watcher {
         slot,
@@ -183,8 +206,8 @@ fn add(wait: &mut WaitAcross, command: &BlockingCommand<'_>, slot: Slot, positio
     });
 }
 
-/// The position among the command's keys of the key that a watcher's answer reports as ready.
-fn position_in(answer: &[u8], watcher: &Watcher) -> Option<usize> {
-    let own = usize::try_from(decimal::read(answer.strip_prefix(READY)?.trim_ascii_end())?).ok()?;
+/// The position among the command's keys of the key that a watcher's answer reports, if it begins with `head`.
+fn position_in(answer: &[u8], head: &[u8], watcher: &Watcher) -> Option<usize> {
+    let own = usize::try_from(decimal::read(answer.strip_prefix(head)?.trim_ascii_end())?).ok()?;
     Some(watcher.positions.get(own).copied().unwrap_or(0))
 }

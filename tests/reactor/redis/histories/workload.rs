@@ -68,6 +68,11 @@ const LISTS: Kind = Kind {
         "BLMOVE Q Q LEFT RIGHT T",
     ],
 };
+/// Pushes that have elements for many waiters, who then share a transaction.
+const LONG_PUSHES: Kind = Kind {
+    writes: &["RPUSH Q # # #", "RPUSH Q # # # #", "RPUSH Q # # # # # #", "LPOP Q"],
+    ..LISTS
+};
 const SORTED_SETS: Kind = Kind {
     read: "ZRANGE Q 0 -1",
     writes: &["ZADD Q # =", "ZADD Q # =", "ZPOPMIN Q"],
@@ -85,6 +90,8 @@ pub(super) struct Workload {
     queues: Vec<&'static str>,
     kind: &'static Kind,
     blocks: bool,
+    /// Many clients wait from the start.
+    is_crowded: bool,
     /// It has six strings, and pipelines that use them all: those on a few slots may simply run one by one.
     is_wide: bool,
     /// Of a hundred commands on keys, how many use the queues.
@@ -101,7 +108,22 @@ impl Workload {
         let (queues, strings) = (keys[..3].to_vec(), keys[3..if is_wide { 9 } else { 6 }].to_vec());
         let kind = [&LISTS, &LISTS, &SORTED_SETS, &STREAMS][random.usize(..4)];
         let queue_percent = if blocks { 85 } else { [0, 20, 70][random.usize(..3)] };
-        Self { random, strings, queues, kind, blocks, is_wide, queue_percent, number: 0 }
+        let is_crowded = false;
+        Self {
+            random,
+            strings,
+            queues,
+            kind,
+            blocks,
+            is_crowded,
+            is_wide,
+            queue_percent,
+            number: 0,
+        }
+    }
+
+    pub(super) fn crowded(random: Rng) -> Self {
+        Self { kind: &LONG_PUSHES, is_crowded: true, ..Self::new(random, true) }
     }
 
     pub(super) fn keys(&self) -> Vec<&'static str> {
@@ -115,6 +137,9 @@ impl Workload {
 
     /// For clients that block one after the other before the rest begins, so that their order is known.
     pub(super) fn first_waits(&mut self) -> Vec<String> {
+        if self.is_crowded {
+            return (0..7).map(|ahead| self.wait(400 - 40 * ahead)).collect();
+        }
         let count = if self.blocks { self.random.usize(0..=3) } else { 0 };
         (0..count).map(|_| self.wait(250)).collect()
     }
