@@ -76,6 +76,22 @@ fn so_it_does_in_a_pipeline_across_groups() {
 }
 
 #[test]
+fn so_it_does_before_a_read_in_a_shared_rehearsal() {
+    let pipeline = [multi("RPUSH b x; RENAME a c"), multi("LLEN b; SET a 2")].join("\r\n");
+    for mut door in doors(3) {
+        let (worker, writer) = (door.connect_to(1), door.connect_to(2));
+        for wait in ["BLPOP a b 0", "BLPOP b 0"] {
+            door.call(writer, "DEL a");
+            block(&mut door, worker, wait);
+            door.call(writer, "SET a 1");
+            let replies = door.call(writer, &pipeline);
+            assert!(replies.ends_with("*2 :0 +OK"), "{wait}: {replies}");
+            assert_eq!(soon(&mut door, worker), "*2 $1 b $1 x", "{wait}");
+        }
+    }
+}
+
+#[test]
 fn so_it_does_under_once() {
     for mut door in doors(1) {
         let (worker, writer) = (door.connect_to(1), door.connect_to(1));

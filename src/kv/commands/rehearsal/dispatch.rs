@@ -5,6 +5,7 @@ use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
 
 use super::combining::combine;
+use super::fills::Fills;
 use super::format::{RECALL, REMEMBER, Response, WATCHED};
 use super::groups::{Queries, Target, push_query, query};
 use super::listing::Listing;
@@ -23,6 +24,7 @@ use crate::commands::{keyspace, notifications, scripts};
 pub(super) struct RunState {
     pub(super) run: Run,
     pub(super) listing: Listing,
+    pub(super) fills: Fills,
     /// The calls that the primary slot runs at the commit, each as an argument.
     pub(super) closing: Vec<u8>,
 }
@@ -84,8 +86,9 @@ fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     let is_whole = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]))
         && !is_sorted_by_caller(space, args);
     let apart = taken_apart(args.id()).filter(|_| !is_whole);
-    with_rehearsal(space, |RunState { run, listing, .. }, space| {
+    with_rehearsal(space, |RunState { run, listing, fills, .. }, space| {
         listing.fetch_with(run, &keys)?;
+        fills.note(run, args, is_whole)?;
         if is_whole {
             return run
                 .execute(space.scope.database, args)

@@ -13,6 +13,7 @@ use sunstar_txn::envelope::Envelope;
 use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
 
 use super::dispatch::{RunState, dispatch};
+use super::fills::Fills;
 use super::groups::{Groups, Queries};
 use super::link::{Link, Setting, Situation};
 use super::listing::Listing;
@@ -209,8 +210,8 @@ impl Script<'_> {
         let mut space = space_on(&mut copies, dispatch, room);
         (space.limits, space.sources) = (&limits, self.sources.clone());
         space.origin.place.index.0 = run.groups.setting.nonce;
-        let (listing, closing) = (Listing::default(), Vec::new());
-        space.rehearsal = Some(Box::new(RunState { run, listing, closing }));
+        let (listing, fills, closing) = (Listing::default(), Fills::default(), Vec::new());
+        space.rehearsal = Some(Box::new(RunState { run, listing, fills, closing }));
         space.begin_work();
         let mut reply = space.outer_reply(Vec::new());
         let args = space.maybe_note_reads(&self.args);

@@ -14,6 +14,7 @@
 mod combining;
 mod dispatch;
 mod driver;
+mod fills;
 mod format;
 mod groups;
 mod leases;
