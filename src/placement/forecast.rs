@@ -4,14 +4,14 @@
 //! looks at one node: the one with the busiest core that runs an owner of slots.
 //!
 //! ```text
-//!               min(cores, CPUs, 1 / hottest slot's share)      how much more work the node could do
-//! throughput = ─────────────────────────────────────────────
-//!               1.25 × local share + 2 × groups × crossing      how much more work each command would be
+//!                       min(cores, CPUs, 1 / hottest slot's share)                how much more work the node could do
+//! throughput = ────────────────────────────────────────────────────────────────
+//!               1.25 × local share + groups × (pipelined + 2 × multi-slot share)   how much more work each command would be
 //! ```
 //!
-//! A command on one slot costs more because batches get smaller. One that crosses slots was measured to cost up to as
-//! many times more as there are groups. It counts twice that, because such commands are also the heavier ones and the
-//! cluster does not undo a wrong step.
+//! A command on one slot costs more because batches get smaller. One that uses several slots was measured to cost about as
+//! many times more as there are groups, and one that is pipelined between slots half of that. Each counts twice, because
+//! such commands are also the heavier ones and the cluster does not undo a wrong step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,9 +27,10 @@ const FULL_PERCENT: u32 = 80;
 /// A smaller gain is within the model's error.
 const WORTHWHILE_PERCENT: u32 = 130;
 
-/// What a command costs once the slots are spread: on one slot, and for each group if it crosses slots.
+/// What a command costs once the slots are spread: on one slot, and for each group if it is pipelined between slots or uses several.
 const LOCAL_COST_PERCENT: u64 = 125;
-const CROSSING_COST_PERCENT: u64 = 200;
+const PIPELINED_COST_PERCENT: u64 = 100;
+const MULTI_SLOT_COST_PERCENT: u64 = 200;
 
 /// Data is being loaded if so many of the commands add a key, or `LOADED_BYTES`. That ends by itself, and says nothing
 /// of the work that follows.
@@ -119,14 +120,16 @@ impl Forecast {
 
         let commands = load.sum(|it| it.commands);
         let pipelined: u64 = loads.values().map(|it| u64::from(it.pipelined)).sum();
-        let crossing_percent = share(load.sum(|it| it.multi_slot) + pipelined, commands);
+        let multi_slot = load.sum(|it| it.multi_slot);
+        let crossing_percent = share(multi_slot + pipelined, commands);
         let added = load.sum(|it| it.new_keys).max(load.sum(|it| it.new_bytes) / LOADED_BYTES);
 
         let capacity = cores_percent.min(cpus_percent).min(percent(100, hot_slot_percent.into()));
         let (crossing, groups) = (u64::from(crossing_percent), map.staying().count() as u64);
-        let cost = (LOCAL_COST_PERCENT * (100 - crossing)
-            + CROSSING_COST_PERCENT * groups * crossing)
-            / 100;
+        let several = u64::from(share(multi_slot, commands));
+        let per_group =
+            PIPELINED_COST_PERCENT * (crossing - several) + MULTI_SLOT_COST_PERCENT * several;
+        let cost = (LOCAL_COST_PERCENT * (100 - crossing) + groups * per_group) / 100;
         Some(Self {
             node,
             busy_percent,
@@ -243,6 +246,12 @@ pub(crate) mod tests {
             pays(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000)),
             "throttled"
         );
+    }
+
+    #[test]
+    fn a_pipelined_command_costs_less_than_one_on_several_slots() {
+        assert!(pays(8, |it| it.pipelined = 400), "the three gateways have 12 % together");
+        assert!(!pays(8, |it| it.cores[1].multi_slot = 1_200));
     }
 
     #[test]
