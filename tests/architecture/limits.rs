@@ -89,6 +89,7 @@ const INTERNAL: &[&str] = &[
     "kv/commands/blocking/records.rs GUESTS_MAX",
     "kv/commands/blocking/records.rs ID_MAX",
     "kv/commands/cross/grouped.rs BYTES_MAX",
+    "kv/commands/cross/peeking.rs DIRECT_BYTES_MAX",
     "kv/commands/describing.rs DEPTH_MAX",
     "kv/commands/describing.rs KEY_BYTES_MAX",
     "kv/commands/describing.rs NAMED_MAX",

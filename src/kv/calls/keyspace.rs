@@ -44,6 +44,8 @@ pub(crate) struct Keyspace<'a> {
     access: Access<'a>,
     /// Runs any command. Scripts and transactions go through it, so no handler imports the table that lists it.
     pub(crate) dispatcher: Handler,
+    /// The dispatcher that the call began with. A grouped step puts its own in front of it.
+    pub(crate) base_dispatcher: Handler,
     /// The call's slot. In a call across slots, that of the current command's first key. Times are this slot's.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
@@ -150,6 +152,7 @@ impl<'a> Keyspace<'a> {
         Self {
             access,
             dispatcher,
+            base_dispatcher: dispatcher,
             slot,
             scope: Scope::of(0),
             origin,

@@ -192,6 +192,21 @@ fn a_script_that_strays_from_its_group_keeps_its_place_in_the_pipeline() {
 }
 
 #[test]
+fn a_long_script_of_a_pipeline_runs_at_the_gateway_instead_of_on_every_replica() {
+    let mut door = three_groups();
+    let client = door.connect_to(1);
+    let source =
+        "for _ = 1, tonumber(redis.call('get', KEYS[1])) do end return redis.call('incr', KEYS[1])";
+    for (turns, is_rehearsed) in [(1_000_000, false), (30_000_000, true)] {
+        door.call(client, &format!("MSET a 0 b {turns} c 0"));
+        door.pass(QUIET);
+        door.frames.clear();
+        assert_eq!(door.call(client, &pipeline(source, "a c b")), format!(":1 :1 :{}", turns + 1));
+        assert_eq!(door.has_sent(b"\0ASK"), is_rehearsed);
+    }
+}
+
+#[test]
 fn the_time_never_goes_back_between_the_scripts_on_a_key() {
     let source = "local time = redis.call('time') local now = time[1] * 1000000 + time[2] \
         if now < tonumber(redis.call('get', KEYS[1]) or 0) then return redis.error_reply('BACK') end \

@@ -1,13 +1,14 @@
 //! Runs the requests of a grouped step: each in the slot of its keys, and a script in all slots of the group.
 //!
 //! A script runs once. What is prepared is the list of its writes, so the commit needs neither the interpreter nor the source.
-//! A script *strays* if that list cannot stand for it, or if it needs another group. Its transaction is then rehearsed instead.
+//! A script *strays* if that list cannot stand for it, if it is long, or if it needs another group. Its transaction is then rehearsed instead.
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 use sunstar_commands::script_notes::MONITORED;
+use sunstar_meter as meter;
 
 use super::elsewhere::is_sorted_by_caller;
 use super::prepared::{DRAWS_APART, ExecutionContext, Part};
@@ -17,24 +18,35 @@ use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::usage::Grouped;
-use crate::calls::{Args, Outcome};
-use crate::commands::dispatch::run_command;
+use crate::calls::{Args, Outcome, work};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The most bytes that the writes of a prepare, or its receipt, may have. Both go through the log, and a short request can
 /// make much of either.
 pub(super) const BYTES_MAX: usize = 1 << 20;
 
-/// Runs `work` as a grouped step. `prepares`: its writes are to be kept for a later commit.
+/// A step may take this fraction of a call's work. A longer one would outlast its lease and run again, each time on every
+/// replica, and a rehearsal runs once and can be killed.
+const WORK_DIVISOR: u64 = 16;
+
+/// Runs `step` as a grouped step. `prepares`: its writes are to be kept for a later commit.
 pub(crate) fn as_step<T>(
     space: &mut Keyspace<'_>,
     prepares: bool,
-    work: impl FnOnce(&mut Keyspace<'_>) -> T,
+    step: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
+    let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
     space.usage.grouped =
         Some(Box::new(Grouped { parts: prepares.then(Vec::new), ..Grouped::default() }));
-    let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
-    let result = work(space);
+    // A draft has a small limit of its own.
+    if !space.remote.as_ref().is_some_and(|remote| remote.is_draft) {
+        work::begin(space.work_max() / WORK_DIVISOR, work::terms_of(space.rules()));
+    }
+    let result = step(space);
+    if meter::is_exhausted() {
+        space.stray();
+    }
+    space.begin_work();
     space.dispatcher = dispatcher;
     result
 }
@@ -66,8 +78,13 @@ pub(super) const fn is_script(id: Id) -> bool {
     matches!(id, Id::CALL_RUN | Id::CALL_RUN_RO)
 }
 
+/// Runs a command as it would run outside a grouped step.
+fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    (space.base_dispatcher)(space, args, reply)
+}
+
 fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.is_scripted && space.usage.grouped.is_some() {
+    if space.is_scripted {
         run_for_script(space, args, reply)
     } else if !is_script(args.id()) || !args.command.accepts(args.len()) {
         run_command(space, args, reply)

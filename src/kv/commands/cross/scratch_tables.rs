@@ -24,7 +24,7 @@ pub(super) fn run_on<T>(
 ) -> T {
     let mut copies = Keyspace::write(
         state,
-        space.dispatcher,
+        space.base_dispatcher,
         Slot::default(),
         (space.origin, space.limits, space.room),
     );

@@ -91,6 +91,9 @@ fn interpret(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Out
     };
     let command_limit = host.limit.filter(|_| !meter::is_exhausted());
     let command_limit = command_limit.or_else(|| lacks_room.then(|| space.room.exhausted().into()));
+    // Only a rehearsal can tell whether a script that is too much for a grouped step is too much for a call.
+    let strays = result.is_err() && space.usage.grouped.is_some();
+    let command_limit = command_limit.or_else(|| strays.then(|| space.stray()));
     space.is_scripted = false;
     if words().any(|word| word == ALLOW_OOM) {
         space.brings_data = brought_data;
