@@ -50,7 +50,7 @@ fn a_runaway_is_killed_from_any_node_and_leaves_no_write_and_no_lock() {
 fn a_script_is_spared_until_it_is_overdue() {
     let (mut door, operator) = with_threshold(400);
     let runner = door.connect_to(2);
-    door.ask(runner, &eval("for n = 1, 20 do redis.call('INCR', 'item:' .. n) end", "a b"));
+    door.ask(runner, &eval("for n = 1, 60 do redis.call('INCR', 'item:' .. n) end", "a b"));
     door.pass(QUIET);
     assert_eq!(door.heard(runner), "");
     assert_eq!(door.call(operator, "SCRIPT KILL"), NOT_BUSY);
@@ -116,7 +116,7 @@ fn a_transaction_whose_script_is_killed_is_not_executed() {
 fn a_script_that_meets_its_limit_at_the_gateway_counts_as_stopped() {
     let (mut door, operator) = with_threshold(5_000);
     let runner = door.connect_to(2);
-    let reads = "for n = 1, 20 do redis.call('GET', 'item:' .. n) end";
+    let reads = "for n = 1, 60 do redis.call('GET', 'item:' .. n) end";
     door.ask(runner, &eval(&format!("{reads} return string.rep('x', 400000000)"), "a b"));
     door.pass(QUIET);
     assert_eq!(door.call(operator, "SCRIPT KILL"), "+OK");
