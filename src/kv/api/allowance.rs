@@ -165,7 +165,17 @@ impl Room {
     /// Checks the limit on data at the end of a command that brings data.
     #[inline]
     pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
-        match tables.all_data().bytes.saturating_sub(self.data_max) {
+        self.check_data_beside(tables, 0)
+    }
+
+    /// Like [`Self::check_data`], as if the tables had `more` bytes of data besides.
+    #[inline]
+    pub(crate) const fn check_data_beside(
+        &self,
+        tables: &SlotTables,
+        more: u64,
+    ) -> Result<(), Shortage> {
+        match (tables.all_data().bytes + more).saturating_sub(self.data_max) {
             0 => Ok(()),
             excess => Err(Shortage::Data { excess }),
         }

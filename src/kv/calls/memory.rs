@@ -11,6 +11,7 @@
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_store::collection::Collection;
+use sunstar_store::indexes::LockKind;
 
 use super::failure::Outcome;
 use super::keyspace::Keyspace;
@@ -79,8 +80,19 @@ impl Keyspace<'_> {
     pub(crate) fn check_prepared_data(&mut self, nonce: u64, before: u64) -> Outcome {
         let slot = self.slot;
         let State { tables, removals, .. } = self.state_mut();
-        removals.note(tables, (slot, nonce), before.saturating_sub(tables.all_data().bytes));
-        self.check_data()
+        let after = tables.all_data().bytes;
+        removals.note(tables, (slot, nonce), before.saturating_sub(after));
+        self.check_data()?;
+        // Its records in other slots of the group are padded to what their writes will add. Only a group that is nearly
+        // full has to look for them among all its records.
+        let (tables, room) = (self.tables(), &self.room);
+        let records = tables.bytes().saturating_sub(after);
+        if !self.brings_data || after <= before || room.check_data_beside(tables, records).is_ok() {
+            return Ok(());
+        }
+        let own = tables.locks().filter(|it| it.kind == LockKind::Prepared && it.owner == nonce);
+        let prepared = own.filter_map(|it| tables.record_of(it)?.text()).map(|it| it.len() as u64);
+        Ok(room.check_data_beside(tables, prepared.sum())?)
     }
 
     /// The bytes of a reply that the call can surely keep, if it may choose to reply with less. A full node can then be drained.

@@ -393,6 +393,20 @@ fn under_each_policy_only_data_counts_and_the_limit_holds() {
     }
 }
 
+#[test]
+fn a_transaction_that_prepares_slot_by_slot_is_refused_for_all_that_it_adds_to_a_group() {
+    let mut door = warmed(Door::on_every_node(cluster(1, 3), 0));
+    let client = limited(&mut door, "noeviction");
+    let writes = (0..60).map(|it| format!("SETRANGE key:{it} 99999 x")).collect::<Vec<_>>();
+    let replies = door.call(client, &multi(&writes.join("; ")));
+    assert!(replies.contains("OOM"), "{replies}");
+    assert_eq!(door.call(client, "DBSIZE"), ":0");
+
+    let script = "return(redis.call('SETRANGE',KEYS[1],99999,'x'))";
+    each(&mut door, client, 0..60, |it| format!("EVAL \"{script}\" 1 key:{it}"));
+    assert!(data(&door, NodeId(1)) <= 4 * MAXMEMORY, "{}", data(&door, NodeId(1)));
+}
+
 /// Sets a key to 50 KB, with a lifetime if its argument is 1.
 const GROW: &str = "redis.call('SETRANGE',KEYS[1],49999,'x') if ARGV[1]=='1' then redis.call('EXPIRE',KEYS[1],900) end";
 
