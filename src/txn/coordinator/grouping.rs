@@ -9,24 +9,13 @@ use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
 
 use super::host::{Buffer, Host, Method};
-use super::{Coordinator, Phase};
+use super::{Coordinator, Grouping, Phase};
 use crate::keepers::Keepers;
 use crate::rehearsal::Plan;
 use crate::step::Step;
 
 /// The size in bytes of the largest plan of a rehearsal that is prepared by groups.
 const PLAN_BYTES_MAX: usize = 1 << 20;
-
-/// The state of a transaction that prepares by groups.
-#[derive(Debug)]
-pub(super) struct Grouping {
-    /// The slots that the call names.
-    slots: Vec<Slot>,
-    /// The keepers of this attempt, once it has settled on its primary slot.
-    pub(super) keepers: Option<Keepers>,
-    /// The call has scripts that are requests. No single slot takes such a request.
-    delegates: bool,
-}
 
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Decides whether the transaction begins by groups. A woken client's does not: its keys are reserved slot by slot.

@@ -33,9 +33,9 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 
 use self::conflicts::Conflicts;
-use self::grouping::Grouping;
 use crate::answer::Answer;
 use crate::dating::{Terms, Timing, Validity};
+use crate::keepers::Keepers;
 use crate::locks::ticket_of;
 use crate::planted::{PlantedBug, is_planted};
 use crate::rehearsal::{Bodies, CHANGED, Plan};
@@ -117,6 +117,17 @@ pub struct Coordinator<B: Buffer, E> {
     conflicts: Conflicts,
     /// The groups that have answered a probe although they seemed down.
     trusted: BTreeSet<u32>,
+}
+
+/// The state of a transaction that prepares by groups.
+#[derive(Debug)]
+struct Grouping {
+    /// The slots that the call names.
+    slots: Vec<Slot>,
+    /// The keepers of this attempt, once it has settled on its primary slot.
+    keepers: Option<Keepers>,
+    /// The call has scripts that are requests. No single slot takes such a request.
+    delegates: bool,
 }
 
 /// How far this attempt's rehearsal has come.
