@@ -22,9 +22,9 @@ use sunstar_txn::guests::Seat;
 
 use super::lines::{hand_reply, leave, make_room, stand_before, waiter_at};
 use super::records::GUESTS_MAX;
-use super::reservations;
+use super::reservations::{self, owner_of};
 use super::returns::{source_of, texts_of};
-use super::watchers::is_watcher;
+use super::watchers::{end_lease, is_watcher};
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX};
@@ -56,6 +56,8 @@ struct Serving<'a> {
     own: Pop<'a>,
     /// The keys in which the transaction has found no element for a pop of this kind.
     empty: BTreeSet<Vec<u8>>,
+    /// The owner of the reservations of the transaction's own client.
+    owner: u64,
     guests: usize,
     bytes: usize,
 }
@@ -115,7 +117,8 @@ pub(crate) fn serve_guests(
         !own.earlier.is_empty() && texts_of(&reply.since(start)).first() == Some(&own.source);
     let empty = own.earlier.iter().filter(|_| has_passed).map(|key| key.to_vec()).collect();
     let scope = Scope::of(own.database);
-    space.within(space.slot, scope, |space| Serving { own, empty, guests: 0, bytes: 0 }.run(space))
+    let serving = Serving { own, empty, owner: owner_of(&name_of(id)), guests: 0, bytes: 0 };
+    space.within(space.slot, scope, |space| serving.run(space))
 }
 
 impl Serving<'_> {
@@ -132,6 +135,11 @@ impl Serving<'_> {
                 rank += 1;
                 continue;
             };
+            if owner_of(&name) == self.owner {
+                space.within(slot, space.scope, |space| end_lease(space, &name, waiter));
+                rank += 1;
+                continue;
+            }
             if slot != space.slot {
                 break;
             }

@@ -7,12 +7,14 @@ use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
 use sunstar_commands::Command;
+use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, Name};
 use sunstar_txn::guests::INVITED;
 
 use super::lines::{members_of, waiter_of};
 use super::records::GUESTS_MAX;
+use super::reservations::owner_of;
 use super::watchers::{is_sociable, is_watcher};
 use crate::calls::Args;
 use crate::state::State;
@@ -34,9 +36,12 @@ fn invite(tables: &SlotTables, stopped: &StoppedLine, notices: &mut Vec<(u64, Ve
     let entry = tables.live(Slot::of_key(key), Name { database, ..Name::of_key(key) });
     let elements = entry.and_then(Entry::collection).map_or(0, |it| it.len());
     let Some(members) = members_of(tables, line) else { return };
+    let is_woken = |name: &[u8]| {
+        tables.locks_of(Slot::of_key(key), LockKind::Reserved, owner_of(name)).next().is_some()
+    };
     let waiters = members.iter().take(PLACES_MAX).filter_map(|member| {
         let (slot, name, waiter) = waiter_of(tables, line, member.name)?;
-        Some((name, waiter.filter(|it| it.has_lease(tables, slot))?))
+        Some((name, waiter.filter(|it| it.has_lease(tables, slot) && !is_woken(name))?))
     });
     // A guest stands right before its client's watcher, and the two count once.
     let mut follows_guest = false;

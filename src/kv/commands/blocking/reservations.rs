@@ -89,6 +89,6 @@ pub(super) fn release(
 }
 
 /// The owner of a waiter's reservations. The IDs of one client's watchers, and of the pop that follows, differ only after a slash.
-fn owner_of(name: &[u8]) -> u64 {
+pub(super) fn owner_of(name: &[u8]) -> u64 {
     token_of(name.split(|&byte| byte == b'/').next().unwrap_or(name))
 }

@@ -64,7 +64,7 @@ pub(crate) fn watch(
         watch.use_keys(space)?;
     }
     let call = [call_of([LOCKS, &since.to_le_bytes()]), call_of(command)].concat();
-    let deadline = if ready.is_some() && watch.takes() { 0 } else { u64::MAX };
+    let deadline = if ready.is_some_and(|at| watch.is_content(space, at)) { 0 } else { u64::MAX };
     stand(space, &name, &mut Waiter { deadline, lines, call, ..Waiter::default() });
     Ok(ready)
 }
@@ -119,9 +119,14 @@ pub(super) fn wake(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, ready:
     watch.reserve(space, name, at);
     let notice = ready_at(space, name, at);
     space.state_mut().served.push((token_of(name), notice));
-    if watch.takes() {
-        space.record_cursor(name).put_keeping(&Waiter { lease: 0, ..waiter }.encode());
+    if watch.is_content(space, at) {
+        end_lease(space, name, waiter);
     }
+}
+
+/// Has all lines pass over a watcher of this slot, which keeps its places.
+pub(super) fn end_lease(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
+    space.record_cursor(name).put_keeping(&Waiter { lease: 0, ..watcher }.encode());
 }
 
 impl<'a> Watch<'a> {
@@ -137,9 +142,15 @@ impl<'a> Watch<'a> {
         Some(Self { since, call, kind, keys: Args { command, all: call.args }.keys().collect() })
     }
 
-    /// Whether the command removes what it finds. It then needs the key to itself, and its lease ends, because one key is enough.
+    /// Whether the command removes what it finds. It then needs the key to itself.
     fn takes(&self) -> bool {
         !self.call.reads()
+    }
+
+    /// Whether the lease ends once the key at this position is reserved. One key is enough, but the command would prefer an
+    /// earlier one, whose line must not pass over it meanwhile.
+    fn is_content(&self, space: &Keyspace<'_>, at: usize) -> bool {
+        self.takes() && (at == 0 || self.kind == Kind::Stream || !space.rules().serves_guests())
     }
 
     /// Whether the command still has `$` for this stream, because its gateway has not yet found out which ID that means.
