@@ -90,7 +90,7 @@ pub(super) struct Workload {
     queues: Vec<&'static str>,
     kind: &'static Kind,
     blocks: bool,
-    /// Many clients wait from the start.
+    /// Many clients wait from the start. No command then locks all slots: that lets only the first of a chain of waiters pass.
     is_crowded: bool,
     /// It has six strings, and pipelines that use them all: those on a few slots may simply run one by one.
     is_wide: bool,
@@ -138,7 +138,8 @@ impl Workload {
     /// For clients that block one after the other before the rest begins, so that their order is known.
     pub(super) fn first_waits(&mut self) -> Vec<String> {
         if self.is_crowded {
-            return (0..7).map(|ahead| self.wait(400 - 40 * ahead)).collect();
+            // They outlast the others' commands: a client whose time ends while its key is reserved may lose its place.
+            return (0..7).map(|ahead| self.wait(990 - 40 * ahead)).collect();
         }
         let count = if self.blocks { self.random.usize(0..=3) } else { 0 };
         (0..count).map(|_| self.wait(250)).collect()
@@ -181,7 +182,7 @@ impl Workload {
 
     fn call(&mut self) -> String {
         match self.random.u32(..100) {
-            0..2 => "KEYS *".to_owned(),
+            0..2 if !self.is_crowded => "KEYS *".to_owned(),
             2..25 => self.transaction(),
             25..50 if self.blocks => {
                 let timeout_ms = self.random.u64(1..80);
@@ -202,7 +203,7 @@ impl Workload {
 
     fn command(&mut self) -> String {
         match self.random.u32(..100) {
-            0..4 => self.draw(ON_THE_KEYSPACE),
+            0..4 if !self.is_crowded => self.draw(ON_THE_KEYSPACE),
             _ if self.random.u32(..100) >= self.queue_percent => self.draw(ON_STRINGS),
             4..20 => self.fill(self.kind.read),
             20..40 => self.draw(ON_ANY_QUEUES),
