@@ -5,8 +5,8 @@
 //! The more clients compete, the more each round carries.
 //!
 //! Drafted transactions that need the same groups share a commit too, as *strangers*. They would send the same steps to the
-//! same groups, so none waits for a group that it does not need. Those of one turn go together. While a few such commits are
-//! under way the next ones wait, so batches grow by themselves under load.
+//! same groups anyway. Those of one turn go together. While a few such commits are under way the next ones wait, so batches
+//! grow by themselves under load.
 //!
 //! ```text
 //! waiting ── its keys are free ───▶ one commit of all that share keys ──┬─ committed ─▶ each gets its reply
