@@ -15,12 +15,11 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_wire::pubsub::{Answer, Request};
-use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Answered, Args, Failure, Verdict, WriteFields};
+use crate::protocol::{Answered, Args, Failure, Verdict, request_of};
 use crate::routing::MultiStep;
 
 /// The setting for how long a script across groups must have run before it is killed, and its default in milliseconds.
@@ -43,8 +42,7 @@ pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         Some(answer) if answer.count == 0 => ask_groups(gateway, state, began),
         Some(_) => cx.try_later(state),
         None => {
-            let (time, mut command) = (began.0.to_string(), Vec::new());
-            Writer::new(&mut command, Protocol::Resp2).texts(&["SCRIPT", "STOP", "SINCE", &time]);
+            let command = request_of(["SCRIPT", "STOP", "SINCE", &began.0.to_string()]);
             gateway.pubsub.prefetch(cx, state, Request::Clients(state.client.id, &command).into())
         }
     }
