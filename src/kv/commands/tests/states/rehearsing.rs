@@ -26,8 +26,8 @@ pub(super) fn rehearse(groups: &mut Groups, call: Vec<u8>) -> Option<Vec<u8>> {
     lead(groups, Gateway::default(), (Method::Rehearsed, &SLOTS[..1]), call)
 }
 
-/// The same for a call that begins as a draft, in a cluster of two groups. The primary is the last of `SLOTS`, which the call
-/// does not name. `is_beside`: the call's keys are in the primary's group.
+/// Like [`rehearse`], but the call begins as a draft, in a cluster of two groups. The primary is the last of `SLOTS`, which
+/// the call does not name. `is_beside`: the call's keys are in the primary's group.
 pub(super) fn delegate(groups: &mut Groups, call: Vec<u8>, is_beside: bool) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
     let beside_primary = slots[..if is_beside { slots.len() } else { 1 }].to_vec();
