@@ -270,6 +270,8 @@ rules! {
             takes_memory_of_new_nodes,
             /// Whether one step of a transaction may use all its slots in a group, and run scripts there: `GROUPED`.
             prepares_groups,
+            /// Whether a blocking command that meets a lock queues for that lock alone, even if no key is reserved for it yet.
+            waiter_awaits_one_lock,
         }
     }
 }

@@ -133,11 +133,12 @@ impl Keyspace<'_> {
     pub(crate) fn wanted(&self) -> Vec<u8> {
         let Some(conflict) = self.usage.conflict.get() else { return Vec::new() };
         let mut keys = self.usage.keys.take();
-        // A client with a reserved key would wait for itself. Without any keys it waits for one lock in particular.
+        // A client that waited for all locks on its keys would wait for its own reservation. So it waits for one lock in particular.
         if self.usage.locker.seniority.is_some() {
             keys.clear();
         }
-        let behind = if keys.is_empty() { conflict.owner } else { 0 };
+        let awaits_one = keys.is_empty() || self.usage.may_get_reservation;
+        let behind = if awaits_one { conflict.owner } else { 0 };
         keys.push(conflict.key);
         WantedKeys { behind, keys }.into_bytes(self.tables())
     }

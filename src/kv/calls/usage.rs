@@ -28,6 +28,8 @@ pub(crate) struct Usage {
     /// Among a transaction's keys, the last date of expiry that has passed, and the first that has not.
     pub(crate) expiries: Cell<(u64, u64)>,
     pub(crate) has_read_clock: Cell<bool>,
+    /// The call is of a blocked client, for which a key may be reserved while it queues for a lock.
+    pub(crate) may_get_reservation: bool,
     /// Present while a step runs requests for all slots of its group (`commands/cross/grouped.rs`).
     pub(crate) grouped: Option<Box<Grouped>>,
 }
@@ -53,6 +55,7 @@ impl Usage {
             conflict: Cell::new(None),
             expiries: Cell::new((0, u64::MAX)),
             has_read_clock: Cell::new(false),
+            may_get_reservation: false,
             grouped: None,
         }
     }

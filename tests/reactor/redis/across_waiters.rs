@@ -4,7 +4,7 @@ use sunstar::base::{AlignedBuf, ConnectionId, NodeId};
 use sunstar::wire::frame::trusted_frames;
 
 use super::histories::recorder::Recorder;
-use super::rivals::{QUIET, STEPS, doors, entries, multi, warm_client};
+use super::rivals::{QUIET, STEPS, doors, entries, interrupt, multi, warm_client};
 use crate::front_door::Door;
 
 /// A wait for `b` and for a key of another group, a write that serves it, and its reply. All but the last take what
@@ -227,6 +227,24 @@ fn two_writes_in_two_groups_wake_one_waiter_and_the_next_gets_the_rest() {
                 );
                 recorder.assert_serial(&["EXISTS a b"]);
             }
+        }
+    }
+}
+
+/// The renewal of the second worker queues behind the transaction, whose commit then reserves `f` for that worker.
+#[test]
+fn a_waiter_in_the_queue_of_a_lock_does_not_wait_for_its_own_reservation() {
+    for mut door in doors(3) {
+        for step in STEPS {
+            let [across, within] = [1, 2].map(|node| door.connect_to(node));
+            block(&mut door, across, "BLPOP a b 0");
+            block(&mut door, within, "BLPOP b f 0");
+            interrupt(&mut door, &multi("SET c 1; RPUSH b x; RPUSH f y"), step);
+            door.pass(1_100);
+            door.stalled.clear();
+            door.pass(3 * QUIET);
+            let replies = [across, within].map(|it| door.heard(it));
+            assert_eq!(replies, ["*2 $1 b $1 x", "*2 $1 f $1 y"], "stalled after {step} rounds");
         }
     }
 }

@@ -58,6 +58,7 @@ pub(super) fn enter(space: &mut Keyspace<'_>, name: &[u8], command: &[&[u8]]) ->
     let (slots, ranks): (Vec<_>, Vec<_>) =
         keys.into_iter().filter_map(own).map(|it| (it.keeper, it.rank)).unzip();
     space.usage.locker.seniority = ranks.first().copied();
+    space.usage.may_get_reservation = space.rules().waiter_awaits_one_lock();
     slots
 }
 
