@@ -1,4 +1,7 @@
-//! Chooses the route of every command on keys or on the keyspace, except `WATCH`. The choice has no effects.
+//! Chooses the route of every command on keys or on the keyspace. The choice has no effects.
+//!
+//! A command with a handler in `commands` has no choice of routes. Of those, `WATCH` asks each key's slot, `SCRIPT KILL` each
+//! group, and the commands on stored scripts and functions the registry.
 //!
 //! The table below is made by the planner's test. Its columns are kinds of clusters and listeners.
 //!

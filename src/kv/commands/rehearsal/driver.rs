@@ -43,6 +43,7 @@ pub struct Rehearsal {
     task: Option<Task<()>>,
     start: Option<(Vec<u8>, Setting)>,
     link: Link,
+    is_abandoned: bool,
 }
 
 /// What each run begins with.
@@ -56,7 +57,8 @@ struct Script<'a> {
 impl Rehearsal {
     /// A rehearsal that has not started. `call` may begin with `SOURCES`.
     pub fn new(call: Vec<u8>, setting: Setting) -> Self {
-        Self { task: None, start: Some((call, setting)), link: Link::default() }
+        let start = Some((call, setting));
+        Self { task: None, start, link: Link::default(), is_abandoned: false }
     }
 
     /// Resumes the rehearsal with the receipts for its last cue, until it needs more or has used its slice of time.
@@ -95,6 +97,12 @@ impl Rehearsal {
     pub fn abandon(&mut self, error: &str) {
         let mut mailbox = self.link.0.borrow_mut();
         (mailbox.reply, mailbox.notes) = (Some(Err(error.to_owned())), Vec::new());
+        self.is_abandoned = true;
+    }
+
+    /// Whether [`Self::abandon`] has made the reply.
+    pub const fn is_abandoned(&self) -> bool {
+        self.is_abandoned
     }
 
     /// About how many bytes of memory the rehearsal takes.

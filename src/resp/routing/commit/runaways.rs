@@ -74,10 +74,11 @@ impl Runaways {
         now: Time,
         notes: &mut Vec<u8>,
     ) -> Option<Result<Vec<u8>, String>> {
-        let (is_shared, reply) = (rehearsal.is_shared(), rehearsal.into_reply(notes));
-        if let Some(Err(error)) = reply.as_ref().filter(|_| !is_shared)
-            && (error == KILLED || Signal::read(error.as_bytes()) == Some(Signal::ScriptExceeded))
-        {
+        let (is_shared, is_killed) = (rehearsal.is_shared(), rehearsal.is_abandoned());
+        let reply = rehearsal.into_reply(notes);
+        let error = reply.as_ref().and_then(|it| it.as_ref().err());
+        let signal = error.and_then(|it| Signal::read(it.as_bytes()));
+        if !is_shared && (is_killed || signal == Some(Signal::ScriptExceeded)) {
             self.stopped_at.set(Some(now));
         }
         reply
