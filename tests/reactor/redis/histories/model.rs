@@ -285,12 +285,22 @@ pub(super) fn with_sources(command: &str) -> String {
 }
 
 /// Whether it matters to a command that the client in `wait` has been served from the key. A reader takes nothing, so no read
-/// can tell.
-pub(super) fn uses(command: &str, key: &str, wait: &str) -> bool {
+/// can tell. Nor does a field of the key's name matter, the destination of a `RENAME` that has found no source, or a key after
+/// the one that a pop was served from.
+pub(super) fn uses((command, reply): (&str, &str), key: &str, wait: &str) -> bool {
     let reads = |name| ["DBSIZE", "EXISTS", "KEYS", "WATCH", "XRANGE", "XREAD"].contains(&name);
     command.split("; ").map(words).any(|words| {
+        let named = match words[0] {
+            "XADD" => &words[..2],
+            "RENAME" if reply.contains("-ERR no such key") => &words[..2],
+            "BLPOP" | "BLMPOP" => {
+                let served = words.iter().position(|&word| Some(word) == reply.split(' ').nth(2));
+                served.map_or(&words[..], |at| &words[..=at])
+            }
+            _ => &words,
+        };
         !(wait.starts_with("XREAD") && reads(words[0]))
-            && words.iter().any(|word| [key, "DBSIZE", "KEYS", "FLUSHDB"].contains(word))
+            && named.iter().any(|word| [key, "DBSIZE", "KEYS", "FLUSHDB"].contains(word))
     })
 }
 

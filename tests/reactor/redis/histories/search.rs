@@ -9,6 +9,9 @@ use super::model::{Model, timeout_ms, uses};
 
 pub(super) const NEVER: u64 = u64::MAX;
 
+/// A search that has seen so many states fails. A crowd that may be served in any order has far more.
+const STATES_MAX: usize = 100_000;
+
 /// When a blocked client gets what a write has brought, from the strictest rule to the weakest.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Served {
@@ -50,10 +53,17 @@ impl Call {
 
 /// `calls` has those of each client in their order. The error tells how far the best order came.
 pub(super) fn check(calls: &[Vec<Call>], served: Served) -> Result<(), String> {
+    // Most histories keep the stricter rule too, whose search is far smaller.
+    if served == Served::Eventually && check(calls, Served::BeforeTheKeyIsUsed).is_ok() {
+        return Ok(());
+    }
     let mut search =
         Search { calls, served, seen: BTreeSet::new(), order: Vec::new(), dead_end: None };
     if search.completes(&State { ended: vec![0; calls.len()], model: Model::default() }) {
         return Ok(());
+    }
+    if search.seen.len() >= STATES_MAX {
+        return Err(format!("the search was given up after {STATES_MAX} states"));
     }
     Err(search.dead_end.expect("every failed search has one").1)
 }
@@ -98,7 +108,7 @@ impl<'a> Search<'a> {
         if self.open_calls(state).next().is_none() {
             return true;
         }
-        if !self.seen.insert(state.clone()) {
+        if self.seen.len() >= STATES_MAX || !self.seen.insert(state.clone()) {
             return false;
         }
         let mut objections = Vec::new();
@@ -148,10 +158,15 @@ impl<'a> Search<'a> {
         let horizon = deadline(&open[0]);
         let wait_of = |client: usize| &self.calls[client][state.ended[client]].command;
         let is_early = |call: &Call| {
-            woken.iter().any(|(key, &first)| uses(&call.command, key, wait_of(first)))
+            woken
+                .iter()
+                .any(|(key, &first)| uses((&call.command, &call.reply), key, wait_of(first)))
         };
+        let is_reader = |call: &Call| call.command.starts_with("XREAD");
         open.retain(|&(client, call)| match self.served {
             Served::Eventually if model.is_ready(client) => true,
+            // Readers take nothing from each other.
+            Served::BeforeTheKeyIsUsed if model.is_ready(client) && is_reader(call) => true,
             _ if model.is_ready(client) && !model.is_overdue(client) => {
                 woken.values().any(|&first| first == client)
             }
