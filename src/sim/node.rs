@@ -124,6 +124,7 @@ impl Node {
             let transport = out.gateways.map(|gateways| gateways.open(&config, map.clone(), now));
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);
+            reactor.note_cpu_wait(shape.cpu_wait);
             reactor.step(now, Input::LimitMesh { nodes: shape.mesh_max });
             reactor.step(now, Input::HoldVersion { newest: out.version_max });
             if shape.gathers {

@@ -58,6 +58,9 @@ const LITTLE_MEMORY_IN: u8 = 3;
 /// One of so many runs with forwarded Redis clients gathers its slots.
 const GATHERS_IN: u8 = 4;
 
+/// One of so many runs tells its cores that they are short of CPU time, so that they begin rounds on a beat.
+const SHORT_OF_CPU_IN: u8 = 4;
+
 impl Plan {
     /// What `seed` chooses.
     pub(super) fn of(seed: u64) -> Self {
@@ -77,6 +80,9 @@ impl Plan {
             maybe_shrink_memory(&mut shape, &mut random);
         }
         shape.gathers = gateways.is_some_and(|it| it.forward) && random.u8(..GATHERS_IN) == 0;
+        if random.u8(..SHORT_OF_CPU_IN) == 0 {
+            shape.cpu_wait = Micros::from_millis(1);
+        }
         Self { shape, habits, redis_habits, gateways, options, stormy, lifetime, upgrade_after }
     }
 

@@ -43,6 +43,8 @@ pub struct Shape {
     pub piece_bytes: usize,
     /// See `reactor::Input::LimitMesh`.
     pub mesh_max: usize,
+    /// See `reactor::Reactor::note_cpu_wait`.
+    pub cpu_wait: Micros,
     /// Whether single batches between nodes may be lost, doubled and overtaken by later ones, which no
     /// link of `io` does: there whole connections are.
     pub harsh_links: bool,
@@ -69,6 +71,7 @@ impl Shape {
             limits: Limits::STANDARD,
             piece_bytes: 256 << 10,
             mesh_max: usize::MAX,
+            cpu_wait: Micros(0),
             harsh_links: false,
             weather: Weather::fair(),
         }
