@@ -82,6 +82,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("RoomPromisedTwice", &["memory::groups_"]),
     ("ImagesOutgrowRoom", &["memory::images::"]),
     ("FullMemoryRefusesFrames", &["refusals::"]),
+    ("BeatForgetsReads", &["beat::"]),
 ];
 
 /// What the test that is generated from the table of commands must find by itself.

@@ -97,4 +97,6 @@ sunstar_base::planted_bugs! {
     ScriptWritesNotPrepared,
     /// A backup finishes a grouped transaction only in the slot that has its record.
     BackupFinishesKeepersOnly,
+    /// A `SET` on the direct path does not wait for the locks of others.
+    DirectWritePassesLock,
 }

@@ -82,4 +82,6 @@ sunstar_base::planted_bugs! {
     ExpiresByOwnClock,
     /// Each entry removes only some hundred due keys, and no extra entry is proposed for the rest.
     DueKeysPileUp,
+    /// Reads that have waited for a beat get no round until something else wakes their group.
+    BeatForgetsReads,
 }

@@ -24,8 +24,8 @@ fn rounds(cpu_wait: Micros, writes: bool) -> u64 {
         builder.encode_read(request, GROUP, out);
     };
     let (mut open, mut rounds) = (Vec::new(), 0);
-    // The last request has a beat and a round trip to be answered, and no later one to wake its group.
-    for k in 0..REQUESTS + 10 {
+    // The last request has a beat and a round trip to be answered, and no later one to wake its group. A heartbeat takes longer.
+    for k in 0..REQUESTS + 7 {
         if k < REQUESTS {
             client.sequence += 1;
             let write = client.frame(OperationKind::Put, &key, b"w");

@@ -297,7 +297,9 @@ impl Reactor {
             return;
         }
         while let Some(i) = self.host.core.beat.pop_reader() {
-            self.host.touch(i);
+            if !is_planted(PlantedBug::BeatForgetsReads) {
+                self.host.touch(i);
+            }
         }
         if self.backups.is_paused() {
             return;

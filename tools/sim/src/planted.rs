@@ -193,6 +193,10 @@ fn elsewhere(name: &str) -> Option<&'static str> {
             "only delays: the tests of the lock table see it"
         }
         "GuestSkipsEarlierKeys" => "clients push one element at a time: the reactor's tests",
+        "BeatForgetsReads" => "only delays: the reactor's tests see it",
+        "DirectWritePassesLock" => {
+            "takes a `SET` under another's lock: the state machine's own tests"
+        }
         "OwnDates" => "no client compares deadlines: the reactor's tests do",
         "WritesWhenFull" | "ReserveUsedUp" => {
             "disks are not full for long enough to use up what is set aside"

@@ -17,6 +17,7 @@ use crate::calls::words::Arguments;
 use crate::calls::work;
 use crate::locks::conflicts::Locker;
 use crate::locks::leases;
+use crate::planted::{PlantedBug, is_planted};
 
 /// More instructions than such a call takes, even if it replaces the longest value that an entry holds in its own bytes.
 pub(crate) const WORK_MAX: u64 = VALUE_MAX as u64;
@@ -57,7 +58,8 @@ fn may_write(tables: &SlotTables, at: Located, nonce: Option<u64>) -> bool {
             .is_some_and(|it| !leases::is_due(tables, it))
     });
     let locker = Locker { owner: nonce, seniority: None };
-    is_entered && locker.blocker(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none()
+    let is_free = locker.blocker(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none();
+    is_entered && (is_free || is_planted(PlantedBug::DirectWritePassesLock))
 }
 
 #[inline(never)]
