@@ -109,7 +109,8 @@ fn a_transaction_whose_script_is_killed_is_not_executed() {
     door.ask(runner, &multi(&format!("SET c 1; {}", eval(ENDLESS, "a b"))));
     door.pass(200);
     assert_eq!(door.call(operator, "SCRIPT KILL\r\nEXISTS c"), "+OK :0");
-    assert_eq!(door.heard(runner), format!("+OK +QUEUED +QUEUED {KILLED}"));
+    let aborted = KILLED.replace("ERR", "EXECABORT Transaction discarded because of:");
+    assert_eq!(door.heard(runner), format!("+OK +QUEUED +QUEUED {aborted}"));
 }
 
 #[test]

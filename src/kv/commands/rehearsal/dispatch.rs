@@ -121,6 +121,7 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let mut watched = watched.to_vec();
     let is_unchanged = with_rehearsal(space, |RunState { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
+        groups.link.0.borrow_mut().is_transaction = true;
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
         for [key, sign] in &watched {
             push_query(queries.entry(groups.slot_of(key)).or_default(), &[WATCHED, key, sign]);

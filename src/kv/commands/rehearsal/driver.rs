@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::LONG_KEY_MAX;
+use sunstar_base::signal::transaction_discarded;
 use sunstar_base::{Micros, Rules, Slot, sources};
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
@@ -96,7 +97,9 @@ impl Rehearsal {
     /// Makes this error the reply. The caller must not resume the rehearsal again, and so nothing of it is committed.
     pub fn abandon(&mut self, error: &str) {
         let mut mailbox = self.link.0.borrow_mut();
-        (mailbox.reply, mailbox.notes) = (Some(Err(error.to_owned())), Vec::new());
+        let error =
+            if mailbox.is_transaction { transaction_discarded(error) } else { error.to_owned() };
+        (mailbox.reply, mailbox.notes) = (Some(Err(error)), Vec::new());
         self.is_abandoned = true;
     }
 

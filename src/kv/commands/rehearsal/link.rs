@@ -60,6 +60,8 @@ pub(super) struct Mailbox {
     pub(super) script_time: Option<Micros>,
     /// The call merges those of several clients.
     pub(super) is_shared: bool,
+    /// The call has begun an `EXEC`.
+    pub(super) is_transaction: bool,
     /// Nobody waits for the rehearsal any more.
     pub(super) is_cancelled: bool,
 }
