@@ -21,7 +21,6 @@ use sunstar_store::collection::Kind;
 use sunstar_txn::guests::Seat;
 
 use super::lines::{hand_reply, leave, make_room, stand_before, waiter_at};
-use super::records::GUESTS_MAX;
 use super::reservations::{self, owner_of};
 use super::returns::{source_of, texts_of};
 use super::watchers::{end_lease, is_watcher};
@@ -33,6 +32,9 @@ use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, line_of};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, name_of};
+
+/// The most guests that one transaction serves. Its first run guesses that all succeed, so each that fails wastes so many.
+const GUESTS_MAX: usize = 128;
 
 /// A transaction serves no further guest once the replies have this many bytes. A moved element travels in its requests.
 const REPLIES_MAX: usize = 1 << 20;

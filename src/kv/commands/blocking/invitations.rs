@@ -13,15 +13,17 @@ use sunstar_store::table::{Entry, Name};
 use sunstar_txn::guests::INVITED;
 
 use super::lines::{members_of, waiter_of};
-use super::records::GUESTS_MAX;
 use super::reservations::owner_of;
 use super::watchers::{is_sociable, is_watcher};
 use crate::calls::Args;
 use crate::state::State;
 use crate::state::waiters::{StoppedLine, Waiter, token_of};
 
+/// The most clients that one entry invites to a key.
+const INVITED_MAX: usize = 1_024;
+
 /// The most places of a line that are looked at. A guest has two, and a watcher without a lease keeps its own.
-const PLACES_MAX: usize = 4 * GUESTS_MAX;
+const PLACES_MAX: usize = 4 * INVITED_MAX;
 
 /// Adds the invitations to the waiters that the entry has served.
 pub(crate) fn send(state: &mut State) {
@@ -46,7 +48,7 @@ fn invite(tables: &SlotTables, stopped: &StoppedLine, notices: &mut Vec<(u64, Ve
     // A guest stands right before its client's watcher, and the two count once.
     let mut follows_guest = false;
     let clients = waiters.filter(|(_, it)| !std::mem::replace(&mut follows_guest, it.is_guest()));
-    for (name, waiter) in clients.take(elements.saturating_sub(1).min(GUESTS_MAX)) {
+    for (name, waiter) in clients.take(elements.saturating_sub(1).min(INVITED_MAX)) {
         if !is_watcher(&waiter) {
             continue;
         }

@@ -16,6 +16,3 @@ pub(super) fn place_of(line: u64) -> (Slot, [u8; 9]) {
     let slot = Slot::new(u16::from_le_bytes([name[1], name[2]]) % SLOT_COUNT);
     (slot.expect("below the count"), name)
 }
-
-/// The most guests that one transaction serves, and that one entry invites to a key.
-pub(super) const GUESTS_MAX: usize = 1_024;
