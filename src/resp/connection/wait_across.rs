@@ -45,7 +45,7 @@ pub(crate) enum WaitPhase {
     Serving(usize),
     /// The client is a guest in the line of the key at this position.
     Guest(usize),
-    /// At the timeout, one read of all the command's lists shows whether any exists.
+    /// At the timeout, one read of all the command's sources shows whether any exists.
     Confirming,
     /// The command runs once more at its timeout.
     Concluding,

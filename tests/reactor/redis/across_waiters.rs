@@ -249,6 +249,31 @@ fn a_waiter_in_the_queue_of_a_lock_does_not_wait_for_its_own_reservation() {
     }
 }
 
+/// The older worker is passed over while its gateway stalls, and its timeout ends while the key is reserved for the younger one.
+#[test]
+fn a_wait_does_not_time_out_beside_an_element_that_a_younger_one_will_leave() {
+    let mut door = doors(3).last().expect("three groups");
+    for (wait, write, reply) in &WAITS[..6] {
+        let [older, younger, writer] = [1, 3, 2].map(|node| door.connect_to(node));
+        door.ask(older, &wait.replace('#', "3.5"));
+        door.pass(QUIET);
+        door.stall(NodeId(1));
+        door.pass(3_300);
+        block(&mut door, younger, wait);
+        door.stall(NodeId(3));
+        door.call(
+            writer,
+            &format!("{write}{}", if write.starts_with('Z') { " 1 y" } else { " x" }),
+        );
+        door.pass(300);
+        door.stalled.retain(|&(gateway, _)| gateway != NodeId(1));
+        door.pass(1_100);
+        door.stalled.clear();
+        let replies = [older, younger].map(|it| door.hear(it).replace('y', "x"));
+        assert_eq!(replies, [*reply; 2], "{wait}");
+    }
+}
+
 #[test]
 fn opposed_moves_that_are_woken_together_both_end() {
     for mut door in doors(3) {
@@ -289,6 +314,20 @@ fn a_key_that_changes_its_type_ends_no_wait() {
             assert_eq!(door.hear(worker), "", "{wait}");
             door.call(writer, &format!("FLUSHDB\r\n{write}"));
             assert_eq!(door.hear(worker), reply, "{wait}");
+        }
+    }
+}
+
+#[test]
+fn a_wait_whose_key_has_got_another_type_times_out() {
+    for mut door in doors(3) {
+        let [worker, writer] = [1, 2].map(|node| door.connect_to(node));
+        for (wait, ..) in &WAITS[..6] {
+            door.ask(worker, &wait.replace('#', "0.1"));
+            door.pass(QUIET);
+            door.call(writer, "SET b text");
+            assert_eq!(door.await_replies(worker, 1), "*-1", "{wait}");
+            door.call(writer, "DEL b");
         }
     }
 }

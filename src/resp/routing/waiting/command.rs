@@ -140,16 +140,20 @@ impl<'a> BlockingCommand<'a> {
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 
-    /// For a pop from lists: a read that counts how many of the lists exist.
-    pub(super) fn count_of_lists(&self) -> Option<Work> {
-        (self.pops() && matches!(self.command.id, Id::List(_))).then(|| {
-            let call = self.scope.around(&call_of([&b"EXISTS"[..]].iter().chain(&self.keys)));
-            Work::command(
-                call.into(),
-                self.keys.iter().map(|key| Slot::of_key(key)).collect(),
-                Traits::READS,
-            )
+    /// For a pop or a move: one read that shows whether any of its sources may have an element.
+    pub(super) fn look_at_sources(&self) -> Option<Work> {
+        // A pop that has waited passes over a key of another type, but a move would fail.
+        let name: &[u8] = if self.moves() { b"TYPE" } else { b"EXISTS" };
+        (!self.reads_streams()).then(|| {
+            let call = self.scope.around(&call_of([name].iter().chain(self.sources())));
+            let slots = self.sources().iter().map(|key| Slot::of_key(key)).collect();
+            Work::command(call.into(), slots, Traits::READS)
         })
+    }
+
+    /// Whether the reply to [`Self::look_at_sources`] makes a last try worthwhile.
+    pub(super) fn has_source(&self, reply: &[u8]) -> bool {
+        if self.moves() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
     }
 
     fn has_ids(&self) -> bool {

@@ -65,10 +65,12 @@ impl Router {
                 wait.last_ids = Some(ids);
                 self.watch(cx, state, command)
             }
-            (WaitPhase::Confirming, Some(Ok(count))) if count == b":0\r\n" => {
+            (WaitPhase::Confirming, Some(Ok(reply))) if !command.has_source(&reply) => {
                 end(state, Ending::Timeout)
             }
             (WaitPhase::Confirming, Some(Ok(_))) => self.conclude(cx, state, command),
+            // A last pop has found nothing. A source of another type would be counted again and again.
+            (WaitPhase::Concluding, None) => end(state, Ending::Timeout),
             (WaitPhase::Looking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
                 self.try_up_to(cx, state, command, (u32::from_le_bytes(position) as usize, false))
             }
@@ -153,10 +155,11 @@ impl Router {
                 Verdict::Wait
             }
             // The watchers have looked at different moments, between which another client's `BLMOVE` may have been served.
+            // Nor have they waited for younger clients' reservations, behind which an element may be left.
             (Wakeup::Nothing | Wakeup::Invited(_), None)
                 if wait.unwatched == 0
                     && is_atomic
-                    && let Some(work) = command.count_of_lists() =>
+                    && let Some(work) = command.look_at_sources() =>
             {
                 watchers::dismiss_all(cx, wait);
                 self.run_try(cx, state, WaitPhase::Confirming, work)
