@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use super::tables::SlotTables;
-use crate::table::{Entry, Table};
+use crate::table::{COUNTED_MIN, Entry, Table};
 
 /// An image is measured, and let go of, in so many parts.
 pub const IMAGE_PAGES: usize = PAGES;
@@ -17,8 +17,8 @@ pub const IMAGE_PAGES: usize = PAGES;
 /// Of a table so many blocks are looked at, within these bounds: one in 16, and one for every 256 KiB.
 const SAMPLES_RANGE: (usize, usize) = (4, 2_048);
 
-/// The entries of a table with smaller ones on average are not looked at.
-const SMALL_ENTRY_BYTES: u64 = 1 << 10;
+/// The entries of a table with smaller ones on average are not looked at, because their copies share nothing.
+const SMALL_ENTRY_BYTES: u64 = ENTRY_BYTES + COUNTED_MIN as u64;
 
 /// What an entry takes beside its bytes, about.
 const ENTRY_BYTES: u64 = 64;
@@ -89,14 +89,13 @@ pub(crate) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
     (cost / samples as u64 * blocks as u64).min(bytes)
 }
 
-/// What an entry costs whose block was copied. The copy of a large collection or a long string shares its nodes.
+/// What an entry costs whose block was copied. The copy may share a long run, or the nodes of a collection or string.
 fn of_entry(old: &Entry, table: &Table) -> u64 {
+    let new = table.named(old.name());
     let large = old.large().map_or(0, |large| {
-        let new = table.named(old.name()).and_then(Entry::large);
-        new.map_or_else(|| large.cost(), |new| large.unshared_cost(new))
+        new.and_then(Entry::large).map_or_else(|| large.cost(), |new| large.unshared_cost(new))
     });
-    let long = old
-        .long()
-        .map_or(0, |string| string.unshared_cost(table.named(old.name()).and_then(Entry::long)));
-    ENTRY_BYTES + old.len() as u64 + large + long
+    let long = old.long().map_or(0, |string| string.unshared_cost(new.and_then(Entry::long)));
+    let run = if new.is_some_and(|new| new.shares_run(old)) { 0 } else { old.len() as u64 };
+    ENTRY_BYTES + run + large + long
 }

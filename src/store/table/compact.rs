@@ -3,9 +3,14 @@
 //! Key and content are one run of bytes. Held in place it costs no allocation, no pointer to follow and no
 //! allocator overhead; otherwise it costs one of each. The expiry is always held in place, so that a search for
 //! what is due follows no pointer.
+//!
+//! A write beside a snapshot clones all entries of its block. So clones share a long run, and only the one that is written
+//! gets new storage.
 
-use std::mem;
+use std::rc::Rc;
+use std::{iter, mem};
 
+use crate::allocation::allocated;
 use crate::collection::{Kind, Large};
 use crate::string::LongString;
 
@@ -17,6 +22,12 @@ pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 /// Heap storage comes in multiples of it, as allocators hand it out.
 const GRAIN: usize = 16;
 
+/// Clones copy a shorter run, which costs about as much as to count its references.
+pub(crate) const COUNTED_MIN: usize = 256;
+
+/// What `Rc` stores before its value.
+const COUNTS_BYTES: usize = 2 * size_of::<usize>();
+
 const _: () = assert!(size_of::<Compact>() == 40, "tag, lengths and bytes share five words");
 
 /// The key is the first `key` bytes, and the content runs from there to `end`. `kind` is `None` for a string.
@@ -26,6 +37,7 @@ const _: () = assert!(size_of::<Compact>() == 40, "tag, lengths and bytes share 
 pub(crate) enum Compact {
     Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
     Heap { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Box<[u8]> },
+    Counted { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Rc<[u8]> },
     Shared { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<Beside> },
 }
 
@@ -56,8 +68,10 @@ impl Compact {
 
     #[inline]
     pub(crate) const fn kind(&self) -> Option<Kind> {
-        let (Self::Inline { kind, .. } | Self::Heap { kind, .. } | Self::Shared { kind, .. }) =
-            self;
+        let (Self::Inline { kind, .. }
+        | Self::Heap { kind, .. }
+        | Self::Counted { kind, .. }
+        | Self::Shared { kind, .. }) = self;
         *kind
     }
 
@@ -65,6 +79,7 @@ impl Compact {
     pub(crate) const fn database(&self) -> u8 {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
+        | Self::Counted { database, .. }
         | Self::Shared { database, .. }) = self;
         *database
     }
@@ -73,6 +88,7 @@ impl Compact {
     pub(crate) const fn in_database(mut self, number: u8) -> Self {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
+        | Self::Counted { database, .. }
         | Self::Shared { database, .. }) = &mut self;
         *database = number;
         self
@@ -88,7 +104,9 @@ impl Compact {
     pub(crate) const fn expiry(&self) -> u64 {
         match self {
             Self::Inline { bytes, .. } => u64::from_le_bytes(*bytes.last_chunk().expect(HAS_ROOM)),
-            Self::Heap { expiry, .. } | Self::Shared { expiry, .. } => *expiry,
+            Self::Heap { expiry, .. }
+            | Self::Counted { expiry, .. }
+            | Self::Shared { expiry, .. } => *expiry,
         }
     }
 
@@ -97,6 +115,7 @@ impl Compact {
         match self {
             Self::Inline { key, bytes, .. } => &bytes[..usize::from(*key)],
             Self::Heap { key, storage, .. } => &storage[..*key as usize],
+            Self::Counted { key, storage, .. } => &storage[..*key as usize],
             Self::Shared { key, .. } => key,
         }
     }
@@ -106,6 +125,7 @@ impl Compact {
         match self {
             Self::Inline { key, end, bytes, .. } => &bytes[usize::from(*key)..usize::from(*end)],
             Self::Heap { key, end, storage, .. } => &storage[*key as usize..*end as usize],
+            Self::Counted { key, end, storage, .. } => &storage[*key as usize..*end as usize],
             Self::Shared { .. } => &[],
         }
     }
@@ -117,6 +137,9 @@ impl Compact {
                 &mut bytes[usize::from(*key)..usize::from(*end)]
             }
             Self::Heap { key, end, storage, .. } => &mut storage[*key as usize..*end as usize],
+            Self::Counted { key, end, storage, .. } => {
+                &mut Rc::make_mut(storage)[*key as usize..*end as usize]
+            }
             Self::Shared { .. } => &mut [],
         }
     }
@@ -127,6 +150,7 @@ impl Compact {
         match self {
             Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
             Self::Heap { end, storage, .. } => &storage[..*end as usize],
+            Self::Counted { end, storage, .. } => &storage[..*end as usize],
             Self::Shared { key, .. } => key,
         }
     }
@@ -136,7 +160,7 @@ impl Compact {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Inline { end, .. } => usize::from(*end),
-            Self::Heap { end, .. } => *end as usize,
+            Self::Heap { end, .. } | Self::Counted { end, .. } => *end as usize,
             Self::Shared { key, .. } => key.len(),
         }
     }
@@ -182,6 +206,11 @@ impl Compact {
             {
                 (*kind, *end, *expiry) = (new_kind, long(new), new_expiry);
             }
+            Self::Counted { kind, end, expiry, storage, .. }
+                if is_own(storage) && (new..=room_for(new)).contains(&storage.len()) =>
+            {
+                (*kind, *end, *expiry) = (new_kind, long(new), new_expiry);
+            }
             _ => {
                 let new = Self::new(new_kind, self.key(), content, new_expiry);
                 return *self = new.in_database(self.database());
@@ -195,7 +224,7 @@ impl Compact {
         let is_inline = fits_inline(self.len(), new);
         match self {
             Self::Inline { bytes, .. } if is_inline => write_expiry(bytes, new),
-            Self::Heap { expiry, .. } if !is_inline => *expiry = new,
+            Self::Heap { expiry, .. } | Self::Counted { expiry, .. } if !is_inline => *expiry = new,
             Self::Shared { expiry, .. } => *expiry = new,
             _ => self.rebuild(self.content().len(), new),
         }
@@ -218,6 +247,10 @@ impl Compact {
                 storage[old..new].copy_from_slice(tail);
                 *end = long(new);
             }
+            Self::Counted { end, storage, .. } if new <= storage.len() => {
+                Rc::make_mut(storage)[old..new].copy_from_slice(tail);
+                *end = long(new);
+            }
             _ => {
                 let parts = [self.key(), self.content(), tail];
                 *self = Self::on_heap(self.kind(), parts, expiry, room_for(new))
@@ -233,6 +266,9 @@ impl Compact {
             Self::Heap { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
                 *end = long(new);
             }
+            Self::Counted { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
+                *end = long(new);
+            }
             _ => self.rebuild(length, expiry),
         }
     }
@@ -246,14 +282,39 @@ impl Compact {
     /// A copy of `parts`, the key first, with room for `room` bytes or a little more.
     fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, room: usize) -> Self {
         let room = room.next_multiple_of(GRAIN);
+        let (key, end) = (long(parts[0].len()), long(parts.iter().map(|it| it.len()).sum()));
+        if is_counted(room) {
+            let mut storage: Rc<[u8]> = iter::repeat_n(0, room).collect();
+            parts.into_iter().fold(Rc::make_mut(&mut storage), |free, part| {
+                let (filled, rest) = free.split_at_mut(part.len());
+                filled.copy_from_slice(part);
+                rest
+            });
+            return Self::Counted { kind, database: 0, key, end, expiry, storage };
+        }
         let mut storage = Vec::with_capacity(room);
         for part in parts {
             storage.extend_from_slice(part);
         }
-        let (key, end) = (long(parts[0].len()), long(storage.len()));
         storage.resize(room, 0);
         Self::Heap { kind, database: 0, key, end, expiry, storage: storage.into_boxed_slice() }
     }
+
+    /// Whether both hold their runs in the same storage.
+    pub(crate) fn shares_run(&self, other: &Self) -> bool {
+        std::ptr::eq(self.run().as_ptr(), other.run().as_ptr())
+    }
+}
+
+/// Whether clones share storage of this size. The counts must fit into what the allocator adds anyway: replicas refuse
+/// commands by an entry's footprint, which knows nothing of them.
+fn is_counted(room: usize) -> bool {
+    room >= COUNTED_MIN && (room + COUNTS_BYTES) as u64 <= allocated(room as u64)
+}
+
+#[inline]
+fn is_own(storage: &Rc<[u8]>) -> bool {
+    Rc::strong_count(storage) == 1
 }
 
 const HAS_ROOM: &str = "an expiry is shorter than what is held in place";
@@ -304,11 +365,12 @@ mod tests {
     fn holds_what_a_vector_would() {
         let mut rng = fastrand::Rng::with_seed(7);
         let (mut compact, mut model) = (Compact::new(None, b"key", b"", 0), Vec::new());
-        let mut expiry = 0;
+        let (mut expiry, mut kept) = (0, (compact.clone(), Vec::new()));
         for step in 0..20_000 {
-            let content: Vec<u8> = (0..rng.usize(..50)).map(|_| rng.u8(..)).collect();
+            let length_max = if step / 100 % 2 == 0 { 50 } else { 3 * COUNTED_MIN };
+            let content: Vec<u8> = (0..rng.usize(..length_max)).map(|_| rng.u8(..)).collect();
             let other = if rng.bool() { 0 } else { rng.u64(1..) };
-            match rng.u8(..8) {
+            match rng.u8(..9) {
                 0..3 => {
                     compact.set(None, &content, other);
                     (model, expiry) = (content, other);
@@ -321,6 +383,10 @@ mod tests {
                     model.truncate(content.len());
                     compact.truncate(model.len(), expiry);
                 }
+                6 => {
+                    compact.content_mut().reverse();
+                    model.reverse();
+                }
                 _ => {
                     compact.append(&content[..content.len() / 4], expiry);
                     model.extend_from_slice(&content[..content.len() / 4]);
@@ -329,13 +395,27 @@ mod tests {
             let copy = compact.clone();
             assert_eq!((copy.key(), copy.content()), (&b"key"[..], &model[..]), "step {step}");
             assert!(expiry == 0 || copy.expiry() == expiry, "step {step}");
+            assert_eq!(kept.0.content(), kept.1, "step {step} has changed a clone");
+            if rng.bool() {
+                kept = (copy, model.clone());
+            }
         }
+    }
+
+    #[test]
+    fn clones_share_a_long_run_if_that_takes_no_more_memory() {
+        let is_shared = |length| {
+            let compact = Compact::new(None, &[1; 16], &vec![2; length], 0);
+            compact.clone().shares_run(&compact)
+        };
+        assert_eq!([128, 992, 993, 1_024].map(is_shared), [false, true, false, true]);
     }
 
     #[test]
     fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
         let room = |compact: &Compact| match compact {
             Compact::Heap { storage, .. } => storage.len(),
+            Compact::Counted { storage, .. } => storage.len(),
             _ => 0,
         };
         let mut compact = Compact::new(None, b"key", &[1; 1000], 0);

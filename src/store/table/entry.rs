@@ -184,6 +184,11 @@ impl Entry {
         self.bytes.beside().is_some()
     }
 
+    /// Whether it holds key and value in the same storage as another, of which it is a clone.
+    pub(crate) fn shares_run(&self, other: &Self) -> bool {
+        self.bytes.shares_run(&other.bytes)
+    }
+
     /// Key and value in one run.
     #[inline]
     pub(crate) fn run(&self) -> &[u8] {

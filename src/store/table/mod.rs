@@ -9,7 +9,7 @@
 //! From the ninth key on a vector and a hash index take over.
 //!
 //! Tables are reference-counted: a clone shares its content, and the first write to either copies what
-//! it touches: a block of a few keys with their values, the index if keys come or go.
+//! it touches: a block of a few keys with their short values, the index if keys come or go.
 
 mod chunks;
 mod compact;
@@ -29,6 +29,7 @@ use self::hash_index::HashIndex;
 use crate::allocation::Bytes;
 
 pub use self::chunks::CHUNK;
+pub(crate) use self::compact::COUNTED_MIN;
 pub(crate) use self::deadlines::Due;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
