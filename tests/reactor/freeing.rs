@@ -88,10 +88,39 @@ fn a_log_grows_as_large_as_its_state_while_the_volume_has_room() {
     let (often, short) = overwrite(&mut cluster, scarce);
     let (seldom, long) = overwrite(&mut cluster, ample);
     assert!((3..=6).contains(&seldom) && often >= 2 * seldom, "{often}, then {seldom} snapshots");
-    assert!(short < 12 && (13..12 + short).contains(&long), "{short}, then {long} segments");
+    // The log grows by half of the state while a snapshot is written.
+    assert!(short < 12 && (13..18 + short).contains(&long), "{short}, then {long} segments");
     overwrite(&mut cluster, scarce);
     assert!(cluster.status(id).log_segments <= short, "it is cut once room is scarce");
     cluster.restart_all();
     cluster.run_until(5_000, Cluster::is_settled_and_up);
     assert_eq!(client.get(&mut cluster, &keys[99]), Some(vec![7; 32_000]));
+}
+
+#[test]
+fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce() {
+    const STATE_BYTES: u64 = 400 * 32_000;
+    // Overwrites the state until a snapshot begins, and returns how many milliseconds that then takes beside a quiet log.
+    let milliseconds = |is_scarce: bool| {
+        let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
+        cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+        let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
+        let note = |cluster: &mut Cluster, free_bytes| {
+            cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(free_bytes);
+        };
+        for at in 0.. {
+            let key = key_of(&cluster, BUSY, &format!("k{}-", at % 400));
+            note(&mut cluster, u64::MAX);
+            client.write(&mut cluster, OperationKind::Put, &key, &vec![7; 32_000]);
+            if at >= 400 && cluster.status(id).makes_snapshot {
+                break;
+            }
+        }
+        note(&mut cluster, if is_scarce { 0 } else { u64::MAX });
+        let (before, began) = (cluster.status(id).snapshots, cluster.now);
+        cluster.run_until(2_000, |cluster| cluster.status(id).snapshots > before);
+        cluster.now.since(began).0 / 1_000
+    };
+    let (paced, hurried) = (milliseconds(false), milliseconds(true));
+    assert!(paced.abs_diff(STATE_BYTES / 32_000) < 40 && hurried < paced / 3, "{paced}, {hurried}");
 }

@@ -79,7 +79,7 @@ impl Core {
         assert!(self.snapshots.making.is_none(), "one snapshot at a time on a core");
         let number = self.next_number();
         self.snapshots.making =
-            Some(Making { number, group, purpose, stream, offset: 0, ended: false });
+            Some(Making { number, group, purpose, stream, offset: 0, ended: false, pace: None });
         self.snapshots.piece_due = true;
         self.snapshots.write_due_piece(effects);
     }

@@ -31,6 +31,7 @@ use crate::host::Host;
 use crate::memory::shrinking::cover_shrunk;
 use crate::merging::outlet::{ask_to_cover, may_skip};
 use crate::merging::turn::cover_lanes;
+use crate::state::snapshots::pace::Pace;
 use crate::state::storage::Rewriting;
 use crate::state::storage::old_entries::Wanted;
 
@@ -44,7 +45,7 @@ const SNAPSHOT_PART: u64 = 64;
 /// Goes on with the snapshot being written, begins one that is due, and frees the oldest segment if
 /// there are too many.
 pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
-    host.core.snapshots.write_due_piece(effects);
+    go_on_making(host, now, effects);
     if host.core.snapshots.can_make(now) {
         begin_install(host, now, effects);
     }
@@ -71,6 +72,18 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     }
 }
 
+fn go_on_making(host: &mut Host, now: Time, effects: &mut Effects) {
+    let core = &mut host.core;
+    // A slow snapshot keeps its log and the values that are overwritten for longer. Writes wait if either runs out of room.
+    let is_urgent = core.snapshots.piece_due
+        && (core.retention.segments_afforded == 0
+            || core.memory.image_bytes > core.image_room() / 2);
+    let (_, logged, _) = core.persistence.totals();
+    if !core.snapshots.rests(now, logged, is_urgent) {
+        core.snapshots.write_due_piece(effects);
+    }
+}
+
 fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Effects) {
     let mut holders = Vec::new();
     host.core.persistence.log().groups_holding_oldest(&mut holders);
@@ -89,6 +102,8 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
         // A suspended replica gets its snapshot in the turn in which its call ends.
         if !host.replicas[i].machine.is_suspended() {
             host.core.make_trim(&mut host.replicas[i], effects);
+            let (_, logged, _) = host.core.persistence.totals();
+            host.core.snapshots.slow_down(Pace { began: now, logged });
         }
     } else if holders.iter().any(|holder| is_to_be_covered(host, now, holder.group)) {
         // The state of a lane's group is elsewhere: its snapshot is awaited.

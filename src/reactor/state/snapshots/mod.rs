@@ -1,5 +1,6 @@
 //! The snapshots that a core is writing, sending and restoring.
 
+pub(crate) mod pace;
 pub(crate) mod receiving;
 pub(crate) mod sendings;
 pub(crate) mod stream;
@@ -12,6 +13,7 @@ use sunstar_kv::{Machine, Remains};
 use sunstar_merge::Cut;
 use sunstar_raft::SnapshotMeta;
 
+use self::pace::Pace;
 use self::receiving::Receiving;
 use self::sendings::Sendings;
 use self::stream::SnapshotStream;
@@ -46,6 +48,8 @@ pub(crate) struct Snapshots {
     pub making: Option<Making>,
     /// Whether the last piece of `making` is written and the next one is due.
     pub piece_due: bool,
+    /// Until when that piece waits for the snapshot's pace.
+    rests_until: Option<Time>,
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
@@ -66,7 +70,7 @@ impl Snapshots {
         if !self.restoring.is_empty() {
             return Some(Time(0));
         }
-        self.sendings.deadline().into_iter().chain(self.paused_until).min()
+        self.sendings.deadline().into_iter().chain(self.paused_until).chain(self.rests_until).min()
     }
 
     /// Sends this turn's pieces to followers.
@@ -167,6 +171,21 @@ impl Snapshots {
         self.installs.pop_front()
     }
 
+    /// Slows the snapshot that is being written down to this pace.
+    pub(crate) fn slow_down(&mut self, pace: Pace) {
+        self.making.iter_mut().for_each(|making| making.pace = Some(pace));
+    }
+
+    /// Whether the next piece has to wait for the snapshot's pace. `logged`: the bytes that the log has taken since start.
+    /// A snapshot loses its pace if it `is_urgent`, or if a received state waits behind it.
+    pub(crate) fn rests(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
+        self.rests_until = self.making.as_mut().filter(|_| self.piece_due).and_then(|making| {
+            making.pace.take_if(|_| is_urgent || !self.installs.is_empty());
+            Some(making.pace?.due(making.offset, logged)).filter(|&due| now < due)
+        });
+        self.rests_until.is_some()
+    }
+
     /// Hands the next piece of the snapshot being written to the disk, once the one before is
     /// written.
     pub(crate) fn write_due_piece(&mut self, effects: &mut Effects) {
@@ -213,6 +232,8 @@ pub(crate) struct Making {
     pub offset: u64,
     /// Whether the last piece was handed out.
     pub ended: bool,
+    /// `None` at full speed.
+    pub pace: Option<Pace>,
 }
 
 /// Why a snapshot is written to this node's disk.
