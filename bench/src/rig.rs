@@ -25,7 +25,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "3")]
     pub(crate) rounds: NonZeroUsize,
     /// Whole seconds of each.
-    #[arg(long, default_value = "2")]
+    #[arg(long, default_value = "3")]
     pub(crate) seconds: NonZeroU32,
     /// Keys that commands choose from at random. The other data sets grow in proportion.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..=50_000_000))]
