@@ -153,18 +153,22 @@ fn a_wiped_founder_that_starts_before_its_peers_starts_over() {
 }
 
 #[test]
-fn founders_that_are_all_wiped_begin_no_group_again() {
+fn founders_that_are_all_wiped_form_no_group_again() {
     let mut cluster = grown(2, 3, &[]);
     for node in &mut cluster.nodes()[..2] {
         wipe(node);
         node.config_mut().listen_at_first_start();
     }
     cluster.nodes()[..2].iter_mut().for_each(Node::start);
-    for node in &cluster.all()[..2] {
+    let has_replicas = |node: &&Node| {
         assert_eq!(identity(node), identity(&cluster.all()[2]));
         let status = node.status().expect("it runs");
-        assert!(status.groups().is_empty() && !node.is_ready(), "{status:?}");
-    }
+        let is_idle = status.groups().iter().all(|it| it.doubt.is_some() && it.term == 0);
+        assert!(is_idle && !node.is_ready(), "{status:?}");
+        !status.groups().is_empty()
+    };
+    // A founder that hears the other one before `n3` begins replicas in doubt. They wait for those of the other, which has none.
+    assert!(cluster.all()[..2].iter().filter(has_replicas).count() < 2);
 }
 
 #[test]
