@@ -70,7 +70,9 @@ impl Router {
             }
             (WaitPhase::Confirming, Some(Ok(_))) => self.conclude(cx, state, command),
             // A last pop has found nothing. A source of another type would be counted again and again.
-            (WaitPhase::Concluding, None) => end(state, Ending::Timeout),
+            (WaitPhase::Concluding, None) if command.pops() && command.once.is_none() => {
+                end(state, Ending::Timeout)
+            }
             (WaitPhase::Looking, Some(Ok(found))) if let Ok(position) = found[..].try_into() => {
                 self.try_up_to(cx, state, command, (u32::from_le_bytes(position) as usize, false))
             }
