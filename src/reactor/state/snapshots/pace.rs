@@ -1,7 +1,7 @@
 //! How fast a snapshot is written that only has to keep the log short.
 //!
 //! At full speed it would fill the disk's queue, and each write of the log would wait there. But it need only free the log
-//! faster than that grows. Source: ScyllaDB's controllers, which pace compaction by its backlog.
+//! faster than that grows. Scylla paces its compactions by their backlog for the same reason.
 
 use sunstar_base::{Micros, Time};
 
