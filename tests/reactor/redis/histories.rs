@@ -67,12 +67,18 @@ fn waits_on_twelve_groups_are_serial() {
 
 #[test]
 fn crowds_of_waiters_on_three_groups_are_serial() {
-    run_each(3, Workload::crowded);
+    run_each(3, seeds(), Workload::crowded);
 }
 
 #[test]
 fn crowds_of_waiters_on_twelve_groups_are_serial() {
-    run_each(12, Workload::crowded);
+    run_each(12, seeds(), Workload::crowded);
+}
+
+/// In this seed a key is released while its slot is locked as a whole, and the first in its line has left.
+#[test]
+fn a_line_that_cannot_be_changed_is_served_to_its_end() {
+    run_each(12, 222..223, |random| Workload::new(random, true));
 }
 
 #[test]
@@ -100,11 +106,11 @@ fn door(groups: u32, seed: u64) -> Door {
 }
 
 fn run(groups: u32, blocks: bool) {
-    run_each(groups, |random| Workload::new(random, blocks));
+    run_each(groups, seeds(), |random| Workload::new(random, blocks));
 }
 
-fn run_each(groups: u32, draw: impl Fn(Rng) -> Workload) {
-    for seed in seeds() {
+fn run_each(groups: u32, seeds: Range<u64>, draw: impl Fn(Rng) -> Workload) {
+    for seed in seeds {
         let change = match seed % 5 {
             3 => Change::Leader,
             4 if groups > 1 => Change::Slot,

@@ -210,9 +210,10 @@ fn serve_key(space: &mut Keyspace<'_>, (kind, key): (Kind, &[u8]), before: u64, 
         let ready = (space.scope.database, key);
         let source = returns::source_of(space, (key, line), *serial);
         space.within(slot, Scope::default(), |space| {
-            if waiter
-                .is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter }, ready))
-            {
+            let has_ended = waiter
+                .is_none_or(|waiter| maybe_serve(space, &name, Waiter { source, ..waiter }, ready));
+            // The line of a slot that is locked as a whole cannot be changed, so its ended waiters keep their ranks.
+            if has_ended && space.tables().serves(Slot::of_key(key)) {
                 leave(space, &name, &[line]);
             } else {
                 rank += 1;
