@@ -153,6 +153,19 @@ impl Command {
         self.has(Flags::READONLY)
     }
 
+    /// The only position that can hold a key, as with most commands. That saves searching [`Self::keys`].
+    ///
+    /// A container such as `MEMORY` may have fewer arguments than that.
+    #[inline]
+    pub const fn only_key(&self) -> Option<usize> {
+        match *self.keys {
+            [Keys { search: Search::Range, first, last, .. }] if first == last => {
+                Some(first.unsigned_abs() as usize)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether its arity permits `count` arguments.
     #[inline]
     pub const fn accepts(&self, count: usize) -> bool {

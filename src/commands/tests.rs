@@ -62,6 +62,23 @@ fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
 }
 
 #[test]
+fn a_search_for_keys_finds_no_other_than_the_only_key() {
+    for command in rows() {
+        let Some(at) = command.only_key() else { continue };
+        for count in (1..12).filter(|&count| command.accepts(count)) {
+            let found = command.keys.iter().flat_map(|keys| keys.find(count, |_| b"1"));
+            assert!(
+                found.eq((at < count).then_some(at)),
+                "{} with {count} arguments",
+                command.name
+            );
+        }
+    }
+    let only_keys = [Id::GET, Id::DEL, Id::RENAME, Id::EVAL].map(|id| id.command().only_key());
+    assert_eq!(only_keys, [Some(1), None, None, None]);
+}
+
+#[test]
 fn categories_follow_from_family_flags_and_risk() {
     let tags = |id: Id| id.command().categories().tags().collect::<Vec<_>>().join(" ");
     assert_eq!(tags(Id::BLPOP), "@write @blocking @list @slow");

@@ -38,10 +38,26 @@ impl Unfit {
     }
 }
 
+/// Like [`slot_of`], for the keys of a command whose arity is checked.
+///
+/// # Errors
+/// As for [`slot_of`].
+#[inline]
+pub(crate) fn slot_of_command<'a>(
+    command: &Command,
+    args: Args<'a>,
+) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
+    match command.only_key().and_then(|at| args.get(at)) {
+        Some(key) => Ok(Some((key, checked_slot(key)?))),
+        None => slot_of(of(command, args)),
+    }
+}
+
 /// The first key and the slot of all keys; `None` if there is no key.
 ///
 /// # Errors
 /// If the keys are in different slots, or one is too long.
+#[inline(never)]
 pub(crate) fn slot_of<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
