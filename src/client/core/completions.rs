@@ -115,19 +115,34 @@ impl Completions {
         if self.long.take().is_some() {
             self.current = Vec::new();
         }
-        let Row { ticket, outcome, evidence, value, begins_buffer, is_long } =
-            self.rows.pop_front()?;
+        // Field by field: moving a whole row also moves its padding, in pieces that stall the processor.
+        let Row { ticket, ref outcome, ref evidence, ref value, begins_buffer, is_long } =
+            *self.rows.front()?;
         self.long = is_long.then(|| value.clone());
         if begins_buffer {
             self.current = self.buffers.pop_front().expect("supplied with its rows");
         }
-        let outcome = match outcome {
-            Outcome::Applied(applied) if !value.is_empty() => {
-                Outcome::Applied(Applied { value: &self.current[value], ..applied })
+        let value = if value.is_empty() { &[] } else { &self.current[value.clone()] };
+        let outcome = match *outcome {
+            Outcome::Applied(Applied { effect, number, place, .. }) => {
+                Outcome::Applied(Applied { effect, number, value, place })
             }
-            other => other,
+            Outcome::Rejected(rejection) => Outcome::Rejected(rejection),
+            Outcome::Unknown(doubt) => Outcome::Unknown(doubt),
         };
-        Some(Completion { ticket, outcome, evidence })
+        let Evidence { session, sequence, place, atomic } = *evidence;
+        self.rows.pop_front();
+        Some(Completion {
+            ticket,
+            outcome,
+            evidence: Evidence { session, sequence, place, atomic },
+        })
+    }
+
+    /// The ticket of the oldest.
+    #[inline]
+    pub(super) fn next_ticket(&self) -> Option<u64> {
+        self.rows.front().map(|row| row.ticket)
     }
 
     /// The buffer of the row that was taken last, if its value is long, and where in it that lies.

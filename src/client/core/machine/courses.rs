@@ -8,6 +8,8 @@
 //!               └── strays, at the next poll ◀── a channel certainly did not execute it
 //! ```
 
+use std::slice;
+
 use sunstar_base::{GroupId, Micros, Slot};
 use sunstar_txn::Step;
 use sunstar_wire::client::OperationKind;
@@ -58,15 +60,15 @@ impl Core {
 
     /// The same for a new command. The steps of a transaction end holds, so they do not wait like those that met one.
     #[inline]
-    pub(super) fn route_new(&mut self, slot: Slot, command: Fields<'_>, caller: Caller) {
+    pub(super) fn route_new(&mut self, slot: Slot, command: &Fields<'_>, caller: Caller) {
         if self.detours.has_waiting()
-            && passes_locks(&command)
+            && passes_locks(command)
             && let Some(position) = self.channel_of(slot)
         {
-            self.channels[position].stage(&[command], caller, &mut self.shared);
+            self.channels[position].stage(slice::from_ref(command), caller, &mut self.shared);
             return self.queue(position);
         }
-        self.route(slot, &[command], caller);
+        self.route(slot, slice::from_ref(command), caller);
     }
 
     /// Routes what came back from a channel, and what waited for the end of a pause.

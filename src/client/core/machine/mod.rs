@@ -159,7 +159,7 @@ impl Core {
                 is_call.then(|| self.shared.sources.withhold(ticket, fields.value)).flatten();
             let fields = Fields { value: named.as_deref().unwrap_or(fields.value), ..fields };
             let caller = self.chained_caller(ticket, fields.kind);
-            self.route_new(slot.unwrap_or_else(|| fields.slot()), fields, caller);
+            self.route_new(slot.unwrap_or_else(|| fields.slot()), &fields, caller);
         } else {
             self.transfer(ticket, &[fields]);
         }
@@ -367,9 +367,8 @@ impl Core {
     /// The next outcome, if any; its value is to be read before the next call.
     #[inline]
     pub fn poll_completion(&mut self) -> Option<Completion<'_>> {
-        let completion = self.shared.completions.take()?;
-        self.shared.sources.release(completion.ticket);
-        Some(completion)
+        self.shared.sources.release(self.shared.completions.next_ticket()?);
+        self.shared.completions.take()
     }
 
     /// Whether outcomes are waiting to be taken.

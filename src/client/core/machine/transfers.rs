@@ -218,7 +218,7 @@ impl Core {
         let (caller, mut number) = (self.caller(ticket), [0; 8]);
         let (command, string_max) =
             (Command::CallSlot { slot, call, reads }, self.transfers.string_max);
-        self.route_new(slot, command.fields(&mut number).limited(string_max.as_ref()), caller);
+        self.route_new(slot, &command.fields(&mut number).limited(string_max.as_ref()), caller);
     }
 
     /// Goes on with the transfers whose steps have their outcomes.
