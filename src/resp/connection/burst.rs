@@ -123,7 +123,8 @@ impl Burst {
 
     /// Lets planned work join the commands in flight; `None` if it has to wait for the next burst. `reads_anywhere`: the client
     /// has said `READONLY`.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+    #[inline(always)]
     pub(super) fn admit(
         &mut self,
         plan: Plan,
@@ -154,6 +155,7 @@ impl Burst {
     }
 
     /// If work has to wait because it is for another group, has the next burst planned as [`Company::Scattered`].
+    #[inline(never)]
     fn note_waiting(&mut self, plan: Plan, traits: Traits) {
         let is_direct = self.company == Company::Direct;
         let is_elsewhere = if plan.route == Route::OneGroup(Call::Plain) {

@@ -199,7 +199,8 @@ impl Connection {
     }
 
     /// Lets planned work join the commands in flight; `None` if it has to wait for their outcomes.
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+    #[inline(always)]
     pub(crate) fn admit(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
         self.burst.admit(plan, traits, self.modes.read_only)
     }
@@ -247,12 +248,14 @@ impl Connection {
     }
 
     /// Adds the current command to the burst, and returns the place of its reply.
+    #[inline]
     fn begin(&mut self, reach: impl Into<Reach>) -> u64 {
         self.burst.add(reach.into());
         self.replies.reserve()
     }
 
     /// Adds the current command to the burst, as one that a group executes.
+    #[inline]
     pub(crate) fn begin_call(
         &mut self,
         command: &'static Command,

@@ -181,12 +181,13 @@ impl Context {
     }
 
     /// Remembers whose outcome comes with a ticket.
+    #[expect(clippy::inline_always, reason = "`pending` is then built in its place")]
+    #[inline(always)]
     pub(crate) fn put_in_flight(&mut self, ticket: usize, pending: Pending) {
         if ticket == self.calls.pending.len() {
-            self.calls.pending.push(Some(pending));
-        } else {
-            self.calls.pending[ticket] = Some(pending);
+            self.calls.pending.push(None);
         }
+        self.calls.pending[ticket] = Some(pending);
     }
 
     /// Removes the marks of watched keys, because no `EXEC` will come. Nobody waits for these calls: if one is lost, its

@@ -7,7 +7,7 @@ use std::fmt::{Display, Write as _};
 
 use sunstar_base::ConnectionId;
 use sunstar_base::call::arguments_of;
-use sunstar_commands::{Command, Flags};
+use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::{Connection, is_secret};
 use crate::context::{Content, Context};
@@ -69,11 +69,15 @@ impl Monitors {
         args: Args<'_>,
     ) {
         if self.is_active() && !called.has(Flags::ADMIN) && !state.multi.is_in_exec {
-            let redacted =
-                |at| if is_secret(called.id, args, at) { b"(redacted)" } else { args.at(at) };
-            let arguments: Vec<&[u8]> = (0..args.len()).map(redacted).collect();
-            self.write_line(cx, (state.modes.database, &state.client.address), &arguments);
+            self.show_redacted(cx, state, called.id, args);
         }
+    }
+
+    #[cold]
+    fn show_redacted(&mut self, cx: &Context, state: &Connection, id: Id, args: Args<'_>) {
+        let redacted = |at| if is_secret(id, args, at) { b"(redacted)" } else { args.at(at) };
+        let arguments: Vec<&[u8]> = (0..args.len()).map(redacted).collect();
+        self.write_line(cx, (state.modes.database, &state.client.address), &arguments);
     }
 
     /// Writes the `MONITOR` line for a command that a script has run.

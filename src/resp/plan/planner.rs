@@ -66,7 +66,8 @@ pub(crate) fn plan(work: Outline<'_>, at: Situation<'_>) -> Plan {
 }
 
 /// Work whose keys share a slot is one plain call. Only its order with the rest of its burst can ask for more.
-#[inline]
+#[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+#[inline(always)]
 fn in_one_slot(work: Outline<'_>, at: Situation<'_>) -> Plan {
     let names_all = !work.has(Traits::ANY_KEYS | Traits::TRANSACTION | Traits::ONCE);
     let (way, slot) = (work.way(), work.slots[0]);

@@ -26,7 +26,7 @@ impl Router {
         args: Args<'_>,
     ) -> Verdict {
         let mut traits = Traits::of(called, args);
-        let (key, slot) = match keys::slot_of(keys::of(called, args)) {
+        let (key, slot) = match keys::slot_of_command(called, args) {
             Ok(Some(found)) => found,
             // The command's count of keys is invalid. Any group can answer with the right error.
             Ok(None) => {
@@ -112,7 +112,8 @@ impl Router {
 }
 
 /// Puts a command in flight as a plain call, or as the native operation that does the same.
-#[inline]
+#[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
+#[inline(always)]
 fn send(
     cx: &mut Context,
     state: &mut Connection,
@@ -152,7 +153,8 @@ fn enqueue(
     (plan, traits): (Plan, Traits),
     (slot, key): (Slot, &[u8]),
 ) -> Verdict {
-    let has_one_key = keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
+    let has_one_key = called.only_key().is_some()
+        || keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
     let pending = state.begin_call(called, (plan.reach, Shape::Reply), cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue((pending, may_log), (slot, has_one_key.then_some(key)), |calls| {
