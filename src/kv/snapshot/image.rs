@@ -160,6 +160,21 @@ mod tests {
     }
 
     #[test]
+    fn a_write_costs_an_image_its_own_value_and_a_removal_two_at_most() {
+        let (mut writer, key) = (Writer::new(), |n: u32| format!("{{one}}{n}").into_bytes());
+        (0..36).for_each(|n| writer.call(&[b"SET", &key(n), &[7; 10_000]]));
+        let mut image = writer.0.image();
+        let mut values = |writer: &Writer| {
+            image.measure(&writer.0, 0..IMAGE_PAGES);
+            image.overwritten_bytes() / 10_000
+        };
+        writer.call(&[b"SET", &key(10), &[8; 10_000]]);
+        assert_eq!(values(&writer), 1);
+        writer.call(&[b"DEL", &key(20)]);
+        assert!((2..=3).contains(&values(&writer)));
+    }
+
+    #[test]
     fn an_image_costs_what_was_written_over() {
         type Write = fn(&mut Writer, u32);
         let shapes: [Write; 3] = [

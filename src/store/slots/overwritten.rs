@@ -85,17 +85,28 @@ pub(crate) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
     if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
         return bytes / samples as u64 * copied.count() as u64;
     }
-    let cost: u64 = copied.flat_map(|block| old.block(block)).map(|it| of_entry(it, new)).sum();
+    let cost: u64 = copied.map(|block| of_block(old.block(block), new, block)).sum();
     (cost / samples as u64 * blocks as u64).min(bytes)
 }
 
-/// What an entry costs whose block was copied. The copy may share a long run, or the nodes of a collection or string.
-fn of_entry(old: &Entry, table: &Table) -> u64 {
-    let new = table.named(old.name());
+/// What the entries of a block cost that was copied to the block of this `number` in `table`.
+///
+/// A shared run is sought only at its old position, because a search by name waits for memory several times. So an entry that has
+/// moved into the place of a removed one counts as written over.
+fn of_block(old: &[Entry], table: &Table, number: usize) -> u64 {
+    let copies = table.block(number);
+    let cost = |(position, old): (usize, &Entry)| {
+        let is_shared = copies.get(position).is_some_and(|copy| copy.shares_run(old));
+        ENTRY_BYTES + if is_shared { 0 } else { old.len() as u64 + of_nodes(old, table) }
+    };
+    old.iter().enumerate().map(cost).sum()
+}
+
+/// Bytes in the nodes of an entry's large collection or long string that its namesake in `table` does not share.
+fn of_nodes(old: &Entry, table: &Table) -> u64 {
+    let new = || table.named(old.name());
     let large = old.large().map_or(0, |large| {
-        new.and_then(Entry::large).map_or_else(|| large.cost(), |new| large.unshared_cost(new))
+        new().and_then(Entry::large).map_or_else(|| large.cost(), |new| large.unshared_cost(new))
     });
-    let long = old.long().map_or(0, |string| string.unshared_cost(new.and_then(Entry::long)));
-    let run = if new.is_some_and(|new| new.shares_run(old)) { 0 } else { old.len() as u64 };
-    ENTRY_BYTES + run + large + long
+    large + old.long().map_or(0, |string| string.unshared_cost(new().and_then(Entry::long)))
 }

@@ -302,7 +302,10 @@ impl Compact {
 
     /// Whether both hold their runs in the same storage.
     pub(crate) fn shares_run(&self, other: &Self) -> bool {
-        std::ptr::eq(self.run().as_ptr(), other.run().as_ptr())
+        matches!(
+            (self, other),
+            (Self::Counted { storage: own, .. }, Self::Counted { storage, .. }) if Rc::ptr_eq(own, storage)
+        )
     }
 }
 
