@@ -41,7 +41,8 @@ const KINDS: [Kind; 8] = [
         head: "XADD readings *",
         element: "sensor 1234 temperature 21.5 humidity 55",
         elements: 1,
-        factor: 12,
+        // The allocator's reserve varies by some 20 MB, which must be little beside a half.
+        factor: 48,
         counter: "XLEN readings",
     },
     Kind {
