@@ -153,8 +153,7 @@ fn enqueue(
     (plan, traits): (Plan, Traits),
     (slot, key): (Slot, &[u8]),
 ) -> Verdict {
-    let has_one_key = called.only_key().is_some()
-        || keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
+    let has_one_key = keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
     let pending = state.begin_call(called, (plan.reach, Shape::Reply), cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue((pending, may_log), (slot, has_one_key.then_some(key)), |calls| {
