@@ -1,5 +1,7 @@
 //! How segments of the log become free: by snapshots, or by writing again what little is needed of them.
 
+use std::cell::Cell;
+
 use sunstar::base::{GroupId, Index};
 use sunstar::wire::client::{OperationKind, Outcome};
 
@@ -123,4 +125,55 @@ fn a_snapshot_leaves_the_disk_to_the_log_unless_room_is_scarce() {
     };
     let (paced, hurried) = (milliseconds(false), milliseconds(true));
     assert!(paced.abs_diff(STATE_BYTES / 32_000) < 40 && hurried < paced / 3, "{paced}, {hurried}");
+}
+
+/// The simulator's states fit into one piece of a snapshot, so its faults never meet one that waits for its pace.
+#[test]
+fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
+    const KEYS: usize = 100;
+    for seed in 0..3 {
+        println!("seed {seed}");
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut cluster = Cluster::new(3, 1, SEGMENT_BYTES, seed);
+        cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+        let (ids, mut client) = (cluster.ids(), Client::open(&mut cluster, 1, BUSY));
+        let keys: Vec<_> = (0..KEYS).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
+        // Each write goes to the next key, and has its number in the value.
+        let value = |number: usize| format!("{number:8}").repeat(4_000).into_bytes();
+        let written = Cell::new(0);
+        let mut write = |cluster: &mut Cluster| {
+            for node in cluster.nodes.values_mut() {
+                node.reactor.note_free_space(u64::MAX);
+            }
+            let number = written.replace(written.get() + 1);
+            client.write(cluster, OperationKind::Put, &keys[number % KEYS], &value(number));
+        };
+        (0..KEYS).for_each(|_| write(&mut cluster));
+        for crash in 0..6 {
+            let (maker, victim) = (ids[random.usize(..3)], ids[random.usize(..3)]);
+            cluster.run_until(2_000, |cluster| !cluster.status(maker).makes_snapshot);
+            while !cluster.status(maker).makes_snapshot {
+                write(&mut cluster);
+            }
+            // At full speed the snapshot takes 15 rounds, and beside a quiet log 100.
+            (0..random.u32(20..70)).for_each(|_| cluster.round());
+            (0..random.u32(..4)).for_each(|_| write(&mut cluster));
+            assert!(cluster.status(maker).makes_snapshot, "crash {crash}");
+            if crash % 3 == 2 {
+                cluster.restart_all();
+            } else {
+                // After a long absence the victim needs a snapshot from its leader.
+                cluster.crash(victim);
+                (0..crash % 3 * 2 * KEYS).for_each(|_| write(&mut cluster));
+                cluster.start(victim);
+            }
+            cluster.run_until(5_000, Cluster::is_settled_and_up);
+            cluster.assert_replicas_agree();
+            let mut reader = Client::reader(2 + crash as u64, BUSY);
+            for number in written.get() - KEYS..written.get() {
+                let read = reader.get(&mut cluster, &keys[number % KEYS]);
+                assert!(read == Some(value(number)), "write {number}, after crash {crash}");
+            }
+        }
+    }
 }
