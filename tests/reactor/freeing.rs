@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use sunstar::base::{GroupId, Index};
-use sunstar::wire::client::{OperationKind, Outcome};
+use sunstar::wire::client::{OperationKind, Outcome, Status};
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -174,6 +174,32 @@ fn no_write_is_lost_by_a_crash_while_a_snapshot_waits_for_its_pace() {
                 let read = reader.get(&mut cluster, &keys[number % KEYS]);
                 assert!(read == Some(value(number)), "write {number}, after crash {crash}");
             }
+        }
+    }
+}
+
+/// A restart reads the whole log into memory, and builds the state beside it.
+#[test]
+fn a_log_fits_the_memory_beside_its_state() {
+    const STATE_BYTES: usize = 200 * 32_000;
+    for percent_used in [65, 80] {
+        let memory = STATE_BYTES / percent_used * 100;
+        let mut cluster = Cluster::new(1, 1, SEGMENT_BYTES, 1);
+        cluster.memory_max = memory as u64;
+        cluster.restart_all();
+        cluster.run_until(2_000, |cluster| cluster.leader(BUSY).is_some());
+        let (id, mut client) = (cluster.ids()[0], Client::open(&mut cluster, 1, BUSY));
+        let keys: Vec<_> = (0..200).map(|at| key_of(&cluster, BUSY, &format!("k{at}-"))).collect();
+        // The segments that any log may have come on top, and the one being written.
+        let room = (memory / 5 * 7 - STATE_BYTES) / SEGMENT_BYTES + cluster.live_segments_max + 1;
+        for (at, key) in keys.iter().cycle().take(4 * keys.len()).enumerate() {
+            cluster.nodes.get_mut(&id).expect("it runs").reactor.note_free_space(u64::MAX);
+            let answer = client.write(&mut cluster, OperationKind::Put, key, &vec![7; 32_000]);
+            assert_eq!(answer.status, Status::Ok);
+            let segments = cluster.status(id).log_segments;
+            // Until every key is written, the state is smaller and leaves more room.
+            let fits = at < keys.len() || segments <= room as u64;
+            assert!(fits, "{percent_used} % used: {segments} segments, and room for {room}");
         }
     }
 }

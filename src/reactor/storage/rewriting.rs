@@ -75,9 +75,8 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
 fn go_on_making(host: &mut Host, now: Time, effects: &mut Effects) {
     let core = &mut host.core;
     // A slow snapshot keeps its log and the values that are overwritten for longer. Writes wait if either runs out of room.
-    let is_urgent = core.snapshots.piece_due
-        && (core.retention.segments_afforded == 0
-            || core.memory.image_bytes > core.image_room() / 2);
+    let is_urgent =
+        core.snapshots.piece_due && (core.retention.segments_afforded == 0 || core.is_hurried());
     let (_, logged, _) = core.persistence.totals();
     if !core.snapshots.rests(now, logged, is_urgent) {
         core.snapshots.write_due_piece(effects);

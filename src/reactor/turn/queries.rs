@@ -28,8 +28,9 @@ impl Reactor {
         core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
     }
 
-    /// Tells the reactor the volume's free bytes. While those are ample, the log may grow as large
-    /// as the core's state before snapshots cut it. To be called about once a second, or never.
+    /// Tells the reactor the volume's free bytes. While those and the memory are ample, the log may
+    /// grow as large as the core's state before snapshots cut it. To be called about once a second,
+    /// or never.
     pub fn note_free_space(&mut self, free_bytes: u64) {
         length::note_free_space(&mut self.host, free_bytes);
     }

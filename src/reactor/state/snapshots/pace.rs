@@ -7,7 +7,7 @@ use sunstar_base::{Micros, Time};
 
 /// The snapshot may write so many bytes for each that the log takes meanwhile. A log that was as large as the state has
 /// then grown by half when it is cut.
-const BYTES_PER_LOGGED: u64 = 2;
+pub(crate) const BYTES_PER_LOGGED: u64 = 2;
 
 /// The least speed, so that a snapshot also ends beside a quiet log. A byte in each microsecond is a megabyte a second.
 const BYTES_PER_MICRO: u64 = 32;

@@ -25,7 +25,7 @@ pub(crate) struct Retention {
     pub unreadable: Option<SegmentId>,
     /// Instructions that entries have taken since the cost of a replay was last added up.
     pub recent_work: u64,
-    /// Segments that the size of the state and the free space allow the log (`storage::length`); 0 until those are known.
+    /// Segments that the size of the state, the memory and the free space allow the log (`storage::length`); 0 until those are known.
     pub segments_afforded: usize,
 }
 
