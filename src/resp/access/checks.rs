@@ -10,7 +10,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery;
 use super::rights::{check, check_again, grants_of};
-use crate::connection::{Connection, OUTAGE_MAX, abridged};
+use crate::connection::{Connection, Note, OUTAGE_MAX};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
@@ -200,7 +200,7 @@ pub(crate) fn audit(state: &Connection, called: &'static Command, args: Args<'_>
         let outcome = if state.replies.failure.is_some() { "refused" } else { "accepted" };
         sunstar_acl::audit(
             &state.author(),
-            &abridged(called.id, args).join(&b' ').escape_ascii().to_string(),
+            &Note::of(called.id, args).arguments().join(&b' ').escape_ascii().to_string(),
             outcome,
         );
     }

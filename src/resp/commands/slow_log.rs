@@ -47,7 +47,7 @@ fn write_entry(command: &SlowCommand, writer: &mut Writer<'_>) {
     for number in [command.id, command.at.0 / 1_000_000, command.took.0] {
         writer.integer(number.try_into().unwrap_or(i64::MAX));
     }
-    writer.texts(&command.arguments);
+    writer.texts(command.note.arguments());
     writer.text(&command.address.to_string());
     writer.bulk(&command.name);
 }

@@ -35,7 +35,7 @@ pub use input::AHEAD_MAX;
 pub(crate) use input::SHORT_MAX;
 pub(crate) use long_command::{Bounds, COMMAND_TOO_LARGE, LongCommand};
 pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
-pub(crate) use notes::{abridged, is_secret};
+pub(crate) use notes::{Note, is_secret};
 pub(crate) use pending::{Awaited, HeldMessage, Pending, Sequenced, Shape};
 pub(crate) use popped::Popped;
 pub(crate) use queue::{BURST_MAX, Queue, Queued, Reason, WINDOW_MIN, is_outage};

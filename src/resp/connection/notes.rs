@@ -16,12 +16,37 @@ const NOTES_MAX: usize = 64 << 10;
 /// Bytes of memory that a connection with nothing in flight may keep for its next notes.
 const KEPT_MAX: usize = 512;
 
+/// The arguments of one command, shortened and without passwords: the length of each in four bytes, then at most its
+/// first [`BYTES_MAX`] bytes. Under load most commands are slow and few notes are read, so only a reader takes one apart.
+#[derive(Clone, Debug)]
+pub(crate) struct Note(Vec<u8>);
+
+impl Note {
+    pub(crate) fn of(id: Id, args: Args<'_>) -> Self {
+        let mut bytes = Vec::new();
+        write_note(id, args, ARGUMENTS_MAX, &mut bytes);
+        Self(bytes)
+    }
+
+    /// The arguments as logs show them.
+    pub(crate) fn arguments(&self) -> Vec<Vec<u8>> {
+        let (mut note, mut arguments) = (&self.0[..], Vec::new());
+        while let Some((length, rest)) = note.split_first_chunk() {
+            let length = u32::from_le_bytes(*length) as usize;
+            let (head, later) = rest.split_at(length.min(BYTES_MAX));
+            arguments.push(shortened(head, length));
+            note = later;
+        }
+        arguments
+    }
+}
+
 /// The arguments of a connection's commands in flight, kept in case a command turns out to be slow.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     /// The place of each command's reply, ascending, and where its note begins.
     starts: Vec<(u64, usize)>,
-    /// The noted arguments: the length of each in four bytes, then at most its first [`BYTES_MAX`] bytes.
+    /// The bytes of each command's [`Note`].
     bytes: Vec<u8>,
     /// The number of commands and of bytes in the last notes, for which the next ones reserve room.
     before: (usize, usize),
@@ -46,38 +71,25 @@ impl Notes {
         }
         self.starts.push((place, self.bytes.len()));
         let shown = if self.bytes.len() < NOTES_MAX { ARGUMENTS_MAX } else { 2.min(args.len()) };
-        choose(id, args, shown, |argument| {
-            let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
-            self.bytes.extend_from_slice(&length.to_le_bytes());
-            self.bytes.extend_from_slice(head_of(argument));
-        });
+        write_note(id, args, shown, &mut self.bytes);
     }
 
-    /// The arguments of the command whose reply has this place, if it was noted.
-    pub(crate) fn of(&self, place: u64) -> Option<Vec<Vec<u8>>> {
+    /// The note on the command whose reply has this place, if there is one.
+    pub(crate) fn of(&self, place: u64) -> Option<Note> {
         let at = self.starts.binary_search_by_key(&place, |&(place, _)| place).ok()?;
         let end = self.starts.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
-        let (mut note, mut arguments) = (&self.bytes[self.starts[at].1..end], Vec::new());
-        while let Some((length, rest)) = note.split_first_chunk() {
-            let length = u32::from_le_bytes(*length) as usize;
-            let (head, later) = rest.split_at(length.min(BYTES_MAX));
-            arguments.push(shortened(head, length));
-            note = later;
-        }
-        Some(arguments)
+        Some(Note(self.bytes[self.starts[at].1..end].to_vec()))
     }
 }
 
-/// The arguments of a command as the slow log shows them: shortened, and without passwords.
-pub(crate) fn abridged(id: Id, args: Args<'_>) -> Vec<Vec<u8>> {
-    let mut shown = Vec::new();
-    choose(id, args, ARGUMENTS_MAX, |it| shown.push(shortened(head_of(it), it.len())));
-    shown
-}
-
-/// Passes at most `count` arguments to `take`. If there are more, the last one says how many.
+/// Appends a [`Note`] of at most `count` arguments. If there are more, the last one says how many.
 #[inline]
-fn choose(id: Id, args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
+fn write_note(id: Id, args: Args<'_>, count: usize, note: &mut Vec<u8>) {
+    let mut take = |argument: &[u8]| {
+        let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
+        note.extend_from_slice(&length.to_le_bytes());
+        note.extend_from_slice(&argument[..argument.len().min(BYTES_MAX)]);
+    };
     let is_whole = args.len() <= count;
     let shown = if is_whole { args.len() } else { count - 1 };
     let has_secrets = matches!(id, Id::Connection(_) | Id::Server(_));
@@ -87,10 +99,6 @@ fn choose(id: Id, args: Args<'_>, count: usize, mut take: impl FnMut(&[u8])) {
     if !is_whole {
         take(format!("... ({} more arguments)", args.len() - shown).as_bytes());
     }
-}
-
-fn head_of(argument: &[u8]) -> &[u8] {
-    &argument[..argument.len().min(BYTES_MAX)]
 }
 
 /// An argument of `length` bytes as it is logged: its `head`, and how many bytes are left out.
@@ -129,23 +137,24 @@ mod tests {
         look(sunstar_commands::Command::named(args.at(0)).expect("a command").id, args)
     }
 
-    fn texts(arguments: Vec<Vec<u8>>) -> Vec<String> {
-        arguments.into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
+    fn texts(note: &Note) -> Vec<String> {
+        note.arguments().into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
     }
 
     #[test]
     fn long_commands_are_told_shortly() {
         let long = format!("SET k {}\n", "x".repeat(130));
-        let shown = with_args(&long, |id, args| texts(abridged(id, args)));
+        let shown = with_args(&long, |id, args| texts(&Note::of(id, args)));
         assert_eq!(shown[2], format!("{}... (2 more bytes)", "x".repeat(128)));
         let mut notes = Notes::default();
         with_args(&long, |id, args| notes.add(7, id, args));
-        assert_eq!(texts(notes.of(7).expect("it was noted")), shown);
+        assert_eq!(texts(&notes.of(7).expect("it was noted")), shown);
         let many =
-            with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| texts(abridged(id, args)));
+            with_args(&format!("DEL{}\n", " k".repeat(40)), |id, args| texts(&Note::of(id, args)));
         assert_eq!((many.len(), many[31].as_str()), (32, "... (10 more arguments)"));
         assert_eq!(
-            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| abridged(id, args).len()),
+            with_args(&format!("DEL{}\n", " k".repeat(31)), |id, args| texts(&Note::of(id, args))
+                .len()),
             32
         );
     }
@@ -153,9 +162,9 @@ mod tests {
     #[test]
     fn passwords_are_not_told() {
         let shown =
-            with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| texts(abridged(id, args)));
+            with_args("HELLO 3 AUTH me secret SETNAME x\n", |id, args| texts(&Note::of(id, args)));
         assert_eq!(shown.join(" "), "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
-        let shown = with_args("AUTH secret\n", |id, args| texts(abridged(id, args)));
+        let shown = with_args("AUTH secret\n", |id, args| texts(&Note::of(id, args)));
         assert_eq!(shown, ["AUTH", "(redacted)"]);
     }
 
@@ -167,10 +176,11 @@ mod tests {
             with_args(&line, |id, args| notes.add(place, id, args));
         }
         assert!(notes.bytes.len() < 5_000 * 50, "{}", notes.bytes.len());
-        assert_eq!(texts(notes.of(5).expect("the first"))[1], "k");
-        assert_eq!(texts(notes.of(5_004).expect("the last")), ["SET", "... (2 more arguments)"]);
-        assert_eq!(notes.of(4), None);
+        assert_eq!(texts(&notes.of(5).expect("the first"))[1], "k");
+        assert_eq!(texts(&notes.of(5_004).expect("the last")), ["SET", "... (2 more arguments)"]);
+        assert!(notes.of(4).is_none());
         notes.clear();
-        assert_eq!((notes.of(5), notes.bytes.capacity()), (None, 0));
+        assert!(notes.of(5).is_none());
+        assert_eq!(notes.bytes.capacity(), 0);
     }
 }

@@ -6,7 +6,7 @@ use sunstar_commands::Command;
 use super::counters::Statistics;
 use super::latency::Latencies;
 use super::slow_log::SlowLog;
-use crate::connection::{Connection, abridged};
+use crate::connection::{Connection, Note};
 use crate::node::{Parameter, Parameters};
 use crate::protocol::Args;
 
@@ -51,9 +51,9 @@ impl Stats {
         self.done(state, called, (at, took));
         if self.is_slow(took)
             && self.slow_log.wants(at, self.parameters.amount(Parameter::SlowCommandsMax))
-            && let Some(arguments) = state.burst.notes.of(place)
+            && let Some(note) = state.burst.notes.of(place)
         {
-            self.note_slow((at, took), state, arguments);
+            self.note_slow((at, took), state, note);
         }
     }
 
@@ -67,7 +67,7 @@ impl Stats {
     ) {
         self.done(state, called, (at, Micros(0)));
         if self.is_slow(Micros(0)) {
-            self.note_slow((at, Micros(0)), state, abridged(called.id, args));
+            self.note_slow((at, Micros(0)), state, Note::of(called.id, args));
         }
     }
 
@@ -96,8 +96,8 @@ impl Stats {
         u64::try_from(self.parameters.get(Parameter::SlowMicros)).is_ok_and(|slow| took.0 >= slow)
     }
 
-    fn note_slow(&mut self, when: (WallTime, Micros), state: &Connection, arguments: Vec<Vec<u8>>) {
+    fn note_slow(&mut self, when: (WallTime, Micros), state: &Connection, note: Note) {
         let max = self.parameters.amount(Parameter::SlowCommandsMax);
-        self.slow_log.push(when, &state.client, arguments, max);
+        self.slow_log.push(when, &state.client, note, max);
     }
 }

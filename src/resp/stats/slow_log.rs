@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use sunstar_base::{Micros, WallTime};
 
-use crate::connection::Client;
+use crate::connection::{Client, Note};
 
 /// Bytes that an entry keeps of its client's name, which may have a megabyte.
 const NAME_MAX: usize = 1 << 10;
@@ -18,8 +18,7 @@ pub(crate) struct SlowCommand {
     /// When the command had its outcome.
     pub(crate) at: WallTime,
     pub(crate) took: Micros,
-    /// The command's arguments, shortened and without passwords.
-    pub(crate) arguments: Vec<Vec<u8>>,
+    pub(crate) note: Note,
     pub(crate) address: SocketAddr,
     pub(crate) name: Vec<u8>,
 }
@@ -49,12 +48,12 @@ impl SlowLog {
         &mut self,
         (at, took): (WallTime, Micros),
         client: &Client,
-        arguments: Vec<Vec<u8>>,
+        note: Note,
         max: u64,
     ) {
         let Client { address, ref name, .. } = *client;
         let name = name[..name.len().min(NAME_MAX)].to_vec();
-        self.commands.push_back(SlowCommand { id: self.next, at, took, arguments, address, name });
+        self.commands.push_back(SlowCommand { id: self.next, at, took, note, address, name });
         self.next += self.step;
         while self.commands.len() as u64 > max {
             self.commands.pop_front();
