@@ -30,13 +30,18 @@ pub fn exec_head<'a>(watched: impl Iterator<Item = [&'a [u8]; 2]> + Clone) -> Ve
     call
 }
 
+/// The first argument of a call, and what follows it; `None` if there is no whole argument.
+#[inline]
+pub fn split_argument(call: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = call.split_first_chunk()?;
+    rest.split_at_checked(u32::from_le_bytes(*length).try_into().ok()?)
+}
+
 /// The arguments of a call, the name first; `None` if the bytes are no call, or one of no arguments.
 pub fn arguments_of(mut call: &[u8]) -> Option<Vec<&[u8]>> {
     let mut arguments = Vec::with_capacity(4);
     while !call.is_empty() {
-        let (length, rest) = call.split_first_chunk()?;
-        let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-        let (argument, rest) = rest.split_at_checked(length)?;
+        let (argument, rest) = split_argument(call)?;
         arguments.push(argument);
         call = rest;
     }

@@ -4,7 +4,7 @@
 //! SOURCES list call…        list: name source name source …        an empty source: the group is to have it
 //! ```
 
-use super::call::{call_of, push_argument};
+use super::call::{call_of, push_argument, split_argument};
 
 /// The first argument of such a call.
 pub const SOURCES: &[u8] = b"SOURCES";
@@ -27,22 +27,17 @@ pub fn write<'a>(sources: impl IntoIterator<Item = (&'a Name, &'a [u8])>, call: 
 /// The list of a call that has one, and the call behind it.
 #[inline]
 pub fn split(call: &[u8]) -> Option<(&[u8], &[u8])> {
-    first_argument(call.strip_prefix(HEAD)?)
+    split_argument(call.strip_prefix(HEAD)?)
 }
 
 /// The names in a list, each with its source or with nothing. It ends where it is malformed.
 pub fn read(mut list: &[u8]) -> impl Iterator<Item = (&Name, &[u8])> + Clone {
     std::iter::from_fn(move || {
-        let (name, rest) = first_argument(list)?;
+        let (name, rest) = split_argument(list)?;
         let source;
-        (source, list) = first_argument(rest)?;
+        (source, list) = split_argument(rest)?;
         Some((name.try_into().ok()?, source))
     })
-}
-
-fn first_argument(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = bytes.split_first_chunk()?;
-    rest.split_at_checked(u32::from_le_bytes(*length).try_into().ok()?)
 }
 
 #[cfg(test)]

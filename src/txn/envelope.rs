@@ -349,6 +349,12 @@ pub fn split_aged(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x03\0\0\0AGE")
 }
 
+/// The call within an encoded `LOCAL`.
+#[inline]
+pub fn split_local(call: &[u8]) -> Option<&[u8]> {
+    call.strip_prefix(b"\x05\0\0\0CROSS\x05\0\0\0LOCAL")
+}
+
 /// Whether an encoded call is a read that [needs no proof](Terms::is_provisional) that its replica is up to date.
 pub fn is_provisional_read(call: &[u8]) -> bool {
     let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };

@@ -1,8 +1,9 @@
 //! What can be asked of the machine, and what it answers.
 
-use sunstar_base::{Index, Sequence, Slot};
+use sunstar_base::call::split_argument;
+use sunstar_base::{Index, Sequence, Slot, sources};
 use sunstar_store::table::Located;
-use sunstar_txn::envelope::{split_aged, split_within};
+use sunstar_txn::envelope::{split_aged, split_local, split_within};
 
 use super::reply_bytes::ReplyBytes;
 
@@ -105,11 +106,21 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// Where a key of a call probably is. The envelopes of a locked batch are not searched.
+/// Where a key of a call probably is. Envelopes and the head of a script's call are not searched.
 #[inline]
 pub(crate) fn locate_call(slot: Slot, call: &[u8]) -> Located {
+    let call = sources::split(call).map_or(call, |(_, rest)| rest);
     let within = split_within(call).map(|(_, rest)| rest).or_else(|| split_aged(call));
-    Located::in_call(slot, within.unwrap_or(call))
+    let call = within.or_else(|| split_local(call)).unwrap_or(call);
+    Located::in_call(slot, from_key_count(call).unwrap_or(call))
+}
+
+/// A script's call from its number of keys on, without `RUN flags grants function source`.
+#[inline]
+fn from_key_count(call: &[u8]) -> Option<&[u8]> {
+    let head =
+        call.strip_prefix(b"\x03\0\0\0RUN").or_else(|| call.strip_prefix(b"\x06\0\0\0RUN_RO"))?;
+    (0..4).try_fold(head, |rest, _| Some(split_argument(rest)?.1))
 }
 
 /// An operation and its number within the session.
@@ -237,3 +248,31 @@ pub enum SessionError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the group does not serve the key's slot")]
 pub struct WrongSlot;
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::call::call_of;
+    use sunstar_txn::Step;
+
+    use super::*;
+
+    #[test]
+    fn the_key_of_a_script_is_located_and_no_part_of_its_head() {
+        // The function and the source have the key's slot, so a search of the head would stop at them.
+        let key = Located::of_key(b"{a}key");
+        for name in ["RUN", "RUN_RO"] {
+            let run = call_of([name, "", "", "{a}function", "{a}source", "1", "{a}key", "value"]);
+            let mut named = Vec::new();
+            sources::write([(&[b'a'; 40], &b"{a}"[..])], &mut named);
+            named.extend(Step::Local.head());
+            named.extend(&run);
+            for call in [run, named] {
+                assert_eq!(locate_call(key.slot, &call).hash, key.hash, "{name}");
+                assert!(
+                    (0..call.len() - 9)
+                        .all(|cut| locate_call(key.slot, &call[..cut]).hash != key.hash)
+                );
+            }
+        }
+    }
+}

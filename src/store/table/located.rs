@@ -1,6 +1,7 @@
 //! A key's slot and hash, computed once for all the lookups of a command.
 
 use sunstar_base::Slot;
+use sunstar_base::call::split_argument;
 
 use super::entry::Name;
 
@@ -35,9 +36,8 @@ impl Located {
 /// The first arguments of a call, as far as they are whole.
 pub(crate) fn arguments_in(mut call: &[u8]) -> impl Iterator<Item = &[u8]> {
     let next = move || {
-        let (length, rest) = call.split_first_chunk()?;
         let argument;
-        (argument, call) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        (argument, call) = split_argument(call)?;
         Some(argument)
     };
     std::iter::from_fn(next).take(ARGUMENTS_MAX)

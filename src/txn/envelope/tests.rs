@@ -185,6 +185,8 @@ fn encoded_calls_are_told_apart_without_splitting_them() {
         ([&Step::Within.of_claim(7)[..], &get].concat(), [&Step::Age.head()[..], &get].concat());
     assert_eq!([split_within(&within), split_within(&aged)], [Some((7, &get[..])), None]);
     assert_eq!([split_aged(&aged), split_aged(&within)], [Some(&get[..]), None]);
+    let local = [&Step::Local.head()[..], &get].concat();
+    assert_eq!([split_local(&local), split_local(&aged)], [Some(&get[..]), None]);
 
     let provisional = Terms { is_provisional: true, ..TERMS };
     assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
