@@ -9,6 +9,9 @@ use crate::number;
 /// Levels of nesting in a reply, at most. `resp::convert` accepts a few more, for a transaction around it.
 const DEPTH_MAX: usize = 100;
 
+/// Room for a short reply, or for what RESP puts around a string.
+const SHORT_REPLY_BYTES: usize = 64;
+
 const MALFORMED: &str = "the command gave a malformed reply";
 
 /// An error reply.
@@ -25,7 +28,9 @@ pub(crate) fn encode<'a>(
     is_resp3: bool,
     size_max: usize,
 ) -> Result<Vec<u8>> {
-    let mut encoder = Encoder { meter, is_resp3, size_max, out: Vec::with_capacity(64) };
+    let text_bytes = if let Value::String(text) = value { text.bytes().len() } else { 0 };
+    let out = Vec::with_capacity(SHORT_REPLY_BYTES + text_bytes.min(size_max));
+    let mut encoder = Encoder { meter, is_resp3, size_max, out };
     encoder.value(value, 0)?;
     Ok(encoder.out)
 }

@@ -67,8 +67,10 @@ impl<'a> Answer<'a> {
             Self::Receipt(receipt) => [&[4][..], receipt].concat(),
             Self::Busy(is_older) => vec![5, u8::from(*is_older)],
             Self::Committed(slots, reply) => {
-                let mut bytes = vec![6];
-                push_argument(&mut bytes, &bytes_of(slots));
+                let slots = bytes_of(slots);
+                let mut bytes = Vec::with_capacity(5 + slots.len() + reply.len());
+                bytes.push(6);
+                push_argument(&mut bytes, &slots);
                 bytes.extend_from_slice(reply);
                 bytes
             }
