@@ -7,9 +7,11 @@ use sunstar::base::call::call_of;
 use sunstar::base::{ConnectionId, GroupId, NodeId, Sequence, Slot};
 use sunstar::reactor::PlacementOperation;
 use sunstar::wire::client::{BY_SLOT, Operation, OperationKind, Outcome, RequestBuilder, Status};
+use tracing::Level;
 
 use super::client::{Client, reply_of};
 use super::cluster::Cluster;
+use super::logged::logged;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -290,6 +292,25 @@ fn a_member_without_room_stalls_and_goes_on_with_a_smaller_state() {
     writer.delete_all(&mut cluster);
     cluster.run_until(ROUNDS, |cluster| !is_stalled(cluster) && cluster.is_settled());
     cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_core_that_waits_for_its_first_portion_reports_no_lack_of_memory() {
+    let mut cluster = started(3, 2, 64 * MIB);
+    let writers = [G1, G2].map(|group| Writer::new(&mut cluster, group));
+    cluster.crash(THREE);
+    cluster.run_until(ROUNDS, |it| [G1, G2].iter().all(|&group| it.leader(group).is_some()));
+    for mut writer in writers {
+        assert_eq!(writer.fill(&mut cluster, 20), 20);
+    }
+    cluster.loading.insert(THREE);
+    cluster.start(THREE);
+    let errors = logged(Level::ERROR, || pass(&mut cluster, 1_000));
+    assert_eq!(errors, [""; 0]);
+    let replica = cluster.brief(THREE).remove(0);
+    assert!(replica.stalled, "it takes no entries that it cannot apply");
+    let read = Client::reader(9, replica.group).read(&mut cluster, THREE, "key");
+    assert_eq!(read.outcome, Outcome::NotLeader, "it sends clients on");
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod governance;
 mod holdings;
 mod lane_leaders;
 mod leadership;
+mod logged;
 mod long_calls;
 mod lost_quorum;
 mod membership;

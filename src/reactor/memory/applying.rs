@@ -58,7 +58,7 @@ impl Replica {
             return true;
         }
         let review_at = now + core.config.election_timeout;
-        let stall = Stall { bytes_max, review_at, is_declared: false };
+        let stall = Stall { bytes_max, review_at, is_declared: false, is_reported: false };
         self.room.gate.stall.get_or_insert(stall).bytes_max = bytes_max;
         if core.memory.stalled.insert(self.group) {
             core.memory.share.lack.stalled = growth;
@@ -92,14 +92,17 @@ impl Replica {
         if is_due {
             stall.review_at = now + core.config.election_timeout;
         }
-        let Stall { bytes_max, review_at, is_declared } = *stall;
+        let Stall { bytes_max, review_at, is_declared, is_reported } = *stall;
+        // A core without a portion cannot apply either, but its node may well have the memory.
+        let lacks_memory = is_due && core.has_portion();
         stall.is_declared |= is_due;
+        stall.is_reported |= lacks_memory;
         self.room.wake(&mut core.memory, group, review_at);
         if !is_due {
             return;
         }
         let (state, memory) = (self.machine.bytes(), core.config.memory_max);
-        if !is_declared {
+        if lacks_memory && !is_reported {
             tracing::error!(
                 %group,
                 state_bytes = state,
@@ -108,12 +111,17 @@ impl Replica {
                 "this node has no memory for the next entry of the group: its replica applies and serves \
                  nothing until there is room. Raise --memory, delete keys, or move groups to other nodes"
             );
+        }
+        if !is_declared {
             self.refuse_all_requests(core);
         }
         core.want_round();
         if self.is_leader() {
             self.move_off(core, now);
-        } else if let Some(leader) = self.raft.leader().filter(|_| !self.reception.is_active()) {
+        } else if lacks_memory
+            && !self.reception.is_active()
+            && let Some(leader) = self.raft.leader()
+        {
             let others = core.node_state() - self.counted.state;
             let bytes = core.config.overdrawn_max().saturating_sub(others);
             self.say_of_room(core, now, leader, RoomMessage::Stalled { bytes });

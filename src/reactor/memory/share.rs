@@ -54,6 +54,11 @@ impl Core {
         alone.unwrap_or(self.portion().state_max).saturating_sub(self.held.state)
     }
 
+    /// Whether the node's memory has been divided. That waits until all cores have loaded their logs.
+    pub(super) const fn has_portion(&self) -> bool {
+        self.is_alone() || self.memory.share.has_settled(1)
+    }
+
     /// Whether some request on the node waits for more memory than is free.
     pub(super) fn is_squeezed(&self) -> bool {
         if self.is_alone() { self.memory.share.lack.needed > 0 } else { self.portion().is_squeezed }

@@ -134,7 +134,7 @@ impl Replica {
     pub(crate) fn end_stall(&mut self, core: &mut Core) {
         let Some(stall) = self.room.gate.stall.take() else { return };
         core.memory.stalled.remove(&self.group);
-        if stall.is_declared {
+        if stall.is_reported {
             tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");
         }
     }

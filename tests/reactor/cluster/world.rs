@@ -140,7 +140,7 @@ impl Cluster {
             self.replies.entry(reply.connection).or_default().extend_from_slice(&reply.bytes);
         }
         assert!(effects.closes.is_empty(), "{:?}", effects.closes);
-        assert!(effects.core_sends.is_empty(), "one core only");
+        assert!(effects.core_sends.is_empty() || self.loading.contains(&id), "one core only");
         self.pass_to_gateway(id, effects.pubsub);
     }
 

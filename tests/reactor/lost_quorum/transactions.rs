@@ -1,44 +1,16 @@
 //! A lost majority in the middle of a transaction across groups: the operator is told, and nothing stays held.
 
-use std::fmt::Debug;
-use std::sync::mpsc::{Sender, channel};
-
 use sunstar::base::ClusterVersion;
-use tracing::field::Field;
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::Level;
 
 use super::{A, B, Cluster, Past, ROUNDS, history, is_at_rest};
 use crate::front_door::Door;
+use crate::logged::logged;
 
 /// The images of the survivors: before the transaction, between its commit and its `RUN`, and after its end.
 const BEFORE: usize = 0;
 const COMMITTED: usize = 1;
 const ENDED: usize = 2;
-
-/// Passes on the warnings of the log.
-struct Warnings(Sender<String>);
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::WARN
-    }
-
-    fn event(&self, event: &Event<'_>) {
-        event.record(&mut |_: &Field, value: &dyn Debug| {
-            _ = self.0.send(format!("{value:?}"));
-        });
-    }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
-}
 
 fn door_before(cluster: Cluster) -> Door {
     let mut door = Door::before(cluster, true, ClusterVersion::NEWEST);
@@ -78,11 +50,9 @@ fn resolved(cluster: Cluster) -> Door {
 
 /// Demands that the log has this line about the transaction or none, and what `a` and `b` are in the end.
 fn assert_outcome(mut cluster: Cluster, line: Option<&str>, values: &str) {
-    let (sender, warnings) = channel();
-    tracing::subscriber::with_default(Warnings(sender), || {
+    let warnings = logged(Level::WARN, || {
         cluster.run_until(ROUNDS, |it| is_at_rest(it) && !history(it).is_empty());
     });
-    let warnings: Vec<_> = warnings.try_iter().collect();
     let told = warnings
         .iter()
         .filter_map(|it| it.strip_prefix("a transaction across groups may be left in part: "));

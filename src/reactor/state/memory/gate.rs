@@ -20,6 +20,8 @@ pub(crate) struct Stall {
     pub review_at: Time,
     /// The stall has lasted an election timeout. A shorter one only waits for the other cores.
     pub is_declared: bool,
+    /// The operator has been told that the node lacks memory.
+    pub is_reported: bool,
 }
 
 /// Bounds a command entry by its allowance. In an entry without one, every command that grows the
