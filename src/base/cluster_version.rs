@@ -28,8 +28,11 @@ impl ClusterVersion {
     /// Founding, eviction and the retention of backups act on facts that the cluster stores.
     pub const SIXTH: Self = Self(6);
 
+    /// Each call draws its own random numbers, and groups without slots hold nothing up.
+    pub const SEVENTH: Self = Self(7);
+
     /// The highest one that this program knows.
-    pub const NEWEST: Self = Self::SIXTH;
+    pub const NEWEST: Self = Self::SEVENTH;
 }
 
 impl Default for ClusterVersion {
