@@ -273,6 +273,16 @@ rules! {
             /// Whether a blocking command that meets a lock queues for that lock alone, even if no key is reserved for it yet.
             waiter_awaits_one_lock,
         }
+        SEVENTH {
+            /// Whether a call's random numbers depend on its slot, and on its time and its index separately.
+            separates_draws,
+            /// Whether the hash of two counters, such as a ticket and a slot, depends on each and not only on their XOR.
+            hashes_counters_apart,
+            /// Whether a transaction that reads a remaining lifetime runs no earlier than its keys were locked.
+            dates_remaining_lifetimes,
+            /// Whether the limits on replies and scripts grow by what a call unpacks from streams.
+            credits_unpacked_streams,
+        }
     }
 }
 
