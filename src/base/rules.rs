@@ -274,6 +274,8 @@ rules! {
             waiter_awaits_one_lock,
         }
         SEVENTH {
+            /// Whether no node trusts its table of users on the word of a group without slots, so that no change waits for one.
+            confirms_users_without_idle_groups,
             /// Whether a call's random numbers depend on its slot, and on its time and its index separately.
             separates_draws,
             /// Whether the hash of two counters, such as a ticket and a slot, depends on each and not only on their XOR.
