@@ -64,6 +64,13 @@ id!(
     ConnectionId(u64), "conn"
 );
 
+impl ClusterId {
+    /// Whether a caller that means this cluster may use a connection to the cluster `found`. Zero means whichever.
+    pub const fn accepts(self, found: Self) -> bool {
+        self.0 == 0 || self.0 == found.0
+    }
+}
+
 impl Index {
     /// Before the first entry.
     pub const ZERO: Self = Self(0);
