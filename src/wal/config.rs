@@ -27,7 +27,8 @@ impl LogConfig {
         segment::order_of(self.seed_of_core(), salt, run)
     }
 
-    fn seed_of_core(&self) -> u64 {
+    /// The seed of this log, which differs from those of the node's other cores.
+    pub(super) fn seed_of_core(&self) -> u64 {
         self.seed ^ u64::from(self.identity.core.0) << 48
     }
 }

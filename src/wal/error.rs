@@ -61,7 +61,7 @@ pub enum LogError {
     },
     /// No segment begins with the batch that the log is known to begin with: a file is missing.
     #[error(
-        "no segment begins with batch {start}, where the log begins: a segment file is missing"
+        "no segment begins with batch {start}, where the log begins: a segment file is missing or blank"
     )]
     Missing {
         /// The batch.

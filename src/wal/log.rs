@@ -267,6 +267,11 @@ impl Log {
         self.window.durable()
     }
 
+    /// The batch for the [`super::EndMark`]: [`Self::durable`], but for closing batches, whose loss does no harm.
+    pub fn durable_end(&self) -> BatchNumber {
+        self.window.durable().min(self.last_filled)
+    }
+
     /// How many writes have not completed.
     #[inline]
     pub fn in_flight(&self) -> usize {

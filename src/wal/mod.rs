@@ -29,6 +29,8 @@
 //!   batch with a number up to W is damaged. It is never cut off: reading goes on behind it, and says
 //!   which groups have lost what ([`Damage`], [`RecoveredGroup`]). Above W it is a write that never
 //!   finished, and the log ends before it, unless it shows that it was finished.
+//! - The [`EndMark`] keeps a recent W outside the segments, so that a log cannot lose its end together with
+//!   all that told of it.
 //! - A group that lost something is in doubt, in the log's own words too ([`DoubtRecord`]), until its
 //!   peers have repaired it: what is repaired is written at the head, like anything else.
 //!
@@ -49,6 +51,7 @@ mod batch;
 mod config;
 mod copies;
 mod damage;
+mod end_mark;
 mod error;
 mod field;
 mod inspect;
@@ -73,6 +76,7 @@ mod tests;
 
 pub use config::LogConfig;
 pub use damage::Damage;
+pub use end_mark::{EndMark, EndMarkFault, EndMarkWrite};
 pub use error::LogError;
 pub use inspect::{BatchView, HeaderView, LogView, RecordView, SegmentView};
 pub use ledger::Holder;

@@ -36,6 +36,8 @@ sunstar_base::planted_bugs! {
     ChainUnchecked,
     /// Damage to what was durable is cut off like a torn write.
     DamageCutOff,
+    /// The end mark is ignored: a log whose last batches are gone passes for one that ended earlier.
+    TailLossUnnoticed,
     /// Entries behind a lost one count.
     HolesIgnored,
     /// A reset drops nothing.

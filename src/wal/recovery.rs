@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use sunstar_base::GroupId;
 use sunstar_base::collections::{ColdSort, VecMap};
+use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
 use super::damage::{Damage, Loss};
@@ -13,8 +13,8 @@ use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
 use super::strand::{Bounds, Strand};
 use super::{
-    BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, LogConfig, LogError, SegmentId,
-    SnapshotMark,
+    BLOCK, BatchNumber, DoubtRecord, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError,
+    SegmentId, SnapshotMark,
 };
 
 /// Reads a core's log after a restart.
@@ -179,6 +179,15 @@ impl Recovery {
         }
     }
 
+    /// A recovery that finds the log damaged if it ends before `mark`.
+    pub fn with_mark(config: LogConfig, mark: &EndMark) -> Self {
+        let mut recovery = Self::new(config);
+        if !is_planted(PlantedBug::TailLossUnnoticed) {
+            recovery.told.durable_upto = mark.batch();
+        }
+        recovery
+    }
+
     /// Another reading, if something that was durable is damaged: to go on behind it takes knowing up
     /// to where things were durable. Nothing if the log is whole, or damaged at its very beginning.
     #[must_use]
@@ -278,7 +287,10 @@ impl Recovery {
         let gone = before.is_some_and(|before| !(before..header.order).all(has_order));
         let behind =
             header.first_batch > strand.end.next() && header.first_batch <= told.durable_upto;
-        if gone && behind {
+        // After a lost end the log goes on from its last whole batch, perhaps over a segment of that end.
+        let preamble = Batch::parse(&bytes[BLOCK..], header.salt);
+        let follows_another = preamble.is_some_and(|it| it.header.chain != strand.chain);
+        if gone && behind && follows_another {
             strand.fault = Some(LogError::Missing { start: strand.end.next() });
             return;
         }
@@ -362,6 +374,7 @@ impl Recovery {
         self.lose_the_end(&mut strand);
         let (damage, lost_any) = (std::mem::take(&mut strand.damage), strand.lost_any);
         let groups = strand.take_groups();
+        doubt_lost_votes(&mut strand.ledger, &groups);
         let (batches, bytes) = (strand.batches, strand.bytes);
         let losses = damage.iter().map(Damage::loss).collect();
         let torn_bytes = strand.head.and_then(|head| self.loose.get(&head.segment).copied());
@@ -462,6 +475,17 @@ impl Recovery {
             last_filled: strand.last_filled,
             head: strand.head,
             ledger: strand.ledger,
+        }
+    }
+}
+
+/// Has the next preamble say which groups have lost votes. It repeats their last known votes, and may be durable before
+/// the caller's doubts are: after a crash in between, those votes would pass for the latest.
+fn doubt_lost_votes(ledger: &mut Ledger, groups: &BTreeMap<GroupId, RecoveredGroup>) {
+    for (group, found) in groups.iter().filter(|(_, found)| found.votes_lost) {
+        if let Some(book) = ledger.groups.get_mut(group) {
+            let resume_after = Index(u64::MAX);
+            book.doubt = found.doubt_kind().map(|kind| DoubtRecord { kind, resume_after });
         }
     }
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
 use crate::{
-    BLOCK, Identity, Log, LogConfig, LogError, Recovered, Recovery, SegmentId, Write, WriteId,
+    BLOCK, BatchNumber, EndMark, Identity, Log, LogConfig, LogError, Recovered, Recovery,
+    SegmentId, Write, WriteId,
 };
 
 pub(super) const SECTOR: usize = 512;
@@ -27,6 +28,8 @@ pub(super) fn config(segment_blocks: u64) -> LogConfig {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     pub(super) files: BTreeMap<SegmentId, Vec<u8>>,
+    /// The file of the end mark.
+    pub(super) end_mark: Vec<u8>,
     /// Issued and not completed.
     pub(super) in_flight: Vec<Write>,
 }
@@ -54,6 +57,17 @@ impl Disk {
         for write in writes.drain(..) {
             self.apply(&write, |_| true);
             log.written(write.write);
+        }
+    }
+
+    /// Raises the end mark to `end`.
+    pub(super) fn mark(&mut self, config: LogConfig, end: BatchNumber) {
+        let mut mark = EndMark::read(config, &self.end_mark);
+        self.end_mark.resize(2 * BLOCK, 0);
+        while let Some(write) = mark.next_write(end) {
+            let start = usize::try_from(write.offset).unwrap();
+            self.end_mark[start..start + BLOCK].copy_from_slice(&write.bytes);
+            mark.written();
         }
     }
 
@@ -85,7 +99,7 @@ impl Disk {
 
     /// Reads everything back.
     pub(super) fn recover(&self, config: &LogConfig) -> Result<Recovered, LogError> {
-        let mut recovery = Recovery::new(*config);
+        let mut recovery = Recovery::with_mark(*config, &EndMark::read(*config, &self.end_mark));
         self.read(&mut recovery)?;
         if let Some(mut second) = recovery.second_reading() {
             self.read(&mut second)?;

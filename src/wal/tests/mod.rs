@@ -2,6 +2,7 @@
 
 mod damage;
 mod disk;
+mod end_mark;
 mod format;
 mod inspect;
 mod model;

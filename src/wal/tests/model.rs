@@ -333,6 +333,10 @@ impl World {
 
     fn crash(&mut self) {
         let odds = self.rng.u32(0..=4);
+        // The newest possible mark must not make a torn write look like damage.
+        if self.counter.is_multiple_of(2) {
+            self.disk.mark(self.config, self.log.durable_end());
+        }
         let rng = &mut self.rng;
         self.disk.lose_power(|| rng.u32(0..4) < odds);
         self.restart();
