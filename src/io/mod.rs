@@ -34,7 +34,7 @@ pub use config::{CrossGroup, NodeConfig, ReactorBackend, RespAddress, RespConfig
 pub use data_dir::{
     DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
 };
-pub use disk::{segment_of, snapshot_of};
+pub use disk::{read_end_mark, segment_of, snapshot_of};
 pub use exporting::Exporter;
 pub use first_lanes::FirstLanes;
 pub use node::{DiskProfile, Finding, Grade, check_machine};

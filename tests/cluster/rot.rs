@@ -2,13 +2,19 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
+use sunstar::client::Options;
+use sunstar::client::blocking::Client;
 use sunstar_test_appends::{append_during, assert_all_found};
 use sunstar_testbed::{Node, NodeConfig, Shape, wait_until};
 
 use crate::support::testbed;
 
 const BLOCK: usize = 4096;
+
+/// The value whose write a log loses.
+const LATE: &[u8] = b"in the end of the log";
 
 #[test]
 fn a_damaged_log_is_repaired_under_load() {
@@ -33,6 +39,84 @@ fn a_damaged_log_is_repaired_under_load() {
     cluster.assert_replicas_agree();
 }
 
+#[test]
+fn a_log_that_has_lost_its_end_elects_nobody_and_is_repaired() {
+    let mut cluster = testbed().start(Shape { nodes: 3, smp: 1 });
+    wait_until("all vote", || cluster.all().iter().all(is_certain));
+    cluster.node(1).kill();
+    client_of(cluster.node(0)).put(b"late", LATE).expect("two nodes have it");
+    let (offset, batch) = late_batch(cluster.node(2).config());
+    let mark = cluster.node(2).config().data_dir.join("core-0").join("log-end");
+    let covers = |slot: &[u8]| u64::from_le_bytes(*slot[32..].first_chunk().unwrap()) >= batch;
+    wait_until("the write is marked", || fs::read(&mark).unwrap().chunks(BLOCK).any(covers));
+    cluster.node(2).kill();
+    cluster.node(0).kill();
+    zero_from(cluster.node(2).config(), offset);
+
+    cluster.nodes()[1..].iter_mut().for_each(Node::start);
+    wait_until("it doubts", || doubts_all(cluster.node(2)));
+    assert!(cluster.node(2).log().contains("the log is damaged"));
+    cluster.node(0).start();
+    wait_until("it is repaired", || is_certain(cluster.node(2)));
+    let found = client_of(cluster.node(2)).get(b"late").expect("a read").value;
+    assert_eq!(found.as_deref(), Some(LATE));
+    cluster.assert_replicas_agree();
+}
+
+#[test]
+fn a_single_node_that_has_lost_its_logs_end_waits_until_the_loss_is_accepted() {
+    let mut cluster = testbed().start(Shape { nodes: 1, smp: 1 });
+    let node = cluster.node(0);
+    client_of(node).put(b"early", b"kept").expect("a write");
+    client_of(node).put(b"late", LATE).expect("a write");
+    // The stop marks the last write, however young it is.
+    assert!(node.terminate().success());
+    zero_from(node.config(), late_batch(node.config()).0);
+    let report = testbed().command().args(["inspect", "log"]).arg(&node.config().data_dir).output();
+    assert_eq!(report.expect("it runs").status.code(), Some(1));
+
+    node.start();
+    wait_until("it doubts", || doubts_all(node));
+    assert!(!node.is_ready() && node.log().contains("sunstar recover-quorum --group g0,g1"));
+    node.kill();
+    let consent = ["--group=all", "--voters=n1", "--i-understand-that-data-may-be-lost"];
+    let (status, said) = node.config().run("recover-quorum", &consent);
+    assert!(status.success(), "{said}");
+    node.start();
+    node.await_ready();
+    let mut client = client_of(node);
+    assert_eq!(client.get(b"early").expect("a read").value.as_deref(), Some(&b"kept"[..]));
+    assert!(client.get(b"late").expect("a read").value.is_none());
+}
+
+fn client_of(node: &Node) -> Client {
+    Client::connect(&[node.config().client.to_string()], Options::default()).expect("it serves")
+}
+
+/// The offset and the number of the first batch that holds [`LATE`].
+fn late_batch(config: &NodeConfig) -> (usize, u64) {
+    let bytes = fs::read(first_segment(config)).expect("the first segment");
+    let value = bytes.windows(LATE.len()).position(|it| it == LATE).expect("it was written");
+    let at = (0..value).step_by(BLOCK).rfind(|&at| bytes[at..].starts_with(b"SBAT"));
+    let at = at.expect("it lies in a batch");
+    (at, u64::from_le_bytes(*bytes[at + 16..].first_chunk().expect("a header")))
+}
+
+fn zero_from(config: &NodeConfig, offset: usize) {
+    let file = File::options().write(true).open(first_segment(config)).expect("ours");
+    let length = file.metadata().expect("ours").len();
+    file.set_len(offset as u64).and_then(|()| file.set_len(length)).expect("zeros");
+}
+
+fn first_segment(config: &NodeConfig) -> PathBuf {
+    config.data_dir.join("core-0").join("segment-0.log")
+}
+
+fn doubts_all(node: &Node) -> bool {
+    let Some(status) = node.status() else { return false };
+    !status.groups().is_empty() && status.groups().iter().all(|group| group.doubt.is_some())
+}
+
 fn is_certain(node: &Node) -> bool {
     let Some(status) = node.status() else { return false };
     status.groups().iter().all(|group| group.doubt.is_none() && group.leader.is_some())
@@ -40,7 +124,7 @@ fn is_certain(node: &Node) -> bool {
 
 /// One bit, in the header of a batch in the middle of what was written.
 fn damage_a_batch(config: &NodeConfig) {
-    let path = config.data_dir.join("core-0").join("segment-0.log");
+    let path = first_segment(config);
     let bytes = fs::read(&path).expect("the first segment");
     let begins = |at: &usize| bytes[*at..].starts_with(b"SBAT");
     let batches: Vec<usize> = (BLOCK..bytes.len()).step_by(BLOCK).filter(begins).collect();

@@ -255,8 +255,9 @@ pub enum RecoverFilesError {
     },
     /// The log is damaged, or belongs to another core or node.
     #[error(
-        "the log in `{}` cannot be used: {source}. The other replicas have this data; keep the \
-         directory aside and the node stopped: from a damaged log it could forget its votes",
+        "the log in `{}` cannot be used: {source}. From a damaged log the node could forget its votes. \
+         If other nodes have its replicas, keep the whole data directory aside, start the node without it, and let \
+         it in anew with `sunstar ctl member replace`. Otherwise restore a backup",
         directory.display()
     )]
     Log {

@@ -9,7 +9,7 @@
 //! <data>/users         the newest table of users (`kept_users`)
 //! <data>/skipped       optional: commands that are not executed (`kept_skips`)
 //! <data>/rival         optional: another cluster has called this node, which must not serve (`rival`)
-//! <data>/core-<c>/     one core's segments and snapshots (or elsewhere: `layout`)
+//! <data>/core-<c>/     one core's segments, end mark and snapshots (or elsewhere: `layout`)
 //! ```
 
 mod error;

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, Micros};
 use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader};
-use sunstar_wal::{self as wal, BLOCK, LogConfig, Recovery, SegmentId, SnapshotError};
+use sunstar_wal::{self as wal, BLOCK, EndMark, LogConfig, Recovery, SegmentId, SnapshotError};
 
 use super::error::{LoadError, RecoverFilesError};
 use super::progress::Progress;
 use super::read_ahead::ReadAhead;
-use crate::disk::{segment_name, segment_of, snapshot_name, snapshot_of};
+use crate::disk::{read_end_mark, segment_name, segment_of, snapshot_name, snapshot_of};
 use crate::system::{Clock, is_disk_full};
 
 /// What recovery found in a core's directory, and what is needed to go on writing.
@@ -155,7 +155,11 @@ pub(crate) fn read_log(
     progress: &Progress,
 ) -> Result<(wal::Recovered, Spent), RecoverFilesError> {
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
-    let mut recovery = Recovery::new(config);
+    let mark = read_end_mark(directory, config).map_err(at(&directory.join(EndMark::FILE)))?;
+    if let Some(fault) = mark.fault() {
+        tracing::warn!(directory = %directory.display(), "{fault}: it is ignored, and written anew");
+    }
+    let mut recovery = Recovery::with_mark(config, &mark);
     let mut spent = Spent::default();
     feed(directory, segments, &mut recovery, progress, &mut spent)?;
     if let Some(mut second) = recovery.second_reading() {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use sunstar_base::{GroupId, Index};
-use sunstar_wal::SegmentId;
+use sunstar_wal::{EndMark, SegmentId};
 
 /// The flag that makes each log write durable when it completes. Into blocks written before, one
 /// operation is cheaper than a write and a flush. Not `O_SYNC`, which `rustix` calls by this name:
@@ -38,6 +38,12 @@ pub fn snapshot_of(name: &str) -> Option<(GroupId, Index)> {
 pub(super) fn open_segment(directory: &Path, segment: SegmentId) -> io::Result<File> {
     let path = directory.join(segment_name(segment));
     File::options().read(true).write(true).custom_flags(libc::O_DIRECT | SYNCING).open(path)
+}
+
+/// Opens the log's end mark for durable writes, and creates it empty if it is missing.
+pub(super) fn open_end_mark(directory: &Path) -> io::Result<File> {
+    let (path, flags) = (directory.join(EndMark::FILE), libc::O_DIRECT | SYNCING);
+    File::options().write(true).create(true).truncate(false).custom_flags(flags).open(path)
 }
 
 /// Creates an empty file for direct writes.

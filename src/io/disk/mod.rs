@@ -5,6 +5,7 @@
 //! success: the process dies at once and recovers from what is on disk.
 
 mod creation;
+mod end_mark;
 mod files;
 mod removal;
 mod snapshots;
@@ -21,13 +22,15 @@ use std::sync::mpsc::Receiver;
 
 use self::creation::Creator;
 pub(super) use self::creation::create_first_segment;
+use self::end_mark::EndMarkFile;
+pub use self::end_mark::read_end_mark;
 use self::files::open_segment;
 pub(super) use self::files::{segment_name, snapshot_name};
 pub use self::files::{segment_of, snapshot_of};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, SnapshotWrite};
-use sunstar_wal::{BLOCK, SegmentId, WriteId};
+use sunstar_wal::{BLOCK, BatchNumber, LogConfig, SegmentId, WriteId};
 
 use self::removal::remove_gently;
 use self::snapshots::{SnapshotFiles, Task};
@@ -47,6 +50,8 @@ pub(super) struct Disk {
     segment_bytes: u64,
     /// Segments ready to be written.
     files: VecMap<SegmentId, Rc<File>>,
+    /// Absent before `open_end_mark`, and if the disk had no room for the file.
+    end_mark: Option<EndMarkFile>,
     /// The reads and writes that the next `submit` gives the ring.
     queued: Vec<Transfer>,
     spares: Vec<BlockMemory>,
@@ -74,6 +79,7 @@ impl Disk {
         Ok(Self {
             segment_bytes,
             files: segments.iter().map(open).collect::<io::Result<_>>()?,
+            end_mark: None,
             queued: Vec::new(),
             spares: Vec::new(),
             creator: Creator::start(directory, segment_bytes, bell)?,
@@ -89,6 +95,24 @@ impl Disk {
             space_due: Time(0),
             timer: WriteTimer::new(),
         })
+    }
+
+    /// Opens or creates the end mark of the `log` in `directory`.
+    pub(super) fn open_end_mark(&mut self, directory: &Path, log: LogConfig) -> io::Result<()> {
+        self.end_mark = EndMarkFile::open(directory, log)?;
+        Ok(())
+    }
+
+    /// Queues a write that raises the end mark to `end`, if one is due. Nothing waits for it.
+    pub(super) fn mark_end(&mut self, now: Time, end: BatchNumber) {
+        self.queued.extend(self.end_mark.as_mut().and_then(|mark| mark.poll(now, end)));
+    }
+
+    /// Raises the end mark to `end` for the last time, and waits for the disk.
+    pub(super) fn close_end_mark(&mut self, end: BatchNumber) {
+        if let Some(mark) = self.end_mark.take() {
+            mark.close(end);
+        }
     }
 
     /// Queues a log write, which is durable when it completes.
@@ -118,7 +142,7 @@ impl Disk {
         self.queued.drain(..).for_each(|transfer| ring.transfer(transfer));
     }
 
-    /// Passes the result of a write or read to `take`.
+    /// Passes the result of a write or read of the log to `take`.
     pub(super) fn complete(
         &mut self,
         transfer: Transfer,
@@ -126,6 +150,9 @@ impl Disk {
         take: impl FnOnce(Input<'_>),
     ) {
         let Transfer { tag, is_write, offset, memory, length, .. } = transfer;
+        if is_write && tag == end_mark::TAG {
+            return self.end_mark.as_mut().expect("the mark began the write").complete(result);
+        }
         take(match (is_write, result) {
             (true, Ok(count)) if count == length => {
                 self.timer.end(WriteId(tag));

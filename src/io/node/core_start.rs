@@ -67,13 +67,15 @@ impl Start {
             self.begin_log(&mut found).map_err(system)?;
         }
         let reactor = self.recover(&mut found, began)?;
-        let disk = Disk::open(
+        let mut disk = Disk::open(
             &self.directory,
             config.segment_bytes,
             &found.segments,
             self.node.bell(core),
         )
         .map_err(system)?;
+        disk.open_end_mark(&self.directory, self.node.superblock.log_config(core))
+            .map_err(system)?;
         let Self { node, mesh, listeners, incarnations, .. } = self;
         Core::new(core, node, Parts { reactor, ring, mesh, disk, listeners, incarnations })
             .map_err(system)

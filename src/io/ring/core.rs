@@ -178,9 +178,14 @@ impl Core {
         loop {
             let has_worked = self.turn();
             if self.is_finished() {
-                return self.sockets.close_all(&mut self.ring);
+                break;
             }
             self.wait(has_worked);
+        }
+        self.sockets.close_all(&mut self.ring);
+        // A disk that still owes log writes would hold up the stop.
+        if self.reactor.is_quiescent() {
+            self.disk.close_end_mark(self.reactor.durable_log_end());
         }
     }
 

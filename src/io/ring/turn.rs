@@ -74,8 +74,10 @@ impl Core {
             }
             Completion::Sent(tag, bytes, result) => self.sent(Token(tag), bytes, result),
             Completion::Transferred(transfer, result) => {
-                self.stepped = true;
-                self.disk.complete(transfer, result, |input| self.reactor.step(self.now, input));
+                self.disk.complete(transfer, result, |input| {
+                    self.stepped = true;
+                    self.reactor.step(self.now, input);
+                });
             }
             Completion::Readable(EPOLL) => {
                 self.listening.acknowledge(&mut self.ring);
@@ -243,6 +245,7 @@ impl Core {
         // What failed for want of descriptors or disk space is tried again.
         self.take_rare_events();
         self.pump_exports();
+        self.disk.mark_end(self.now, self.reactor.durable_log_end());
         if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
             self.reactor.note_free_space(free_bytes);
             self.reactor_due = self.reactor.deadline();

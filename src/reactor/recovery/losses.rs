@@ -6,11 +6,12 @@
 //! A disk that knows nothing of a group to which its node belongs is in doubt too: this is the replica's
 //! first start, or all was lost, and nothing here tells which.
 
-use sunstar_base::Index;
+use sunstar_base::{Index, NodeId};
 use sunstar_raft::Doubt;
 use sunstar_wal::{DoubtRecord, RecoveredGroup};
 
 use crate::planted::{PlantedBug, is_planted};
+use crate::replica::Replica;
 
 /// What a disk has lost of one group.
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,6 +83,24 @@ pub(super) fn of_an_emptied_disk() -> RecoveredGroup {
 pub(crate) fn after_leaving(before: Option<Doubt>) -> Option<Doubt> {
     let noted = |doubt| DoubtRecord { kind: number_of(doubt), resume_after: Index(u64::MAX) };
     DoubtRecord::of_retired(before.map(noted)).map(|record| doubt_of(record.kind))
+}
+
+/// Logs the way on for damaged replicas that know no other voter, and so may wait for a repair for ever.
+pub(super) fn report_sole_voters(node: NodeId, replicas: &[Replica]) {
+    let is_stranded = |replica: &&Replica| {
+        matches!(replica.raft.doubt(), Some(Doubt::Entries | Doubt::Votes))
+            && replica.raft.configuration().voters == [node]
+    };
+    let groups: Vec<_> =
+        replicas.iter().filter(is_stranded).map(|it| it.group.to_string()).collect();
+    if !groups.is_empty() {
+        let groups = groups.join(",");
+        tracing::error!(
+            "the disk has lost data of {groups}, and this node knows no other voter to fetch it from. If there is \
+             none, restore a backup, or accept the loss: stop the node, and run `sunstar recover-quorum --group \
+             {groups} --voters {node}` with its settings"
+        );
+    }
 }
 
 /// The name of a doubt in the status.

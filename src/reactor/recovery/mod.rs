@@ -149,6 +149,7 @@ pub(crate) fn recover(
         replica.follow(&core.map);
     }
     core.snapshots.remove(&removals);
+    losses::report_sole_voters(core.config.node, &replicas);
     Ok((core, replicas))
 }
 

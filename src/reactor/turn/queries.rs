@@ -5,6 +5,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Limits;
 use sunstar_txn::Unfinished;
+use sunstar_wal::BatchNumber;
 use sunstar_wire::map::SlotRun;
 
 use super::Reactor;
@@ -26,6 +27,11 @@ impl Reactor {
     pub const fn held_bytes(&self) -> u64 {
         let core = &self.host.core;
         core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
+    }
+
+    /// The batch to which the driver raises the log's end mark (`wal::EndMark`).
+    pub fn durable_log_end(&self) -> BatchNumber {
+        self.host.core.persistence.log().durable_end()
     }
 
     /// Tells the reactor the volume's free bytes. While those and the memory are ample, the log may

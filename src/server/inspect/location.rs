@@ -36,6 +36,8 @@ pub(super) struct CoreDirectory {
     /// Its name within the data directory.
     pub(super) name: String,
     pub(super) core: CoreId,
+    /// The directory itself.
+    pub(super) path: PathBuf,
     /// Segment files, ascending.
     pub(super) segments: BTreeMap<SegmentId, PathBuf>,
     /// Snapshot files.
@@ -120,7 +122,7 @@ impl CoreDirectory {
                 snapshots.insert(of, path);
             }
         }
-        Ok(Self { name, core, segments, snapshots })
+        Ok(Self { name, path: path.into(), core, segments, snapshots })
     }
 
     /// The newest snapshot of each group.
@@ -154,7 +156,7 @@ fn holder(line: &str, inode: u64) -> Option<String> {
     (held == inode).then(|| (*process).to_owned())
 }
 
-fn unreadable(path: &Path) -> impl Fn(std::io::Error) -> Failure {
+pub(super) fn unreadable(path: &Path) -> impl Fn(std::io::Error) -> Failure {
     let path = path.to_path_buf();
     move |error| Failure::usage(format!("cannot read `{}`: {error}", path.display()))
 }

@@ -3,19 +3,21 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Location, Wanted, name_of, read};
+use super::location::{CoreDirectory, Location, Wanted, name_of, read, unreadable};
 use super::report::{Part, Report, Table};
 use crate::base::{GroupId, Index};
-use crate::io::segment_of;
+use crate::io::{read_end_mark, segment_of};
 use crate::wal::{
-    BatchNumber, BatchView, DoubtRecord, HeaderView, Identity, LogConfig, LogError, LogView,
-    RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView, Superblock,
+    BatchNumber, BatchView, DoubtRecord, EndMark, HeaderView, Identity, LogConfig, LogError,
+    LogView, RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView, Superblock,
 };
 
 /// A core's log: what lies there, and what recovery makes of it.
 pub(super) struct CoreLog {
     pub(super) view: LogView,
     pub(super) recovered: Result<Recovered, LogError>,
+    /// The end mark; absent without a superblock, which says whose mark counts.
+    mark: Option<EndMark>,
     /// What keeps single files out of the log.
     pub(super) refused: Vec<LogError>,
 }
@@ -47,6 +49,9 @@ impl CoreLog {
         core: &CoreDirectory,
         superblock: Option<&Superblock>,
     ) -> Result<Self, Failure> {
+        // The mark is read first, because a running node's would get ahead of the segments that were read.
+        let mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
+        let mark = mark.transpose().map_err(unreadable(&core.path.join(EndMark::FILE)))?;
         let mut view = LogView::default();
         let mut bytes_max = 0;
         for (&segment, path) in &core.segments {
@@ -60,8 +65,11 @@ impl CoreLog {
             .map_or(LogConfig { identity, segment_bytes: bytes_max, seed: 0 }, |superblock| {
                 superblock.log_config(core.core)
             });
-        let (recovered, refused) = recover(core, &view, config)?;
-        Ok(Self { view, recovered, refused })
+        let recovery = mark
+            .as_ref()
+            .map_or_else(|| Recovery::new(config), |mark| Recovery::with_mark(config, mark));
+        let (recovered, refused) = recover(core, &view, recovery)?;
+        Ok(Self { view, recovered, mark, refused })
     }
 }
 
@@ -69,9 +77,8 @@ impl CoreLog {
 fn recover(
     core: &CoreDirectory,
     view: &LogView,
-    config: LogConfig,
+    mut recovery: Recovery,
 ) -> Result<(Result<Recovered, LogError>, Vec<LogError>), Failure> {
-    let mut recovery = Recovery::new(config);
     let (mut readable, mut refused) = (Vec::new(), Vec::new());
     for segment in &view.segments {
         match recovery.inspect_head(segment.id, &read(&core.segments[&segment.id])?) {
@@ -114,6 +121,12 @@ fn summary(name: &str, log: &CoreLog, wanted: &Wanted) -> Part {
     part.fact("segments", log.view.segments.len());
     part.fact("start", log.view.start().0);
     part.fact("durable_upto", log.view.durable_upto().0);
+    if let Some(batch) = log.mark.as_ref().map(EndMark::batch).filter(|batch| batch.0 > 0) {
+        part.fact("end_mark", batch.0);
+    }
+    if let Some(fault) = log.mark.as_ref().and_then(EndMark::fault) {
+        part.damage(&fault);
+    }
     for error in &log.refused {
         part.damage(error);
     }
