@@ -14,10 +14,11 @@
 //! Deliberately absent: reads of whole snapshots in service (there are none), and the time that a start
 //! takes.
 //!
-//! *In*: `write`, `read`, `prepare`, `hurry`, `snapshot`, `remove_snapshots`, `keep_map`, as `io::disk` takes them;
+//! *In*: `write`, `read`, `mark_end`, `prepare`, `hurry`, `snapshot`, `remove_snapshots`, `keep_map`, as `io::disk` takes them;
 //! `kill`, `power_loss`, `wipe` and the faults. *Out*: `poll`, when `deadline` says so; `start`.
 
 mod contents;
+mod end_mark;
 mod harm;
 mod map;
 mod rehome;
@@ -43,7 +44,7 @@ pub use start::{Refusal, Settings, Start};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
-use sunstar_wal::{BLOCK, SegmentId, WriteId};
+use sunstar_wal::{BLOCK, EndMark, EndMarkWrite, SegmentId, WriteId};
 use volume::{FileId, Volume};
 pub use volume::{FileName, Lost};
 
@@ -87,6 +88,8 @@ struct CoreFiles {
     volume: Volume,
     segments: Segments,
     snapshots: Snapshots,
+    /// The log's end mark, while a process runs.
+    end_mark: Option<EndMark>,
     /// What is to become of the next log writes, in order.
     harms: VecDeque<WriteHarm>,
     /// Writes that were acknowledged and are not where they should be, so long as the log itself cannot
@@ -104,6 +107,8 @@ enum Operation {
     /// With what becomes of it, if that is not what should.
     Write(LogWrite, Option<WriteHarm>),
     Read(LogRead),
+    /// Never lands if the process ends first.
+    EndMark(EndMarkWrite),
     /// A segment under its temporary name is full of zeros, and durable.
     Zeroed(SegmentId),
     /// A segment's name is durable.
@@ -287,6 +292,10 @@ impl Disk {
                 let bytes = self.file_of(core, segment).read(range).unwrap_or_default();
                 Some(Done::LogRead { read, bytes })
             }
+            Operation::EndMark(write) => {
+                self.core_mut(core).write_end_mark(&write);
+                None
+            }
             Operation::Zeroed(segment) => {
                 let files = self.core_mut(core);
                 files.segments.name(&mut files.volume, segment);
@@ -437,7 +446,7 @@ impl Disk {
     fn close(&mut self) {
         self.map = MapTask::default();
         for core in self.cores_mut() {
-            (core.segments, core.snapshots) = Default::default();
+            (core.segments, core.snapshots, core.end_mark) = Default::default();
             core.harms.clear();
             core.deliver_owed();
         }

@@ -337,8 +337,9 @@ impl Node {
         let Some(process) = self.alive(life) else { return Turned::Nothing };
         process.core(core).waking = false;
         let Some((process, mut reach)) = self.attentive(out) else { return Turned::Nothing };
+        let disk_due = reach.disk.deadline();
         let turned = process.turn(core, &mut reach);
-        if turned != Turned::Nothing {
+        if turned != Turned::Nothing || self.disk.deadline() != disk_due {
             plan_disk(self.id, &self.disk, out);
         }
         turned
@@ -360,7 +361,11 @@ impl Node {
     pub(super) fn tick(&mut self, out: &mut Surroundings, life: Life) {
         let attentive = self.attentive(out).filter(|(process, _)| process.life == life);
         let Some((process, mut reach)) = attentive else { return };
+        let disk_due = reach.disk.deadline();
         let next = process.tick(&mut reach);
+        if self.disk.deadline() != disk_due {
+            plan_disk(self.id, &self.disk, out);
+        }
         let at = self.clock.when(next).max(out.now + Micros(1));
         out.schedule.plan(at, Event::Tick { node: self.id, life });
     }

@@ -96,6 +96,7 @@ impl Process {
         self.core(core).peering.tick(reach.now);
         self.pump_peering(core, reach);
         self.tick_gateway(core, reach);
+        reach.disk.mark_end(reach.out.now, core, self.core(core).reactor.durable_log_end());
     }
 
     fn open_letter(&mut self, core: CoreId, reach: &mut Reach<'_>, letter: Letter) {

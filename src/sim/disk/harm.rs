@@ -67,8 +67,10 @@ impl Disk {
         let which = self.random.usize(0..cores.len());
         let core = CoreId(u16::try_from(which).expect("cores are numbered by u16"));
         let volume = &cores[which].volume;
+        // Nothing would show the loss of a log's end together with its mark.
+        let files = volume.list().filter(|(name, _)| *name != FileName::EndMark);
         let files: Vec<(FileName, FileId)> =
-            volume.list().filter(|(_, id)| volume.file(*id).blocks_written() > 0).collect();
+            files.filter(|(_, id)| volume.file(*id).blocks_written() > 0).collect();
         let (file, id) = self.random.choice(files)?;
         let contents = volume.file(id);
         let (block, bytes) =

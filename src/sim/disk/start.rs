@@ -12,7 +12,7 @@ use sunstar_wal::{
 use super::contents::{Contents, Unreadable};
 use super::snapshots::snapshots_in;
 use super::volume::{FileId, FileName, Volume};
-use super::{CoreFiles, Disk};
+use super::{CoreFiles, Disk, end_mark};
 
 /// What a node is started with.
 #[derive(Clone, Copy, Debug)]
@@ -117,8 +117,9 @@ impl Disk {
         }
         let (superblock, cores) = self.examine()?;
         self.segment_bytes = superblock.segment_bytes;
-        for core in self.cores_mut() {
+        for (id, core) in (0..superblock.smp).map(CoreId).zip(self.cores_mut()) {
             core.open();
+            core.open_end_mark(superblock.log_config(id));
         }
         Ok(Start { superblock, formatted, map, cores })
     }
@@ -139,7 +140,7 @@ impl Disk {
     }
 
     /// What it says of itself; nothing if it is blank.
-    fn superblock(&self) -> Result<Option<Superblock>, Refusal> {
+    pub(super) fn superblock(&self) -> Result<Option<Superblock>, Refusal> {
         let Some(file) = self.root.open(FileName::Superblock) else {
             let mut cores = self.layouts.values().flatten();
             let holds_log = cores.any(|core| !core.volume.is_empty());
@@ -255,7 +256,7 @@ pub(super) fn read_log(
 ) -> Result<wal::Recovered, Refusal> {
     let segments = segments_in(volume);
     let log = |source| Refusal::Log { core, source };
-    let mut recovery = Recovery::new(config);
+    let mut recovery = Recovery::with_mark(config, &end_mark::read(volume, config));
     feed(core, volume, &segments, &mut recovery)?;
     if let Some(mut second) = recovery.second_reading() {
         feed(core, volume, &segments, &mut second)?;

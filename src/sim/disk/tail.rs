@@ -4,6 +4,7 @@
 //! (`schema/log.md`). Above W it may look like a write that never finished. So it is promised for whole
 //! writes only that go missing, or are written over, at or below W; for a single byte anywhere. A disk
 //! that does worse is not simulated: harm that nobody could have found is undone when the process ends.
+//! The loss of a whole end that the end mark covers is in `end_mark`.
 
 use sunstar_base::CoreId;
 use sunstar_reactor::LogWrite;

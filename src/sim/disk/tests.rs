@@ -297,6 +297,24 @@ fn a_write_that_went_elsewhere_or_nowhere_is_found_unless_nobody_could() {
     }
 }
 
+#[test]
+fn a_lost_tail_is_in_doubt_also_on_other_cores() {
+    for seed in 0..40 {
+        let mut writer = sealed_writer(seed, 30);
+        writer.disk.mark_end(writer.now, CORE, writer.log.durable_end());
+        writer.wait(LONG);
+        writer.disk.kill();
+        assert!(writer.disk.lose_tail(), "{seed}");
+        let (map, smp) = (map(), 1 + u16::from(seed % 2 == 0));
+        let start = writer.disk.start(&Settings { smp, ..settings(&map) }).expect("it starts");
+        let home = &start.cores[usize::from(ShardMap::home_core(GROUP, smp).0)];
+        let doubt = home.log.groups.get(&GROUP).map(|group| group.doubt_kind().is_some());
+        assert!(doubt.unwrap_or(home.log.lost_any), "{seed}");
+        assert!(entries(home).last() < Some(&writer.last), "{seed}");
+    }
+    assert!(!blank(1).lose_tail() && !sealed_writer(1, 3).disk.lose_tail(), "nothing is marked");
+}
+
 /// The process dies with a batch in the cache that says so, and the power fails before that is written.
 #[test]
 fn a_lost_write_that_only_the_cache_tells_of_is_there_after_all() {

@@ -21,6 +21,8 @@ pub enum FileName {
     Map,
     /// A segment of a core's log.
     Segment(SegmentId),
+    /// The end mark of a core's log.
+    EndMark,
     /// A snapshot of one of a core's groups.
     Snapshot(GroupId, Index),
 }

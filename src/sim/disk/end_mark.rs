@@ -1,0 +1,88 @@
+//! The end mark of each core's log, as `io::disk` keeps it, and the loss that only the mark shows.
+
+use sunstar_base::{CoreId, Time};
+use sunstar_wal::{BLOCK, BatchNumber, EndMark, EndMarkWrite, LogConfig, LogView, SegmentView};
+
+use super::contents::Contents;
+use super::volume::{FileName, Volume};
+use super::{CoreFiles, Disk, Operation};
+
+/// The most marked batches that a log loses at once.
+const LOST_BATCHES_MAX: u64 = 64;
+
+impl Disk {
+    /// Begins to raise a core's end mark to `end`, if that is due. To be called at each tick; no `Done` follows.
+    pub fn mark_end(&mut self, now: Time, core: CoreId, end: BatchNumber) {
+        let mark = self.core_mut(core).end_mark.as_mut();
+        if let Some(write) = mark.and_then(|mark| mark.poll(now, end)) {
+            let took = self.speed.write(write.bytes.len(), false, &mut self.random);
+            self.begin(now + took, core, Operation::EndMark(write));
+        }
+    }
+
+    /// Zeroes the end of each core's log, from a batch that its mark covers. Returns whether any log had such a batch.
+    ///
+    /// # Panics
+    /// If a process runs.
+    pub fn lose_tail(&mut self) -> bool {
+        assert!(self.under_way.is_empty(), "a process writes to it");
+        let Ok(Some(superblock)) = self.superblock() else { return false };
+        let Some(cores) = self.layouts.get_mut(&superblock.layout) else { return false };
+        let mut is_lost = false;
+        for (core, files) in (0..superblock.smp).map(CoreId).zip(cores) {
+            let marked = read(&files.volume, superblock.log_config(core)).batch();
+            is_lost |= zero_tail(&mut files.volume, marked, &mut self.random);
+        }
+        is_lost
+    }
+}
+
+impl CoreFiles {
+    /// Opens the mark's file, or creates it durably.
+    pub(super) fn open_end_mark(&mut self, config: LogConfig) {
+        if self.volume.open(FileName::EndMark).is_none() {
+            self.volume.create(FileName::EndMark.entry(), Contents::default());
+            self.volume.sync();
+        }
+        self.end_mark = Some(read(&self.volume, config));
+    }
+
+    /// Puts a write of the mark on the medium.
+    pub(super) fn write_end_mark(&mut self, write: &EndMarkWrite) {
+        let file = self.volume.open(FileName::EndMark).expect("the start has created it");
+        self.volume.file_mut(file).write_durably(write.offset, &write.bytes);
+        self.end_mark.as_mut().expect("the start has opened it").written();
+    }
+}
+
+/// Reads the mark in a core's directory.
+pub(super) fn read(volume: &Volume, config: LogConfig) -> EndMark {
+    let bytes = volume.open(FileName::EndMark).and_then(|file| volume.file(file).read_all().ok());
+    EndMark::read(config, &bytes.unwrap_or_default())
+}
+
+/// Zeroes all batches of a log from one at or before `marked`. Returns whether there was such a batch.
+fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rng) -> bool {
+    let mut view = LogView::default();
+    for (name, file) in volume.list() {
+        if let FileName::Segment(segment) = name {
+            view.push(SegmentView::of(segment, &volume.file(file).read_all().unwrap_or_default()));
+        }
+    }
+    // One batch stays that names the log's present start: older segments may have been written over.
+    let start = view.start();
+    let numbers = || view.batches().filter(|it| it.1.start == start).map(|it| it.1.number);
+    let Some(kept) = numbers().min() else { return false };
+    let kept = kept.max(BatchNumber(marked.0.saturating_sub(LOST_BATCHES_MAX)));
+    let candidates: Vec<_> = numbers().filter(|&it| kept < it && it <= marked).collect();
+    let Some(first) = random.choice(candidates) else { return false };
+    for (segment, batch) in view.batches().filter(|(_, batch)| batch.number >= first) {
+        let takes_header = batch.offset == BLOCK as u64 && random.bool();
+        let from = if takes_header { 0 } else { batch.offset };
+        let file = volume.open(FileName::Segment(segment)).expect("just listed");
+        for offset in (from..batch.offset + batch.bytes).step_by(BLOCK) {
+            volume.file_mut(file).write_durably(offset, &[0; BLOCK]);
+        }
+    }
+    true
+}
