@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::fs::{FlockOperation, IFlags, flock, ioctl_getflags, ioctl_setflags};
 use rustix::io::Errno;
 use sunstar_base::GroupId;
-use sunstar_wal::SegmentId;
+use sunstar_wal::{EndMark, SegmentId};
 
 use crate::parts::StorageError;
 
@@ -28,6 +28,7 @@ pub(super) struct Directory {
 pub(super) struct Listing {
     pub has_marker: bool,
     pub has_snapshots: bool,
+    pub has_end_mark: bool,
     /// Ascending.
     pub segments: Vec<SegmentId>,
     /// Files that an earlier process did not finish.
@@ -75,6 +76,10 @@ impl Directory {
         self.path.join(MARKER)
     }
 
+    pub(super) fn end_mark(&self) -> PathBuf {
+        self.path.join(EndMark::FILE)
+    }
+
     pub(super) fn segment(&self, segment: SegmentId) -> PathBuf {
         self.path.join(format!("{segment}.log"))
     }
@@ -102,6 +107,8 @@ impl Directory {
                 listing.has_snapshots = true;
             } else if name == MARKER {
                 listing.has_marker = true;
+            } else if name == EndMark::FILE {
+                listing.has_end_mark = true;
             } else if name != "lost+found" {
                 listing.foreign.push(name);
             }

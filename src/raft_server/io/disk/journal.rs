@@ -12,6 +12,7 @@ use sunstar_wal::{BatchNumber, Log, SegmentId, Write};
 use super::Options;
 use super::contents::Contents;
 use super::directory::{Directory, failed};
+use super::end_mark::EndMarkWriter;
 use super::recovery::Found;
 use super::segment::Segment;
 use super::spares::Spares;
@@ -41,6 +42,8 @@ pub(super) struct Journal {
     wal: Log,
     contents: Contents,
     spares: Spares,
+    /// Absent if the disk had no room for the file.
+    end_mark: Option<EndMarkWriter>,
     /// The segment of the last write.
     head: Option<Segment>,
     /// Whether a staged record retires a log.
@@ -51,22 +54,26 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) async fn open(found: Found, options: Options) -> Result<Self, StorageError> {
-        let Found { directory, marker, contents, log: mut wal } = found;
+        let Found { directory, marker, end_mark, contents, log: mut wal } = found;
         let is_new = marker.segments.is_empty();
         let mut spares = Spares::start(marker)?;
         if is_new {
             spares.make_first(&mut wal, &directory).await?;
         }
-        Ok(Self {
+        let end_mark = end_mark.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
+        let mut journal = Self {
             directory: Arc::downgrade(&directory),
             options,
             wal,
             contents,
             spares,
+            end_mark,
             head: None,
             has_retirements: false,
             health: Ok(()),
-        })
+        };
+        journal.mark_end()?;
+        Ok(journal)
     }
 
     pub(super) async fn serve(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
@@ -133,7 +140,13 @@ impl Journal {
             self.flush(directory).await?;
             self.contents.settle(&mut self.wal);
         }
-        self.flush(directory).await
+        self.flush(directory).await?;
+        self.mark_end()
+    }
+
+    /// Has the end mark follow the log. Does not wait.
+    fn mark_end(&mut self) -> Result<(), StorageError> {
+        self.end_mark.as_mut().map_or(Ok(()), |mark| mark.raise(self.wal.durable_end()))
     }
 
     /// Makes what is staged durable, one batch after the other.
@@ -210,7 +223,10 @@ impl Journal {
             head.close().await;
         }
         self.spares.close(&directory, end).await;
-        self.health
+        match self.end_mark {
+            Some(mark) => self.health.and(mark.close().await),
+            None => self.health,
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! The bundled storage: one log for all groups of a host, and a snapshot file for each group.
 //!
 //! ```text
-//!               the executor                      ╎  two threads, for calls that block
+//!               the executor                      ╎  three threads, for calls that block
 //!  DiskStorage ─▶ journal ─▶ io_uring, O_DIRECT   ╎
+//!       │            ├─▶ end_mark ────────────────╎─▶ the file that says how far the log was durable
 //!       │            └─▶ spares ──────────────────╎─▶ segment files and the marker
 //!       └───────▶ snapshot ───────────────────────╎─▶ snapshot files
 //! ```
@@ -15,6 +16,7 @@
 
 mod contents;
 mod directory;
+mod end_mark;
 mod journal;
 mod marker;
 mod recovery;

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use rustix::fs::{Advice, fadvise};
 use sunstar_base::NodeId;
-use sunstar_wal::{BLOCK, LogError, Recovered, Recovery, SegmentId};
+use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, Recovered, Recovery, SegmentId};
 
 use super::Options;
 use super::contents::Contents;
 use super::directory::{Directory, Listing, damaged, failed, unusable};
+use super::end_mark::{self, EndMarkFile};
 use super::marker::Marker;
 use super::worker::Worker;
 use crate::parts::StorageError;
@@ -20,6 +21,7 @@ use crate::parts::StorageError;
 pub(super) struct Found {
     pub directory: Arc<Directory>,
     pub marker: Marker,
+    pub end_mark: Option<EndMarkFile>,
     pub contents: Contents,
     pub log: sunstar_wal::Log,
 }
@@ -33,14 +35,19 @@ pub(super) async fn recover(
     let path = path.to_owned();
     let (directory, listing, marker) = worker.run(move |()| claim(&path, node, options)).await?;
     let directory = Arc::new(directory);
-    let Recovered { groups, state, .. } =
-        read_log(worker, &directory, &marker, &listing.segments).await?;
+    let recovered = read_log(worker, &directory, &marker, &listing.segments).await?;
+    let (held, config) = (Arc::clone(&directory), marker.log_config());
+    let mark = worker.run(move |()| end_mark::read(&held, config)).await?;
+    check_end(&directory, recovered.end(), &mark)?;
+    let Recovered { groups, state, .. } = recovered;
     let contents = Contents::recover(groups).map_err(|it| unusable(directory.path(), it))?;
+    let held = Arc::clone(&directory);
+    let end_mark = worker.run(move |()| EndMarkFile::open(&held, mark)).await?;
     let held = Arc::clone(&directory);
     let marker = worker.run(move |()| tidy(&held, listing, marker)).await?;
     let mut log = sunstar_wal::Log::resume(marker.log_config(), state);
     log.forget_retired();
-    Ok(Found { directory, marker, contents, log })
+    Ok(Found { directory, marker, end_mark, contents, log })
 }
 
 /// Locks the directory, and reads its marker or makes its first.
@@ -75,7 +82,7 @@ fn claim(
 
 /// The marker is a directory's first file, so a directory without one must have nothing else.
 fn check_empty(directory: &Directory, listing: &Listing) -> Result<(), StorageError> {
-    if listing.has_snapshots || !listing.segments.is_empty() {
+    if listing.has_snapshots || listing.has_end_mark || !listing.segments.is_empty() {
         return Err(damaged(&directory.marker(), "it is missing"));
     }
     let cause = match listing.foreign.first() {
@@ -128,6 +135,18 @@ async fn read_log(
         return Err(damaged(&directory.segment(segment), detail));
     }
     Ok(recovered)
+}
+
+/// Refuses a log that seems whole, but ends before its mark.
+fn check_end(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result<(), StorageError> {
+    let (durable, file) = (mark.batch(), EndMark::FILE);
+    if end < durable {
+        let detail = format!(
+            "the log ends at batch {end}, but `{file}` says that batch {durable} was durable"
+        );
+        return Err(damaged(directory.path(), detail));
+    }
+    Ok(())
 }
 
 /// Reads the first `count` bytes of a segment, which must have `length`.

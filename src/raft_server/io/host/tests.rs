@@ -1,12 +1,14 @@
 //! Whole hosts in one process, on real sockets and files.
 
+use std::fs;
 use std::net::TcpListener;
 
 use rustix::thread::sched_getaffinity;
+use sunstar_wal::{BLOCK, SegmentId, SegmentView};
 use tempfile::TempDir;
 
 use super::*;
-use crate::io::tests::{PATIENCE, Reserved, run};
+use crate::io::tests::{PATIENCE, Reserved, run, until};
 use crate::{
     BoxError, GroupConfig, GroupId, Handle, Members, NodeId, Position, Reason, StateMachine,
 };
@@ -118,6 +120,68 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
     for server in &servers {
         server.host().stop().wait().unwrap();
     }
+}
+
+/// Stops a host once its end mark covers `command`. Leaves its files as a kill would have, but with zeros in the log
+/// from that command on.
+fn kill_and_zero_from(site: &Site, server: &Handle<Journal>, command: &[u8]) {
+    let files = ["segment-0.log", "log-end", "raft-host"];
+    let [segment, mark, marker] = files.map(|name| site.io().directory.join(name));
+    let mut log = fs::read(&segment).unwrap();
+    let at = log.windows(command.len()).position(|it| it == command).unwrap() / BLOCK * BLOCK;
+    let kept = SegmentView::of(SegmentId(0), &log[..at]).batches.len() as u64;
+    let covers = |slot: &[u8]| u64::from_le_bytes(slot[32..40].try_into().unwrap()) > kept;
+    run(until(|| fs::read(&mark).unwrap().chunks(BLOCK).any(covers)));
+    let killed = [mark, marker].map(|path| (fs::read(&path).unwrap(), path));
+    server.host().stop().wait().unwrap();
+    log[at..].fill(0);
+    for (bytes, path) in killed.into_iter().chain([(log, segment)]) {
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+#[test]
+fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
+    let sites = [1, 2, 3].map(Site::new);
+    let group = group_of(&sites);
+    let servers = sites.each_ref().map(|site| site.spawn(&group));
+    for server in &servers {
+        server.submit("all").wait().unwrap();
+        server.ready().wait().unwrap();
+    }
+    servers[1].host().stop().wait().unwrap();
+    for number in 0..30 {
+        servers[0].submit(format!("command-{number}")).wait().unwrap();
+    }
+    let expected = contents(&servers[0]);
+    kill_and_zero_from(&sites[2], &servers[2], b"command-20");
+    servers[0].host().stop().wait().unwrap();
+
+    let error = HostHandle::spawn(sites[2].config(), sites[2].io()).unwrap_err().to_string();
+    assert!(error.contains("`log-end` says") && error.contains("start it empty"), "{error}");
+    fs::remove_dir_all(sites[2].io().directory).unwrap();
+    let servers = [2, 1, 0].map(|at| sites[at].spawn(&group));
+    for server in &servers {
+        assert_eq!(contents(server), expected);
+    }
+    for server in &servers {
+        server.host().stop().wait().unwrap();
+    }
+}
+
+#[test]
+fn the_only_host_goes_on_without_its_logs_end_once_the_mark_is_deleted() {
+    let site = Site::new(1);
+    let server = site.spawn(&group_of([&site]));
+    for command in ["kept", "lost command"] {
+        server.submit(command).wait().unwrap();
+    }
+    kill_and_zero_from(&site, &server, b"lost command");
+    HostHandle::spawn(site.config(), site.io()).unwrap_err();
+    fs::remove_file(site.io().directory.join("log-end")).unwrap();
+    let server = site.spawn(&group_of([&site]));
+    assert_eq!(contents(&server), b"kept");
+    server.host().stop().wait().unwrap();
 }
 
 #[test]

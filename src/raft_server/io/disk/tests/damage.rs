@@ -99,3 +99,19 @@ fn a_marker_that_is_missing_truncated_or_changed() {
         }
     });
 }
+
+#[test]
+fn an_end_mark_that_is_missing_or_damaged_refuses_nothing_and_is_written_anew() {
+    run(async {
+        let mut sound = sound().await;
+        let mark = sound.remove("log-end").unwrap();
+        for harmed in [None, Some(&mark[..20]), Some(&[7; 8192][..])] {
+            sound.extend(harmed.map(|bytes| ("log-end".to_owned(), bytes.to_vec())));
+            let directory = restore(&sound);
+            close(open(directory.path()).await).await;
+            let anew = &image(directory.path())["log-end"];
+            assert_eq!(anew.len(), mark.len());
+            assert!(anew.chunks(4096).all(|slot| mark.chunks(4096).any(|it| it == slot)));
+        }
+    });
+}

@@ -110,7 +110,7 @@ fn a_first_start_can_be_interrupted_at_each_step() {
             let files = files.iter().map(|&(name, bytes)| (name.to_owned(), bytes.to_vec()));
             let directory = restore(&files.collect());
             close(open(directory.path()).await).await;
-            assert!(image(directory.path()).keys().eq(["raft-host", "segment-0.log"]));
+            assert!(image(directory.path()).keys().eq(["log-end", "raft-host", "segment-0.log"]));
             let storage = open(directory.path()).await;
             write(&storage, GROUP, [RESET]).await;
             close(storage).await;
