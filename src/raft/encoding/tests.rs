@@ -115,6 +115,16 @@ fn messages_have_the_documented_bytes_and_survive_damage() {
 }
 
 #[test]
+fn the_schema_has_an_example_of_each_message() {
+    let mut examples = include_str!("../../../schema/raft-messages.hex").lines();
+    for (message, bytes) in messages() {
+        let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(examples.next(), Some(hex.join(" ").as_str()), "{message:?}");
+    }
+    assert_eq!(examples.next(), None);
+}
+
+#[test]
 fn stored_values_have_the_documented_bytes_and_survive_damage() {
     let command = (entry(EntryKind::Command, b"a"), bytes!(1 [4] [5] [6] 1 [1] b'a'));
     check(&command, Entry::encode, Entry::decode);

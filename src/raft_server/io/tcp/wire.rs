@@ -225,10 +225,9 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_version_1() {
-        let expected = expect_test::expect![[
-            r#"SUNSRAFT\x01\x00\x00\x00\x0b\x00\x00\x00\xfa\x96\x7f\xf1\xe2\x8c\"\xe8\x02\x01\x00\x00\x00\x00\x00\x00a:1\x02\x00\x00\x00,\xef\x06\xda\xd9\xc0Jtxy\x00\x00\x00\x00\x00\x00\x00\x00\x8a\xb2(\x8c\xff\xff\xff\xff\x00\x00\x00\x00\xff\xff\xff\xff"#
-        ]];
-        expected.assert_eq(&sample().escape_ascii().to_string());
+        let hex: Vec<_> = sample().iter().map(|byte| format!("{byte:02x}")).collect();
+        expect_test::expect_file!["../../../../schema/raft-connection.hex"]
+            .assert_eq(&(hex.join(" ") + "\n"));
     }
 
     #[test]
