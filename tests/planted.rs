@@ -58,6 +58,7 @@ const FIRST_LOOKS: &[(&str, &[&str])] = &[
     ("AnyIncarnationCounts", &["replacement::"]),
     ("UsersTrustedAlone", &["users::"]),
     ("UsersAnsweredEarly", &["users::"]),
+    ("IdleGroupBlocksReadiness", &["spares::"]),
     ("RecoveryKeepsOwners", &["lost_quorum::"]),
     ("LongCallHoldsCore", &["long_calls::"]),
     ("SkipsLastRound", &["movement::"]),

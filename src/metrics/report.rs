@@ -7,7 +7,9 @@ use sunstar_base::histogram::Histogram;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
 use sunstar_placement::{Outlook, ShardMap};
-use sunstar_reactor::{CoreStatus, CoreUsage, GroupMembers, GroupStatus, Locality};
+use sunstar_reactor::{
+    CoreStatus, CoreUsage, GroupMembers, GroupStatus, Locality, needed_replicas,
+};
 use sunstar_wire::map::SlotRun;
 
 use crate::keys::KeysReport;
@@ -193,6 +195,12 @@ impl NodeReport {
         self.cores.iter().flat_map(|core| &core.status.groups)
     }
 
+    /// The replicas here, but for the leaderless ones of groups that hold no slots.
+    pub(crate) fn needed_replicas(&self) -> impl Iterator<Item = &GroupStatus> {
+        let is_up = |node| node == self.node || self.peer(node).is_some_and(|it| it.up);
+        needed_replicas(&self.map, self.replicas().collect(), &is_up).into_iter()
+    }
+
     /// The groups that this node leads, each with its replica here.
     pub(crate) fn led(&self) -> impl Iterator<Item = (&GroupMembers, &GroupStatus)> {
         let led = self.cores.iter().flat_map(|core| &core.meters.led);
@@ -215,6 +223,6 @@ impl NodeReport {
 
     /// The lowest cluster version among the replicas here. Additional lanes have no state, and so no version.
     pub(crate) fn cluster_version(&self) -> Option<u8> {
-        self.replicas().filter(|it| it.group.lane() == 0).map(|it| it.version).min()
+        self.needed_replicas().filter(|it| it.group.lane() == 0).map(|it| it.version).min()
     }
 }

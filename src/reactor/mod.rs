@@ -101,6 +101,7 @@ pub use state::clients::locality::Locality;
 pub use state::current_entry::CurrentEntry;
 pub use state::skipping::{CommandId, NotACommandId};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
+pub use status::readiness::needed_replicas;
 pub use status::usage::{CoreUsage, KeyUsage, SlotUsage};
 pub use status::{CoreStatus, DifferenceStatus, GroupStatus, MemoryView, ReplicaView};
 pub use turn::Reactor;

@@ -33,6 +33,8 @@ sunstar_base::planted_bugs! {
     UsersAnsweredEarly,
     /// A node that reaches no majority trusts its table of users.
     UsersTrustedAlone,
+    /// A node is not ready while a group without slots lacks a leader.
+    IdleGroupBlocksReadiness,
     /// A new leader goes on from what its own wall clock shows.
     StampsWallClock,
     /// After an outage of all members log time is what the wall clocks show.

@@ -2,7 +2,7 @@
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{Incarnation, NodeId};
-use sunstar_placement::{FIRST_EPOCH, GroupInfo};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, META};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use super::Severity::{Critical, Notice, Warning};
@@ -231,7 +231,7 @@ pub const SLOTS_MOVING: Rule = Rule {
 /// A cluster that is starting has lost nothing, and must not be advised to force a quorum. The rules that make this
 /// node unready say what it waits for.
 fn lost_majorities(Facts { report, .. }: &Facts<'_>) -> Found {
-    if report.replicas().any(awaits_members) {
+    if report.needed_replicas().any(awaits_members) {
         return Vec::new();
     }
     let is_starting =
@@ -245,7 +245,13 @@ fn lost_majorities(Facts { report, .. }: &Facts<'_>) -> Found {
         let is_lost = 2 * down.len() >= members.len() && !down.iter().all(is_expected);
         about(id, is_lost.then(|| format!("{id} has no majority without {}", named(&down))))
     };
-    report.map.all_groups().filter(|it| it.id.lane() == 0).filter_map(check).collect()
+    // A group that owns no slots may still hold some that have to leave it.
+    let owners = report.map.owning_groups();
+    let slots_move = report.needed_replicas().any(|it| it.arriving + it.leaving > 0);
+    let matters = |it: &&GroupInfo| {
+        it.id == META || owners.binary_search(&it.id).is_ok() || slots_move && it.id.lane() == 0
+    };
+    report.map.all_groups().filter(matters).filter_map(check).collect()
 }
 
 fn awaits_members(replica: &GroupStatus) -> bool {
@@ -253,7 +259,7 @@ fn awaits_members(replica: &GroupStatus) -> bool {
 }
 
 fn leaderless(report: &NodeReport, is_empty: bool) -> Found {
-    let replicas = report.replicas().filter(|it| awaits_members(it) == is_empty);
+    let replicas = report.needed_replicas().filter(|it| awaits_members(it) == is_empty);
     replicas.filter_map(|it| about(it.group, it.trouble())).collect()
 }
 

@@ -35,7 +35,7 @@ fn gathering(report: &NodeReport) -> Found {
         has_slots && (it.epoch < report.epoch || it.arriving + it.leaving > 0)
     };
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
-    let gathers = report.awaits_gathering || has_begun && report.replicas().any(moves);
+    let gathers = report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
     // A node that has clients already is not taken away from them.
     let waits = gathers && report.replicas().all(|it| it.keys == 0);
     about(META, waits.then(|| "the new cluster is gathering its slots".to_owned()))

@@ -97,7 +97,7 @@ pub(super) const RULES: &[Rule] = &[
 fn pending_upgrade(facts: &Facts<'_>) -> Option<String> {
     let (report, known) = (facts.report, ClusterVersion::NEWEST.0);
     // A replica that has not applied its log does not know its version.
-    let is_known = report.replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
+    let is_known = report.needed_replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
     let used = report.cluster_version().filter(|_| is_known)?;
     let peers = |is_meant: &dyn Fn(&PeerReport) -> bool| {
         let nodes: Vec<_> =

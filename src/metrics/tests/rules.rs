@@ -1,7 +1,7 @@
 //! When findings become problems, and when they end.
 
 use sunstar_base::{GroupId, Index, Micros, NodeId, Time, WallTime};
-use sunstar_placement::ShardMap;
+use sunstar_placement::{GroupInfo, ShardMap};
 use sunstar_reactor::{GroupStatus, LaneStatus};
 
 use super::{START_S, healthy, map, observe, peer};
@@ -84,6 +84,32 @@ fn nobody_is_told_to_start_a_node_that_was_drained() {
 }
 
 #[test]
+fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
+    // g1 on n1,n2,n3 owns all slots, and g2 is on n1,n4,n5.
+    let mut parts = map(5, 2).parts();
+    parts.ranges = vec![(0, 16_383, GroupId(1))];
+    parts.groups[1] = GroupInfo::new(GroupId(2), [1, 4, 5].map(NodeId).to_vec(), NodeId(1), 1);
+    let map = std::sync::Arc::new(ShardMap::from_parts(parts).unwrap());
+    let problems = |arriving: u16, slots, catching_up, is_cut_off: bool| {
+        let digests = observe(5, |it, _| {
+            (it.report.map, it.report.uptime_s) = (map.clone(), 1_000);
+            let reached = |id| PeerReport { up: id < 4 && !is_cut_off, ..peer(id) };
+            it.report.peers = (2..=5).map(reached).collect();
+            (replica(it).epoch, replica(it).arriving) = (1, arriving.into());
+            replica(it).slots = (16_384 - arriving).into();
+            let idle = GroupStatus { group: GroupId(2), slots, catching_up, ..Default::default() };
+            it.report.cores[0].status.groups.push(idle);
+        });
+        ["no_leader", "majority_down"].map(|rule| rules(&digests[4]).contains(&rule))
+    };
+    assert_eq!(problems(0, 0, 0, false), [false; 2]);
+    assert_eq!(problems(0, 9, 0, false), [false; 2], "the replica has missed the move");
+    assert_eq!(problems(9, 9, 0, false), [true; 2], "slots have yet to leave it");
+    assert!(!problems(9, 9, 5, false)[0], "only its snapshot has slots");
+    assert_eq!(problems(0, 0, 0, true), [true; 2], "the node reaches no keys");
+}
+
+#[test]
 fn one_long_stall_is_an_event_and_no_problem() {
     let digests = observe(50, |it, n| {
         let has_stalled = u64::from(n >= 5);
@@ -110,8 +136,11 @@ fn a_burst_is_forgotten_within_a_minute() {
 #[test]
 fn thousands_of_problems_are_counted_and_a_few_are_listed() {
     let leaderless = |group| GroupStatus { group: GroupId(group), ..GroupStatus::default() };
-    let digests =
-        observe(3, |it, _| it.report.cores[0].status.groups.extend((2..4_002).map(leaderless)));
+    let map = map(3, 4_001);
+    let digests = observe(3, |it, _| {
+        it.report.map = map.clone();
+        it.report.cores[0].status.groups.extend((2..4_002).map(leaderless));
+    });
     assert_eq!((digests[2].problem_counts["no_leader"], digests[2].problems.len()), (4_000, 8));
     assert!(digests[2].events.last().unwrap().text.ends_with("(and 3999 more)"));
     assert_eq!(digests[2].warnings(), [""; 0], "they are reasons for not being ready");

@@ -1,7 +1,9 @@
 //! What a core says of itself.
 //!
-//! Owns only the search for large keys (`usage`). Offers the types here, which `report` and `turn::queries` fill in.
+//! Owns only the search for large keys (`usage`). Offers the types here, which `report` and `turn::queries` fill in,
+//! and the decision on `readiness`.
 
+pub(crate) mod readiness;
 mod report;
 pub(crate) mod usage;
 

@@ -17,6 +17,7 @@ use crate::state::catching_up::Replay;
 use crate::state::clients::locality::Locality;
 use crate::state::movement::state::runs_of;
 use crate::state::skipping::{CommandId, Skips};
+use crate::status::readiness::needed_replicas;
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
 use crate::storage::length;
@@ -121,6 +122,16 @@ impl Reactor {
             makes_snapshot: self.host.core.snapshots.is_making(),
             divergences: self.host.core.divergences.count(),
         }
+    }
+
+    /// Why groups keep the node with these `cores` from being ready, as `/readyz` says it. For tests
+    /// and simulators. Core 0 comes first.
+    pub fn unready_groups(cores: &[&Self]) -> Vec<String> {
+        let Some(core) = cores.first().map(|it| &it.host.core) else { return Vec::new() };
+        let replicas: Vec<_> = cores.iter().flat_map(|it| it.statuses(false)).collect();
+        let is_up = |node| node == core.config.node || core.peers.is_up(node);
+        let needed = needed_replicas(&core.map, replicas.iter().collect(), &is_up);
+        needed.into_iter().filter_map(GroupStatus::trouble).collect()
     }
 
     /// The bytes of the groups led here, and their commands since this was last asked. Takes up to a millisecond.

@@ -1,0 +1,46 @@
+//! Which of a node's replicas decide whether it is ready.
+//!
+//! No client needs a group without slots, so such a group may lack a leader. Otherwise the loss of
+//! two empty spares would take every node out of service.
+
+use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
+use sunstar_placement::{META, ShardMap};
+
+use super::GroupStatus;
+use crate::planted::{PlantedBug, is_planted};
+
+/// The `replicas` of all cores of one node, but for the leaderless ones that no client needs.
+///
+/// `is_up`: whether the node reaches another, or is that one itself.
+pub fn needed_replicas<'a>(
+    map: &ShardMap,
+    mut replicas: Vec<&'a GroupStatus>,
+    is_up: &dyn Fn(NodeId) -> bool,
+) -> Vec<&'a GroupStatus> {
+    if replicas.iter().all(|it| it.leader.is_some())
+        || is_planted(PlantedBug::IdleGroupBlocksReadiness)
+    {
+        return replicas;
+    }
+    let owners = map.owning_groups();
+    let is_owner = |group: GroupId| owners.binary_search(&group).is_ok();
+    let reaches_keys = owners.iter().filter_map(|&group| map.group(group)).any(|info| {
+        2 * info.members.iter().filter(|&&node| is_up(node)).count() > info.members.len()
+    });
+    // A spare that is cut off has only its idle replicas to show that.
+    if !reaches_keys {
+        return replicas;
+    }
+    let rests = |it: &&&GroupStatus| is_owner(it.group) && it.epoch >= map.epoch && it.leaving == 0;
+    let arrived: u32 = replicas.iter().filter(rests).map(|it| it.slots).sum();
+    // Without a leader a restarted replica stays at its snapshot, whose slots may have left long ago.
+    let is_giving = |it: &&&GroupStatus| {
+        arrived < SLOT_COUNT.into() && it.catching_up == 0 && (it.slots > 0 || it.leaving > 0)
+    };
+    let givers: Vec<GroupId> = replicas.iter().filter(is_giving).map(|it| it.group).collect();
+    replicas.retain(|it| {
+        let group = it.group.base();
+        it.leader.is_some() || group == META || is_owner(group) || givers.contains(&group)
+    });
+    replicas
+}
