@@ -37,6 +37,7 @@ mod ranges;
 mod reconciliation;
 mod shard_map;
 mod step;
+mod succession;
 mod transition;
 
 pub use amendment::{Amendment, Placed};

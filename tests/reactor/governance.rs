@@ -29,7 +29,7 @@ pub(super) fn add_node(id: u64) -> PlacementOperation {
     }
 }
 
-fn view(cluster: &mut Cluster, at: u64) -> PlacementView {
+pub(super) fn view(cluster: &mut Cluster, at: u64) -> PlacementView {
     for _ in 0..100 {
         match cluster.govern(NodeId(at), &PlacementOperation::Query { epoch: None }) {
             Some(Ok(view)) => return view,

@@ -42,6 +42,7 @@ mod refusals;
 mod replacement;
 mod rot;
 mod scenarios;
+mod spares;
 mod storm;
 mod transfers;
 mod usage;

@@ -14,7 +14,7 @@ fn cluster(nodes: u64, seed: u64) -> Cluster {
 }
 
 /// Has a node append `ticket` to the table that it knows.
-fn change(cluster: &mut Cluster, node: NodeId, ticket: u8) {
+pub(super) fn change(cluster: &mut Cluster, node: NodeId, ticket: u8) {
     let Some((known, _)) = cluster.users.get(&node) else { return };
     let table =
         UserTable { version: known.version + 1, bytes: [&known.bytes[..], &[ticket]].concat() };
@@ -27,7 +27,7 @@ fn change(cluster: &mut Cluster, node: NodeId, ticket: u8) {
     );
 }
 
-fn answers(cluster: &mut Cluster) -> Vec<(u8, Result<(), GroupReason>)> {
+pub(super) fn answers(cluster: &mut Cluster) -> Vec<(u8, Result<(), GroupReason>)> {
     let read = |AdminAnswer { ticket, answer }| match answer {
         AdminOutcome::Placement(answer) => {
             (ticket.try_into().expect("ours"), answer.map(drop).map_err(|it| it.reason))

@@ -32,6 +32,8 @@ const DELETION_TIMEOUT: Micros = Micros::from_secs(7);
 /// What the shard master's leader remembers of the nodes. A new leader starts afresh.
 #[derive(Debug, Default)]
 pub struct Supervisor {
+    /// The idle groups whose real members have no majority, whichever the map names. The leader keeps this current.
+    pub stranded: BTreeSet<GroupId>,
     /// Each node's last state, however old.
     heard: BTreeMap<NodeId, Heard>,
     sizes: Sizes,
@@ -112,6 +114,11 @@ impl Supervisor {
     /// Whether any node has reported to this leader.
     pub const fn has_reports(&self) -> bool {
         self.began.is_some()
+    }
+
+    /// Whether `node` has last reported that it refuses another node's new data directory.
+    pub fn refuses_any(&self, node: NodeId) -> bool {
+        self.heard.get(&node).is_some_and(|it| !it.state.refused.is_empty())
     }
 
     /// When to review the reports that have come since the last review, if any has.

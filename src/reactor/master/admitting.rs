@@ -178,7 +178,10 @@ impl Placement {
     ) -> Result<Option<Command>, GroupRefusal> {
         let Core { config, peers, directory, .. } = &host.core;
         let (replica, progress) = (&host.replicas[i], &self.leader.progress);
-        let command = Checks { replica, config, peers, directory, progress }.command(operation)?;
+        let master = replica.shard_master.master.as_deref();
+        let written_off = master.map(|it| self.leader.written_off(it.latest())).unwrap_or_default();
+        let checks = Checks { replica, config, peers, directory, progress, written_off };
+        let command = checks.command(operation)?;
         if command.is_some() && replica.is_fenced(&host.core) {
             return Err(refused_by_master(&Refusal::Recovering));
         }

@@ -100,7 +100,7 @@ impl Placement {
 
 /// Whether the leader of group 0 may propose a step of its own. It may not while an entry is
 /// unapplied: that may be the same step, or change what the step was checked on.
-fn may_propose(host: &Host, i: usize) -> bool {
+pub(super) fn may_propose(host: &Host, i: usize) -> bool {
     let replica = &host.replicas[i];
     replica.governs()
         && replica.machine.rules().has_layouts()

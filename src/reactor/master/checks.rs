@@ -1,6 +1,6 @@
 //! What the leader checks before it proposes a command: conditions that the map alone does not show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 use sunstar_placement::{CatalogueChange, Command, GroupInfo, META, Master, Refusal, ShardMap};
@@ -21,6 +21,8 @@ pub(super) struct Checks<'a> {
     pub directory: &'a Directory,
     /// Each group's progress, as its leader last reported it.
     pub progress: &'a BTreeMap<GroupId, GroupProgress>,
+    /// The groups that have neither slots nor a majority.
+    pub written_off: BTreeSet<GroupId>,
 }
 
 impl Checks<'_> {
@@ -149,20 +151,16 @@ impl Checks<'_> {
     /// What is known of a group's members may be old. So each group must have reported that it has
     /// the members which the map gives it, and the node must not be among them.
     fn check_gone(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
-        let follows = |info: &GroupInfo| {
-            let progress = self.progress.get(&info.id);
-            progress.is_some_and(|at| at.members_epoch >= info.members_epoch)
-        };
-        let may_hold = |info: &&GroupInfo| {
+        // Older versions cannot replace a stranded group, and its lost members hold the upgrade back.
+        let skips_stranded = !self.replica.machine.rules().amends_placements();
+        let holds_up = |info: &&GroupInfo| {
             if info.id == META {
                 return self.replica.raft.configuration().is_member(node);
             }
-            let known = self.directory.find(info.id);
-            let holds = known.is_some_and(|known| known.configuration.is_member(node));
-            // A further lane reports no progress: its group reports for it.
-            holds || info.id.lane() == 0 && !follows(info)
+            !(skips_stranded && self.written_off.contains(&info.id.base()))
+                && may_hold(self.directory, self.progress, info, node)
         };
-        match map.all_groups().find(may_hold) {
+        match map.all_groups().find(holds_up) {
             Some(info) if map.draining.contains(&node) => {
                 let message = format!("{node} still belongs to {}, or may do so", info.id);
                 let remedy = "wait until others hold it: `sunstar ctl decommission` does";
@@ -206,7 +204,8 @@ impl Checks<'_> {
     fn check_left(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
         let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
         let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
-        let busy = groups.find(|it| !self.progress.get(it).is_some_and(rests));
+        let busy = groups
+            .find(|it| !self.written_off.contains(it) && !self.progress.get(it).is_some_and(rests));
         if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
             let message = if busy == group {
                 format!("{group} has not given all its slots away, as far as is known")
@@ -222,6 +221,19 @@ impl Checks<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether `node` is a member of a group other than group 0, or may be for all that was reported.
+pub(super) fn may_hold(
+    directory: &Directory,
+    progress: &BTreeMap<GroupId, GroupProgress>,
+    info: &GroupInfo,
+    node: NodeId,
+) -> bool {
+    let holds = directory.find(info.id).is_some_and(|known| known.configuration.is_member(node));
+    let follows = progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch);
+    // A further lane reports no progress: its group reports for it.
+    holds || info.id.lane() == 0 && !follows
 }
 
 /// Adapts a command to a cluster before version 5, or refuses it. A new node's zone is left out:

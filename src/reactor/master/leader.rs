@@ -47,6 +47,10 @@ pub(super) struct Leader {
     pub(super) planner: Planner,
     /// The states that nodes have reported. Forgotten with the leadership.
     pub(super) supervisor: Supervisor,
+    /// The idle groups that seem to lack a majority, and since when. Forgotten with the leadership.
+    pub(super) suspects: BTreeMap<GroupId, Time>,
+    /// When the idle groups are next reviewed; `None` while all is well.
+    pub(super) idle_review_at: Option<Time>,
     /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
     authors: VecDeque<(GroupId, String, Time)>,
 }
@@ -83,6 +87,7 @@ impl Leader {
         self.authors.clear();
         (self.planner, self.supervisor) = Default::default();
         (self.reconciler, self.reconcile_at) = (None, None);
+        (self.suspects, self.idle_review_at) = Default::default();
         self.leads = leads;
         leads.is_some()
     }

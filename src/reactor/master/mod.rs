@@ -3,7 +3,8 @@
 //! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide
 //! `requests` (`admitting` those that move data), to store and spread each new `map`, to raise the
 //! cluster's version (`versions`), to gather and spread slots (`arranging`), to repair and balance
-//! (`supervising`), and to reconcile groups after a recovery (`reconciling`).
+//! (`supervising`), to replace idle groups that are `stranded`, and to reconcile groups
+//! after a recovery (`reconciling`).
 //!
 //! ```text
 //!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
@@ -22,6 +23,7 @@ mod leader;
 pub(crate) mod map;
 mod reconciling;
 mod requests;
+mod stranded;
 pub(crate) mod supervising;
 mod torn;
 pub(crate) mod versions;
@@ -63,8 +65,8 @@ pub(crate) struct Placement {
 
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let Leader { tell_at, reconcile_at, supervisor, .. } = &self.leader;
-        let due = [*tell_at, *reconcile_at, supervisor.due_at(), self.admit_at]
+        let Leader { tell_at, reconcile_at, idle_review_at, supervisor, .. } = &self.leader;
+        let due = [*tell_at, *reconcile_at, *idle_review_at, supervisor.due_at(), self.admit_at]
             .into_iter()
             .flatten()
             .min();

@@ -190,6 +190,14 @@ impl Placement {
         self.settle_requests(host, administration, (now, i), &decisions);
         self.note_reconciliation(host, now, i, &decisions);
         users.note(host, administration, now, i, &decisions);
+        let replica = &host.replicas[i];
+        if let Some(master) = replica.shard_master.master.as_deref() {
+            self.leader.watch_idle_groups(&host.core, now, master.latest());
+            if users.is_spreading() && replica.machine.rules().confirms_users_without_idle_groups()
+            {
+                users.exempt(self.leader.emptied(master.latest()));
+            }
+        }
         self.tell_map(host, movement, now, i);
     }
 

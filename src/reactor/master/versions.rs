@@ -90,8 +90,10 @@ impl Placement {
             return Some(Order::Raise { epoch: map.epoch, version: host.core.version_wanted() });
         }
         let version = known_by_all(&host.core, map);
-        let wanted =
-            version > host.replicas[i].machine.version() && self.leader.all_slots_created(map);
+        let present = host.replicas[i].machine.version();
+        // The first raise has waited for all slots, so no later one waits for a silent group.
+        let wanted = version > present
+            && (present.rules().skips_epochs() || self.leader.all_slots_created(map));
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
 }

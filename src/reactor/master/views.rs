@@ -52,11 +52,16 @@ impl Leader {
             peer_address: node.peer_address.clone(),
             draining: map.draining.contains(&node.id),
         });
+        let written_off = self.written_off(master.latest());
+        let groups = map.groups.iter().map(|info| GroupPlacement {
+            stranded: written_off.contains(&info.id) && asked == master.latest().epoch,
+            ..self.group_view(&map, info)
+        });
         Ok(PlacementView {
             epoch: map.epoch,
             nodes: nodes.collect(),
             meta: self.group_view(&map, &map.meta),
-            groups: map.groups.iter().map(|info| self.group_view(&map, info)).collect(),
+            groups: groups.collect(),
             history,
             forecast: None,
             outlook: (asked == master.latest().epoch).then(outlook).flatten().map(Box::new),
@@ -81,6 +86,7 @@ impl Leader {
             slot_count: slots.iter().map(count).sum(),
             slots,
             progress: self.progress.get(&info.id).copied(),
+            stranded: false,
         }
     }
 }

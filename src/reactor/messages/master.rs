@@ -237,6 +237,9 @@ pub struct GroupPlacement {
     /// The group's progress, as its leader last reported it; `None` if it has not reported to this
     /// leader of group 0.
     pub progress: Option<GroupProgress>,
+    /// Whether the group has neither slots nor a majority, so that nothing waits for it.
+    #[serde(default)]
+    pub stranded: bool,
 }
 
 impl PlacementView {

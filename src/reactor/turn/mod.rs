@@ -155,6 +155,7 @@ impl Reactor {
         self.placement.gather_new_cluster(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);
         self.placement.admit_waiting(&mut self.host, &mut self.administration, now);
+        self.placement.review_idle_groups(&mut self.host, now);
         self.placement.supervise(&mut self.host, now);
         self.alarms.correct_dates(&mut self.host, now);
         self.propose(now);

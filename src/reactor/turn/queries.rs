@@ -1,9 +1,12 @@
 //! What the reactor's driver may ask or tell between turns, and what it may set before the first.
 
+use std::cell::LazyCell;
+
 use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterVersion, GroupId, Micros, NodeId, SlotSet, Time};
 use sunstar_kv::Limits;
+use sunstar_placement::META;
 use sunstar_txn::Unfinished;
 use sunstar_wal::BatchNumber;
 use sunstar_wire::map::SlotRun;
@@ -144,10 +147,17 @@ impl Reactor {
         self.host.core.peers.said_by(node)
     }
 
-    /// How far the core is in applying the entries that it found in its log.
+    /// How far the core is in applying the entries that it found in its log. The replica of a
+    /// group without slots counts only while it has a leader, which it may never get.
     pub fn replay(&self) -> Replay {
         let mut replay = Replay::default();
-        for replica in self.host.replicas.iter().filter(|replica| replica.is_here()) {
+        let owners = LazyCell::new(|| self.host.core.map.owning_groups());
+        let counts = |it: &Replica| {
+            it.raft.leader().is_some()
+                || it.group == META
+                || owners.binary_search(&it.group.base()).is_ok()
+        };
+        for replica in self.host.replicas.iter().filter(|it| it.is_here() && counts(it)) {
             replica.catching_up.add_to(&mut replay, &replica.raft, replica.is_leader());
         }
         replay

@@ -3,9 +3,10 @@
 use sunstar_base::limits::USER_TABLE_MAX;
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Micros, Time, UserTable};
+use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use super::spreading::{configurations, is_majority};
+use super::spreading::is_majority;
 use super::state::{Spreading, Users};
 use crate::admin::{Administration, Asker};
 use crate::core::Core;
@@ -119,6 +120,12 @@ impl Users {
             |node| self.progress(core, node).is_some_and(|it| it.applied.min(it.stored) >= version);
         let mut reached = core.peers.nodes().into_iter().chain([core.config.node]);
         (now >= since + ALL_NODES_TIME || reached.all(enforces))
-            && configurations(core).all(|it| is_majority(it, keeps))
+            && self.configurations(core).all(|it| is_majority(it, keeps))
+    }
+
+    /// The members of every group that must store a change, as far as they are known here.
+    fn configurations<'a>(&self, core: &'a Core) -> impl Iterator<Item = &'a Configuration> {
+        let groups = core.map.all_groups().filter(|info| !self.exempt.contains(&info.id.base()));
+        groups.filter_map(|info| Some(&core.directory.find(info.id)?.configuration))
     }
 }

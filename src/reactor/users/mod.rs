@@ -10,8 +10,9 @@
 //!                   other nodes
 //! ```
 //!
-//! A change is answered once a majority of every group has stored it. So a node that has heard from a majority of any
-//! one group has heard of every answered change. Until it has, and while it knows of a version that it lacks, its table
+//! A change is answered once a majority of every group has stored it, except for groups that serve no slots. So a node
+//! that has heard from a majority of group 0, or of any group that owns slots, has heard of every answered change.
+//! Until it has, and while it knows of a version that it lacks, its table
 //! is not `Freshness::Current` and no keys are served. Group 0 is needed only for changes.
 
 mod changes;

@@ -1,8 +1,10 @@
 //! Every node's part: it notices a newer table, fetches it, stores it and says so.
 
+use std::cell::LazyCell;
+
 use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{CoreId, Micros, NodeId, Term, Time, UserTable};
-use sunstar_placement::META;
+use sunstar_placement::{GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
 use sunstar_wire::pubsub::Notifications;
@@ -192,19 +194,17 @@ impl Users {
     }
 }
 
-/// The members of every group, as far as they are known here.
-pub(super) fn configurations(core: &Core) -> impl Iterator<Item = &Configuration> {
-    let known = core.map.all_groups().filter_map(|info| core.directory.find(info.id));
-    known.map(|known| &known.configuration)
-}
-
-/// The members of those groups whose majority has heard of every answered change.
+/// The members of those groups whose majority has heard of every answered change: group 0, and
+/// those that own slots.
 ///
 /// Until a group is announced, only its founders are known. They prove nothing if the members have
 /// changed since, or if this node is one of them and has another disk by now: alone, it would take
 /// its empty table for the cluster's.
 fn witnesses(core: &Core) -> impl Iterator<Item = &Configuration> {
-    core.map.all_groups().filter_map(|info| {
+    let owners = LazyCell::new(|| core.map.owning_groups());
+    let is_witness =
+        move |it: &&GroupInfo| it.id == META || owners.binary_search(&it.id.base()).is_ok();
+    core.map.all_groups().filter(is_witness).filter_map(|info| {
         let known = core.directory.find(info.id)?;
         let has_forgotten = core.has_joined && info.founders.contains(&core.config.node);
         let is_guess = known.term == Term(0) && (has_forgotten || info.members != info.founders);

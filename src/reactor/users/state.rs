@@ -1,7 +1,9 @@
 //! What a core knows of the table of users, here and on other nodes.
 
+use std::collections::BTreeSet;
+
 use sunstar_base::collections::VecMap;
-use sunstar_base::{CoreId, Freshness, NodeId, Time, UserTable};
+use sunstar_base::{CoreId, Freshness, GroupId, NodeId, Time, UserTable};
 
 use crate::admin::Asker;
 use crate::state::clients::proposed::Proposed;
@@ -11,7 +13,7 @@ pub(crate) struct Users {
     pub(super) table: UserTable,
     /// The highest version of the table that another node has named.
     pub(super) heard: u64,
-    /// A majority of some group is in `nodes` and up. Core 0 decides.
+    /// A majority of group 0, or of one that owns slots, is in `nodes` and up. Core 0 decides.
     pub(super) has_quorum: bool,
     /// The version and freshness that were last put into `Effects::users`.
     pub(super) published: Option<(u64, Freshness)>,
@@ -36,6 +38,8 @@ pub(crate) struct Users {
     pub(super) proposed: Proposed<Asker>,
     /// Changes that were applied, and are answered once they have spread.
     pub(super) spreading: Vec<Spreading>,
+    /// The groups for which those changes do not wait, because they serve no slots.
+    pub(super) exempt: BTreeSet<GroupId>,
 }
 
 /// The versions of the table of users that one node has, enforces and has stored.
@@ -62,6 +66,17 @@ impl Users {
     /// Schedules a review of the table of users for the end of the turn.
     pub(crate) const fn review_soon(&mut self) {
         self.is_stale = true;
+    }
+
+    /// Whether a change waits here until it has spread.
+    pub(crate) const fn is_spreading(&self) -> bool {
+        !self.spreading.is_empty()
+    }
+
+    /// Takes the groups that the shard master knows to serve no slots.
+    pub(crate) fn exempt(&mut self, groups: BTreeSet<GroupId>) {
+        self.is_stale |= self.exempt != groups;
+        self.exempt = groups;
     }
 
     pub(crate) fn written(&mut self, version: u64) {

@@ -146,7 +146,7 @@ impl ChangeCommand {
         self.until_empty(node, &mut pauses)?;
         loop {
             match self.begin(&PlacementOperation::RemoveNode { node }) {
-                // The meta group's leader hears of it a moment later.
+                // The meta group's leader hears of it a moment later, or has a stranded group to replace.
                 Err(why) if why.is(GroupReason::UnderWay) && pauses.take_one() => {}
                 answer => return Ok(answer?),
             }
@@ -167,11 +167,11 @@ impl ChangeCommand {
         })
     }
 
-    /// Waits until a node holds no replica.
+    /// Waits until a node holds no replica, except of stranded groups.
     fn until_empty(&self, node: NodeId, pauses: &mut Pauses) -> Result<PlacementView, Trouble> {
         self.until(pauses, |view| {
             let (mut held, mut led, mut unknown) = (Vec::new(), 0, 0);
-            for group in all_groups(view).flat_map(lanes) {
+            for group in all_groups(view).filter(|it| !it.stranded).flat_map(lanes) {
                 match self.master.members(group) {
                     Ok(members) => {
                         led += usize::from(members.leader == node);
@@ -216,7 +216,11 @@ impl ChangeCommand {
             if !pauses.take_one() {
                 let message =
                     format!("the change is not finished and continues in the background: {last}");
-                let remedy = "`sunstar ctl health` passes once it has finished";
+                let remedy = if matches!(self.wanted, Wanted::Decommission(_)) {
+                    "repeat the command, which removes the node once it is drained"
+                } else {
+                    "`sunstar ctl health` passes once it has finished"
+                };
                 return Err(Trouble::new(Failure::unreachable, "late", &message, remedy));
             }
         }

@@ -156,6 +156,8 @@ pub(super) fn groups(view: &PlacementView) -> String {
     for group in all_groups(view) {
         let state = if group.group == view.meta.group {
             "shard master"
+        } else if group.stranded {
+            "stranded"
         } else if group.leaving {
             "leaves"
         } else {
@@ -234,7 +236,7 @@ pub(super) struct Movement {
 impl Movement {
     pub(super) fn of(view: &PlacementView) -> Self {
         let mut movement = Self::default();
-        for group in &view.groups {
+        for group in view.groups.iter().filter(|it| !it.stranded) {
             let Some(progress) = &group.progress else {
                 movement.silent += 1;
                 continue;

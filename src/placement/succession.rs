@@ -1,0 +1,113 @@
+//! Puts new groups in the place of idle ones that have lost their majority.
+//!
+//! Such a group cannot change its members, and forcing a quorum would fork it if the lost members returned. It holds no
+//! keys, so the map forgets it instead, and a node that returns deletes its replica. The commands are an operator's `Join`,
+//! `Leave` and `Forget`, each amended so that no slot and no other replica moves. Any prefix of them leaves a sound map.
+
+use std::collections::BTreeMap;
+
+use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
+
+use super::{Amendment, Command, Master, Policy, ShardMap};
+
+impl Master {
+    /// The commands that replace the `stranded` groups, to be logged in a row. A group that is leaving gets no successor.
+    ///
+    /// The caller must know that these groups hold no slots. `up`: the nodes that are up, ascending, with their incarnations.
+    /// There are no commands if one of the groups owns slots, or too few nodes are up for a new group.
+    pub fn succession(&self, stranded: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
+        let (map, policy) = (self.latest(), self.policy());
+        let mut takers = policy.hosts(map);
+        let replicas = takers.len().min(policy.replicas.into());
+        takers.retain(|node| up.iter().any(|it| it.0 == *node) && !policy.away.contains(node));
+        if takers.len() < replicas || map.owning_groups().iter().any(|it| stranded.contains(it)) {
+            return Vec::new();
+        }
+        let mut by_lanes = BTreeMap::<u16, u32>::new();
+        for &group in stranded.iter().filter(|it| !map.leaving.contains(it)) {
+            let lanes = map.lanes_of(group).take(replicas).map(|_| 1).sum();
+            *by_lanes.entry(lanes).or_default() += 1;
+        }
+        let join = |(lanes, groups)| Command::Join { groups, lanes, incarnations: up.to_vec() };
+        let plain = by_lanes.into_iter().map(join);
+        let plain = plain.chain([Command::Leave { groups: stranded.to_vec() }]);
+        let plain = plain.chain(stranded.iter().map(|&group| Command::Forget(group)));
+        let mut master = self.clone();
+        plain.filter_map(|command| master.apply_in_place(command, &takers)).collect()
+    }
+
+    /// Applies `plain`, amended so that it moves nothing and puts new groups on `takers`. Returns the amended command,
+    /// unless it is refused.
+    fn apply_in_place(&mut self, plain: Command, takers: &[NodeId]) -> Option<Command> {
+        let (before, mut draft) = (self.latest(), self.draft());
+        draft.apply(&plain).ok()?;
+        let mut wanted = draft.map.clone();
+        wanted.owners_mut().copy_from_slice(before.owners());
+        (wanted.layout, wanted.meta) = (before.layout, before.meta.clone());
+        for at in 0..wanted.groups.len() {
+            match before.group(wanted.groups[at].id) {
+                Some(known) => wanted.groups[at].clone_from(known),
+                None => place(&mut wanted, at, self.policy(), takers)?,
+            }
+        }
+        let command = plain.amended(Amendment::between(&draft.map, &wanted));
+        self.apply(&command, WallTime(0)).ok().map(|_| command)
+    }
+}
+
+/// Spreads the new group at position `at` over zones, on the `takers` that hold fewest of the groups before it.
+fn place(map: &mut ShardMap, at: usize, policy: &Policy, takers: &[NodeId]) -> Option<()> {
+    let (earlier, mut members) = (&map.groups[..at], Vec::new());
+    let held = |node| earlier.iter().filter(|it| it.members.contains(&node)).count();
+    while members.len() < map.groups[at].members.len() {
+        let free = takers.iter().copied().filter(|node| !members.contains(node));
+        let best = free.min_by_key(|&node| (policy.crowd(&members, node, node), held(node)))?;
+        members.push(best);
+    }
+    members.sort_unstable();
+    let led = |node: &NodeId| earlier.iter().filter(|it| it.preferred_leader == *node).count();
+    let leader = policy.may_lead(&members).into_iter().min_by_key(led)?;
+    (map.groups[at].members, map.groups[at].preferred_leader) = (members, leader);
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use sunstar_base::Slot;
+
+    use super::*;
+    use crate::gathering::tests::node;
+
+    #[test]
+    fn a_succession_moves_nothing_and_goes_on_from_wherever_it_was_cut_off() {
+        let map = ShardMap::initial((1..=5).map(node).collect(), 5).unwrap().with_lanes(2).unwrap();
+        let mut first = Master::new(map);
+        let gather = Command::Move { slots: Slot::all().collect(), to: GroupId(1) };
+        first.apply(&gather, WallTime(0)).unwrap();
+        let (up, stranded) =
+            ([1, 2, 3].map(|id| (NodeId(id), Incarnation(id))), [2, 4].map(GroupId));
+        assert_eq!(first.succession(&[GroupId(1)], &up), [], "it owns slots");
+        assert_eq!(first.succession(&stranded, &up[..2]), [], "too few nodes are up");
+        for done in 0..=4 {
+            let mut master = first.clone();
+            for count in [done, usize::MAX] {
+                let mut left = stranded.to_vec();
+                left.retain(|&group| master.latest().group(group).is_some());
+                for command in master.succession(&left, &up).iter().take(count) {
+                    master.apply(command, WallTime(0)).unwrap();
+                    assert!(master.latest().handovers().eq(first.latest().handovers()));
+                }
+            }
+            let map = master.latest();
+            assert_eq!(map.groups.len(), if done == 1 { 7 } else { 5 });
+            assert_eq!(map.lanes.len(), map.groups.len());
+            for info in map.all_groups() {
+                assert!(!stranded.contains(&info.id.base()));
+                match first.latest().group(info.id) {
+                    Some(known) => assert_eq!(info, known),
+                    None => assert_eq!(info.incarnations, up),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The leader of group 0 finds the idle groups that have lost their majority, and has them replaced.
+//!
+//! ```text
+//!  owns no slots, seems to lack a majority ──3 s──▶ stranded ──all other groups rest──▶ forgotten
+//!                                                       └ if it holds up a node, or after `--replace-after`
+//! ```
+//!
+//! Safety rests on the last condition alone. A group that rests in the newest epoch serves all that
+//! the map gives it, and asks no other group about a frozen slot. So once all others rest, a
+//! stranded group has at most outdated copies. If it only seemed to be lost, an ID is used up.
+//!
+//! Nothing here is durable: a new leader finds the same groups by the map and by who is up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sunstar_base::{GroupId, Micros, NodeId, Time};
+use sunstar_placement::{GroupInfo, META, Master, ShardMap};
+use sunstar_wire::movement::Order;
+
+use super::Placement;
+use super::arranging::may_propose;
+use super::checks::{incarnations, may_hold};
+use super::inventories::Reconciler;
+use super::leader::Leader;
+use crate::convert::map::encode_command;
+use crate::core::Core;
+use crate::host::Host;
+
+/// How often groups are reviewed while one seems stranded.
+const REVIEW_EVERY: Micros = Micros::from_millis(200);
+
+/// How soon a replacement is tried again that has met unapplied entries in group 0's log.
+const RETRY_AFTER: Micros = Micros::from_millis(20);
+
+/// How long a group must seem stranded while some node is down, and while none is.
+const PATIENCE: Micros = Micros::from_secs(3);
+const PATIENCE_ALL_UP: Micros = Micros::from_secs(30);
+
+/// The most groups that are replaced at once. Each takes an epoch, which is planned in one turn.
+const REPLACED_MAX: usize = 16;
+
+impl Placement {
+    /// Reviews the idle groups if that is due, and replaces the stranded ones if it is time.
+    pub(crate) fn review_idle_groups(&mut self, host: &mut Host, now: Time) {
+        let leader = &mut self.leader;
+        if leader.idle_review_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let Some(i) = host.position(META) else { return };
+        let (core, replica) = (&host.core, &host.replicas[i]);
+        let Some(master) = replica.shard_master.master.as_deref() else { return };
+        leader.find_stranded(core, now, master.latest());
+        leader.idle_review_at = (!leader.suspects.is_empty()).then_some(now + REVIEW_EVERY);
+        let groups = leader.due_for_succession(core, now, master);
+        if groups.is_empty() || !replica.machine.rules().amends_placements() {
+            return;
+        }
+        if !may_propose(host, i) {
+            leader.idle_review_at = Some(now + RETRY_AFTER);
+            return;
+        }
+        let mut up = incarnations(master.latest(), &core.config, &core.peers);
+        up.retain(|it| is_up(core, it.0));
+        let commands = master.succession(&groups, &up);
+        if !commands.is_empty() {
+            tracing::info!(?groups, "new groups replace idle ones that have no majority");
+        }
+        for command in commands.iter().map(encode_command) {
+            if host.propose_order(now, i, &Order::Govern { command: &command }).is_err() {
+                break;
+            }
+        }
+    }
+}
+
+impl Leader {
+    /// Schedules a review of the idle groups, unless all nodes are up and all groups follow `map`.
+    pub(super) fn watch_idle_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
+        if self.leads.is_some()
+            && self.idle_review_at.is_none()
+            && (down(core, map).next().is_some() || !self.is_followed(map))
+        {
+            self.idle_review_at = Some(now + REVIEW_EVERY);
+        }
+    }
+
+    fn find_stranded(&mut self, core: &Core, now: Time, map: &ShardMap) {
+        let owners = map.owning_groups();
+        let last_return = map.nodes.iter().filter_map(|it| core.peers.up_since(it.id)).max();
+        let mut suspects = BTreeMap::new();
+        for info in map.groups.iter().filter(|it| owners.binary_search(&it.id).is_err()) {
+            let since = self.suspects.get(&info.id).copied().unwrap_or(now);
+            let is_silent = self.progress.get(&info.id).is_none_or(|at| at.epoch < map.epoch);
+            if lacks_majority(core, map, info) {
+                suspects.insert(info.id, since);
+            } else if is_silent && has_moved(info) {
+                // Only a leader announces a group's real members, so they may be unknown here.
+                // A node that has just returned may be one of them.
+                suspects.insert(info.id, last_return.map_or(since, |at| at.max(since)));
+            }
+        }
+        let patience = if down(core, map).next().is_some() { PATIENCE } else { PATIENCE_ALL_UP };
+        let stranded = suspects.iter().filter(|it| *it.1 + patience <= now);
+        self.supervisor.stranded = stranded.map(|it| *it.0).collect();
+        self.suspects = suspects;
+    }
+
+    /// The stranded groups that are to be replaced now.
+    fn due_for_succession(&self, core: &Core, now: Time, master: &Master) -> Vec<GroupId> {
+        let (map, policy) = (master.latest(), master.policy());
+        let (stranded, others): (Vec<_>, Vec<_>) =
+            map.groups.iter().partition(|it| self.supervisor.stranded.contains(&it.id));
+        let rests =
+            |it: &&GroupInfo| self.progress.get(&it.id).is_some_and(|at| at.rests_in(map.epoch));
+        // A recovered group may have lost a slot of which a stranded one still has a copy.
+        if !others.iter().all(rests) || self.reconciler.as_ref().is_some_and(Reconciler::is_open) {
+            return Vec::new();
+        }
+        let holds_up_drain = |group: GroupId| {
+            let mut lanes = map.lanes_of(group).filter_map(|lane| map.group(lane));
+            lanes.any(|info| {
+                map.draining.iter().any(|&it| may_hold(&core.directory, &self.progress, info, it))
+            })
+        };
+        // A new disk is let in only once every group has answered. With all nodes up, none can return.
+        let is_waiting_vain =
+            self.supervisor.refuses_any(core.config.node) || down(core, map).next().is_none();
+        let repairs =
+            policy.replace_after_s > 0 && down(core, map).any(|it| !policy.away.contains(&it));
+        let delay = Micros::from_secs(policy.replace_after_s.into());
+        let is_due = |group: &GroupId| {
+            let is_overdue = is_waiting_vain || repairs && self.suspects[group] + delay <= now;
+            holds_up_drain(*group)
+                || is_overdue && !policy.is_paused && !policy.pinned.contains(group)
+        };
+        stranded.iter().map(|it| it.id).filter(is_due).take(REPLACED_MAX).collect()
+    }
+
+    /// The groups that own no slots in `map`, and are known to serve none.
+    pub(super) fn emptied(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+        let owners = map.owning_groups();
+        let have_all = owners.iter().all(|group| {
+            self.progress.get(group).is_some_and(|at| at.epoch >= map.epoch && at.arriving == 0)
+        });
+        let has_given_all = |group: GroupId| {
+            let last = map.handovers().rfind(|it| it.ranges.iter().any(|run| run.2 == group));
+            let epoch = last.or_else(|| map.handovers().next()).map_or(0, |it| it.epoch);
+            self.progress.get(&group).is_some_and(|at| at.rests_in(epoch))
+        };
+        let idle = map.groups.iter().map(|it| it.id).filter(|it| owners.binary_search(it).is_err());
+        idle.filter(|&group| have_all || has_given_all(group)).collect()
+    }
+
+    /// The stranded groups that are known to serve no slots, so that nothing waits for them.
+    pub(super) fn written_off(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+        let stranded = &self.supervisor.stranded;
+        if stranded.is_empty() { BTreeSet::new() } else { stranded & &self.emptied(map) }
+    }
+}
+
+/// Whether too few are up of the voters that a group or one of its lanes has, or is to have.
+fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
+    let lacks = |voters: &[NodeId]| {
+        let up = voters.iter().filter(|&&node| is_up(core, node)).count();
+        !voters.is_empty() && 2 * up <= voters.len()
+    };
+    let known = map.lanes_of(info.id).filter_map(|lane| core.directory.find(lane));
+    let mut announced = known.filter(|it| it.is_led()).map(|it| &it.configuration);
+    lacks(&info.members)
+        || announced.any(|it| lacks(&it.voters) || lacks(&it.outgoing) || lacks(&it.voters_next))
+}
+
+fn has_moved(info: &GroupInfo) -> bool {
+    info.members_epoch > info.born || info.members != info.founders
+}
+
+fn down(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
+    map.nodes.iter().map(|node| node.id).filter(|&node| !is_up(core, node))
+}
+
+fn is_up(core: &Core, node: NodeId) -> bool {
+    node == core.config.node || core.peers.is_up(node)
+}

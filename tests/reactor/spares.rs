@@ -1,0 +1,150 @@
+//! Three nodes hold all keys, and two spares are lost. They were the majority of an idle group.
+
+use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId};
+use sunstar::reactor::{GroupOperation, GroupReason, Input, PlacementOperation, Reactor};
+
+use super::cluster::Cluster;
+use super::governance::{add_node, view};
+use super::users::{answers, change};
+
+const N1: NodeId = NodeId(1);
+const HOLDERS: [NodeId; 3] = [N1, NodeId(2), NodeId(3)];
+const SPARES: [NodeId; 2] = [NodeId(4), NodeId(5)];
+const G1: GroupId = GroupId(1);
+const G2: GroupId = GroupId(2);
+
+/// More rounds than a group takes to count as stranded.
+const LONG: usize = 4_000;
+
+/// A cluster at `version` in which g1 is on the holders, and g2 on n1 and the spares. Slot 0 belongs to `owner`, and
+/// all others to g1.
+fn cluster(version: ClusterVersion, owner: GroupId) -> Cluster {
+    let mut cluster = Cluster::new(3, 2, 1 << 20, 1);
+    cluster.step(N1, Input::HoldVersion { newest: version });
+    cluster.run_until(LONG, |it| it.reactor(N1).cluster_version() == version);
+    cluster.governed(N1, &PlacementOperation::Move { slots: vec![(1, 16_383)], to: G1 });
+    cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 0)], to: owner });
+    for node in SPARES {
+        cluster.governed(N1, &add_node(node.0));
+        cluster.run_until(LONG, |it| it.map_of(N1).node(node).is_some());
+        cluster.join(node, N1);
+    }
+    for (group, voters) in [(G1, HOLDERS), (G2, [N1, SPARES[0], SPARES[1]])] {
+        settle(&mut cluster);
+        cluster.run_until(LONG, |it| {
+            it.administer(N1, group, GroupOperation::Set { voters: voters.to_vec() });
+            it.map_of(N1).group(group).is_some_and(|info| info.members == voters)
+        });
+    }
+    settle(&mut cluster);
+    cluster
+}
+
+fn settle(cluster: &mut Cluster) {
+    cluster.run_until(LONG, |it| view(it, 1).is_followed());
+}
+
+fn lose_spares(cluster: &mut Cluster) {
+    for node in SPARES {
+        cluster.crash(node);
+    }
+    (0..LONG).for_each(|_| cluster.round());
+}
+
+/// Asks for both drains first: without the nodes' reports, the map would give replicas to the other spare.
+fn drain_spares(cluster: &mut Cluster) {
+    for node in SPARES {
+        cluster.governed(N1, &PlacementOperation::Drain { node });
+    }
+}
+
+fn unready(cluster: &Cluster) -> Vec<String> {
+    Reactor::unready_groups(&[cluster.reactor(N1)])
+}
+
+fn groups(cluster: &Cluster) -> Vec<u32> {
+    cluster.map_of(N1).groups.iter().map(|info| info.id.0).collect()
+}
+
+#[test]
+fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
+    let mut cluster = cluster(ClusterVersion::NEWEST, G1);
+    lose_spares(&mut cluster);
+    assert_eq!((cluster.leader(G2), unready(&cluster)), (None, vec![]));
+    change(&mut cluster, N1, 7);
+    cluster.run_until(LONG, |it| answers(it) == [(7, Ok(()))]);
+    assert_eq!(groups(&cluster), [1, 2], "repair is off");
+
+    for node in HOLDERS {
+        cluster.crash(node);
+    }
+    for node in SPARES {
+        cluster.start(node);
+    }
+    (0..1_000).for_each(|_| cluster.round());
+    assert_eq!(cluster.users[&SPARES[0]].1, Freshness::Unconfirmed, "they have missed a change");
+    for node in SPARES {
+        cluster.crash(node);
+    }
+    for node in HOLDERS {
+        cluster.start(node);
+    }
+    cluster.run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay().left == 0);
+
+    drain_spares(&mut cluster);
+    cluster.governed(N1, &PlacementOperation::RemoveNode { node: SPARES[1] });
+    for node in SPARES {
+        cluster.start(node);
+    }
+    cluster.run_until(LONG, |it| it.holders(G2).is_empty());
+    settle(&mut cluster);
+    assert_eq!((groups(&cluster), cluster.map_of(N1).owning_groups()), (vec![1, 3], vec![G1]));
+}
+
+#[test]
+fn a_group_that_has_yet_to_give_a_slot_away_is_waited_for() {
+    let mut cluster = cluster(ClusterVersion::NEWEST, G2);
+    lose_spares(&mut cluster);
+    cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 0)], to: G1 });
+    drain_spares(&mut cluster);
+    change(&mut cluster, N1, 7);
+    (0..2 * LONG).for_each(|_| cluster.round());
+    assert_eq!((answers(&mut cluster), groups(&cluster)), (vec![], vec![1, 2]));
+    assert_eq!(unready(&cluster), ["group g2 has no leader"]);
+    let removal = cluster.govern(N1, &PlacementOperation::RemoveNode { node: SPARES[0] });
+    assert_eq!(removal.expect("answered").unwrap_err().reason, GroupReason::UnderWay);
+}
+
+#[test]
+fn repair_replaces_a_stranded_group_unless_it_is_paused() {
+    let policy = |paused| PlacementOperation::Policy {
+        replicas: None,
+        replace_after_s: Some(1),
+        balance: None,
+        paused: Some(paused),
+        leader_zone: None,
+    };
+    let mut cluster = cluster(ClusterVersion::SIXTH, G1);
+    cluster.governed(N1, &policy(true));
+    lose_spares(&mut cluster);
+    assert!(view(&mut cluster, 1).groups[1].stranded);
+    cluster.governed(N1, &policy(false));
+    cluster.run_until(LONG, |it| groups(it) == [1, 3] && it.leader(GroupId(3)).is_some());
+}
+
+#[test]
+fn an_upgrade_from_version_5_ends_once_lost_spares_are_removed() {
+    let mut cluster = cluster(ClusterVersion::FIFTH, G1);
+    lose_spares(&mut cluster);
+    for node in HOLDERS {
+        cluster.crash(node);
+        cluster.start(node);
+    }
+    drain_spares(&mut cluster);
+    for node in SPARES {
+        cluster.governed(N1, &PlacementOperation::RemoveNode { node });
+    }
+    cluster.run_until(LONG, |it| it.reactor(N1).cluster_version() == ClusterVersion::NEWEST);
+    (0..31_000).for_each(|_| cluster.round());
+    assert_eq!(groups(&cluster), [1, 3]);
+}
