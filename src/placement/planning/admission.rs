@@ -9,6 +9,7 @@ use super::check::{Author, Objection, check};
 use super::evacuation;
 use super::refit::{Freedom, refit};
 use super::room::{Facts, Share};
+use crate::balance::even_out;
 use crate::draft::Draft;
 use crate::{Action, Amendment, Command, GroupInfo, Layout, Master, Step};
 
@@ -43,10 +44,7 @@ pub(super) fn fit(facts: &Facts, seat: Seat<'_>, command: Command, author: Autho
         && amends
         && let Some(after) = gather(facts, master, layout)
     {
-        let amendment = Amendment::between(master.latest(), &after.map);
-        // If the slots are there already, the map alone might choose other owners. It refuses `Manual` as no change.
-        let command = if amendment.is_some() { command } else { Command::Arrange(Layout::Manual) };
-        return fitted(command.amended(amendment), after);
+        return fitted(arrangement(master, command, &after), after);
     }
     let mut plain = master.draft();
     if plain.apply(&command).is_err() {
@@ -55,16 +53,18 @@ pub(super) fn fit(facts: &Facts, seat: Seat<'_>, command: Command, author: Autho
     if !amends || !chooses_by_counts(&command) {
         return fitted(command, plain);
     }
+    let moves_idle = !matches!(command, Command::Move { .. });
+    let avoiding = without_stranded(facts, master, &plain).filter(|_| moves_idle);
     let refitted = |defers| {
-        let moves_idle = !matches!(command, Command::Move { .. });
-        let after = refit(facts, master, &plain, Freedom { moves_idle, defers });
-        let amendment = match Amendment::between(&plain.map, &after.map) {
+        let chosen = avoiding.as_ref().unwrap_or(&plain);
+        let after = refit(facts, master, chosen, Freedom { moves_idle, defers });
+        let command = match Amendment::between(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {
-                Amendment::between(master.latest(), &after.map)
+                arrangement(master, command.clone(), &after)
             }
-            amendment => amendment,
+            amendment => command.clone().amended(amendment),
         };
-        fitted(command.clone().amended(amendment), after)
+        fitted(command, after)
     };
     let at_once = refitted(false);
     if at_once.verdict.is_ok() || plain.map.draining.is_empty() {
@@ -74,6 +74,27 @@ pub(super) fn fit(facts: &Facts, seat: Seat<'_>, command: Command, author: Autho
     let would_end =
         || !matches!(command, Command::Drain(_)) || evacuation::would_end(facts, &deferred.after);
     if deferred.verdict.is_ok() && would_end() { deferred } else { at_once }
+}
+
+/// An `Arrange` with the amendment that leads to `after`.
+fn arrangement(master: &Master, command: Command, after: &Draft) -> Command {
+    match Amendment::between(master.latest(), &after.map) {
+        // If the slots are there already, the map alone might choose other owners. It refuses `Manual` as no change.
+        None => Command::Arrange(Layout::Manual),
+        amendment => command.amended(amendment),
+    }
+}
+
+/// `plain` with its slots evened out over the other owners, if it gives some to stranded groups.
+fn without_stranded(facts: &Facts, master: &Master, plain: &Draft) -> Option<Draft> {
+    let (stranded, others): (Vec<_>, Vec<_>) =
+        plain.map.owning_groups().into_iter().partition(|it| facts.stranded.contains(it));
+    (!stranded.is_empty() && !others.is_empty()).then(|| {
+        let mut draft = plain.clone();
+        draft.map.owners_mut().copy_from_slice(master.latest().owners());
+        even_out(draft.map.owners_mut(), &others);
+        draft
+    })
 }
 
 /// The command to log for the cluster's own step, unless it would make the cluster worse.

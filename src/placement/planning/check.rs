@@ -40,6 +40,9 @@ pub enum Objection {
     /// Nodes would get slots that may be of any size.
     #[error("the size of {0} is unknown: none of its members has reported")]
     UnknownSize(GroupId),
+    /// An idle group would get slots that it cannot serve.
+    #[error("{0} would get slots, and has no majority")]
+    Stranded(GroupId),
     /// A node under maintenance would get a replica.
     #[error("{node} would get a replica of {group}, and is marked as away")]
     Away {
@@ -94,6 +97,7 @@ impl Objection {
                 "try again when the last change has ended (`sunstar ctl health`), or remove the node's learners"
             }
             Self::UnknownSize(_) => "start one of its members",
+            Self::Stranded(_) => "start its members, or decommission those that are lost",
             Self::Away { .. } => {
                 "end its maintenance with `sunstar ctl back`, or let another node join"
             }
@@ -119,6 +123,9 @@ pub(super) fn check(
     let handovers = handovers(before, &after.map);
     if let Some((old, _)) = handovers.iter().find(|it| reaches_others(it) && is_silent(it.0)) {
         return Err(Objection::UnknownSize(old.id));
+    }
+    if let Some((_, new)) = handovers.iter().find(|it| facts.stranded.contains(&it.1.id)) {
+        return Err(Objection::Stranded(new.id));
     }
     for group in groups(&after.map) {
         let former = members(before, group.id);

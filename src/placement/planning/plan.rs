@@ -62,13 +62,14 @@ impl Plan {
             &[
                 repair::repair,
                 repair::drain,
+                repair::write_off,
                 repair::welcome,
                 repair::complete,
                 zones::spread,
                 zones::gather_leaders,
             ]
         } else {
-            &[repair::repair, repair::drain]
+            &[repair::repair, repair::drain, repair::write_off]
         };
         let next = concerns
             .iter()
@@ -116,7 +117,13 @@ fn balance(situation: &Situation<'_>, is_whole: bool, waits: &mut Vec<String>) -
     let balances = situation.policy.balances;
     // A node that is about to refuse writes waits only for figures that are true.
     let is_pressing = situation.fullest()?.0 > Share::PRESSING;
-    if !(balances || situation.map.layout.is_automatic()) || !(is_whole || is_pressing) {
+    let is_idle = |group: &GroupInfo| group.id != META && !situation.slots.contains_key(&group.id);
+    let is_hurt = |group: &GroupInfo| {
+        situation.facts.stranded.contains(&group.id)
+            || group.members.iter().any(|&node| situation.down_s(node).is_some())
+    };
+    let holders_are_up = situation.groups().all(|group| is_idle(group) || !is_hurt(group));
+    if !(balances || situation.map.layout.is_automatic()) || !(holders_are_up || is_pressing) {
         return None;
     }
     let steady_s = if is_pressing { 0 } else { STEADY_S };
@@ -127,6 +134,7 @@ fn balance(situation: &Situation<'_>, is_whole: bool, waits: &mut Vec<String>) -
         let is_current =
             situation.usage.get(&group.id).is_some_and(|it| it.epoch == situation.map.epoch);
         situation.seat.settled.contains(&group.id) && (is_current || group.id == META)
+            || is_idle(group) && is_hurt(group)
             || is_pressing && !situation.slots.contains_key(&group.id)
     };
     let moving: Vec<_> = situation.groups().filter(|group| !rests(group)).map(|it| it.id).collect();

@@ -27,6 +27,10 @@ const NOBODY: NodeId = NodeId(0);
 /// The obstacle that passes with an election.
 const LEADERLESS: &str = "it has no leader";
 
+/// The obstacle that passes when the shard master replaces the whole group.
+const STRANDED: &str =
+    "it has no majority and owns no slots, so a new group takes its place once it holds none";
+
 /// The nodes that are to be let in with their new data directories.
 ///
 /// An empty directory may be a volume that is not mounted, so the old one gets as long as a dead node.
@@ -71,6 +75,8 @@ impl<'a> Rebuilding<'a> {
             for &from in gone.iter().filter(|node| group.members.contains(node)) {
                 let cause = if situation.policy.pinned.contains(&group.id) {
                     "it is pinned"
+                } else if situation.facts.stranded.contains(&group.id) {
+                    STRANDED
                 } else if !situation.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"
                 } else if let Some(to) = all.batch.taker((group.id, &members), from, &takers) {
@@ -125,14 +131,35 @@ pub(super) fn repair(situation: &Situation<'_>, waits: &mut Vec<String>) -> Opti
         return Some(Proposal { why, action, patience: Micros(0) });
     }
     let why = format!("{} stayed down: rebuild {}", named(&gone), batch.text());
-    // The others must suffice for every group, or the next command would take members from one.
-    let others =
-        situation.policy.hosts(situation.map).iter().filter(|it| !gone.contains(it)).count();
-    let suffice = situation.groups().all(|group| group.members.len() <= others);
+    let suffice = others_suffice(situation, &gone);
     let lost = gone.into_iter().filter(|_| suffice && is_all).collect();
     let has_any = !batch.groups.is_empty();
     let action = Action::Place { groups: batch.groups, lost };
     has_any.then_some(Proposal { why, action, patience: Micros(0) })
+}
+
+/// Counts the nodes as replaced that stay down and hold nothing, as after their stranded groups were forgotten.
+pub(super) fn write_off(situation: &Situation<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
+    let mut lost = policy.hosts(situation.map);
+    lost.retain(|&node| {
+        situation.down_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
+            && !situation.holds_any(node)
+            && !policy.away.contains(&node)
+            && !situation.refused.contains(&node)
+    });
+    (!lost.is_empty() && others_suffice(situation, &lost)).then(|| Proposal {
+        why: format!("{} stayed down, with no replica left to rebuild", named(&lost)),
+        action: Action::Place { groups: Vec::new(), lost },
+        patience: Micros(0),
+    })
+}
+
+/// Whether there are enough other nodes for every group. Otherwise the next command would take members from one.
+fn others_suffice(situation: &Situation<'_>, gone: &[NodeId]) -> bool {
+    let others =
+        situation.policy.hosts(situation.map).iter().filter(|it| !gone.contains(it)).count();
+    situation.groups().all(|group| group.members.len() <= others)
 }
 
 /// The nodes with replicas that are waited for no longer.

@@ -33,6 +33,8 @@ pub(super) struct Facts {
     /// The bytes of replicas that a node has and the map does not name: learners, and those that are yet to go.
     pub(super) unmapped: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     pub(super) down: BTreeSet<NodeId>,
+    /// The groups that own no slots and have no majority. Slots that they were given would be unavailable.
+    pub(super) stranded: BTreeSet<GroupId>,
 }
 
 impl Capacity {

@@ -65,10 +65,7 @@ impl Split<'_> {
         let (place, owners) =
             (format!("on {}, to take {share}", named(&self.members)), map.slot_counts());
         let is_idle = |it: &&GroupInfo| {
-            let up = it.members.iter().filter(|node| !self.facts.down.contains(node)).count();
-            !owners.contains_key(&it.id)
-                && it.members.len() == self.members.len()
-                && 2 * up > it.members.len()
+            !owners.contains_key(&it.id) && it.members.len() == self.members.len()
         };
         let idle = self.takers().find(is_idle).map(|it| it.id);
         if let Some(idle) = idle {
@@ -86,7 +83,8 @@ impl Split<'_> {
         let lanes = |group: GroupId| self.map.lanes_of(group).count();
         let is_alike =
             move |it: &&GroupInfo| it.id != self.group && lanes(it.id) == lanes(self.group);
-        self.map.groups.iter().filter(is_alike).filter(|it| may_shift(self.map, self.policy, it.id))
+        let working = self.map.groups.iter().filter(|it| !self.facts.stranded.contains(&it.id));
+        working.filter(is_alike).filter(|it| may_shift(self.map, self.policy, it.id))
     }
 }
 

@@ -319,7 +319,14 @@ impl Supervisor {
             let others = it.state.replicas.iter().filter(|it| !members(map, it.0).contains(node));
             (*node, others.copied().collect())
         });
+        let owners = map.slot_counts();
+        let stranded = map.groups.iter().filter(|it| {
+            let lost = it.members.iter().filter(|node| down.contains(node)).count();
+            !owners.contains_key(&it.id)
+                && (2 * lost >= it.members.len() || self.stranded.contains(&it.id))
+        });
         Facts {
+            stranded: stranded.map(|it| it.id).collect(),
             weights: self.sizes.weights(map, &fresh),
             capacities: declared.chain(reported).collect(),
             unmapped: unmapped.collect(),

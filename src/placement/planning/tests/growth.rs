@@ -369,6 +369,53 @@ fn the_plan_promises_only_replacements_that_can_come() {
     assert!(said(&[4_096; 7], &[4, 5]).contains("it has no majority"));
 }
 
+/// Seven nodes with their keys gathered on the first three. Two spares are lost; returns the groups that they strand.
+fn with_lost_spares() -> (World, Vec<GroupId>) {
+    let mut world = World::gathered(&[4_096; 7], 0);
+    world.settle();
+    world.kill([4, 5]);
+    world.run(10);
+    let groups = world.master.latest().groups.iter();
+    let stranded: Vec<_> = groups.filter(|it| world.up(it).len() < 2).map(|it| it.id).collect();
+    assert_ne!(stranded, []);
+    (world, stranded)
+}
+
+#[test]
+fn keys_spread_around_idle_groups_that_have_no_majority() {
+    for is_asked in [false, true] {
+        let (mut world, stranded) = with_lost_spares();
+        let by_hand = Command::Move { slots: vec![Slot::default()], to: stranded[0] };
+        assert_eq!(world.ask(by_hand), Err(Objection::Stranded(stranded[0])));
+        for _ in 0..2 {
+            if is_asked {
+                world.ask(Command::Arrange(Layout::Spread)).unwrap();
+            } else {
+                world.fill_percent = 210;
+                world.run(20);
+            }
+            let owners = world.master.latest().owning_groups();
+            assert!(
+                owners.len() > 1 && !owners.iter().any(|it| stranded.contains(it)),
+                "{owners:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn lost_spares_count_as_replaced_once_their_stranded_groups_are_forgotten() {
+    let (mut world, stranded) = with_lost_spares();
+    world.choose(Choices { replace_after_s: Some(1), ..Choices::default() }).unwrap();
+    world.run(20);
+    let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
+    for command in world.master.succession(&stranded, &up) {
+        world.apply(&command).unwrap();
+    }
+    world.run(4);
+    assert_eq!(world.master.policy().lost, [4, 5].map(NodeId).into());
+}
+
 /// What an operator or fate does next. Returns the objection to it, if any.
 fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Objection> {
     let map = world.master.latest().clone();
