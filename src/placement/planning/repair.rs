@@ -10,7 +10,7 @@ use super::bytes::PATIENCE;
 use super::evacuation;
 use super::situation::{Batch, Health, Proposal, Situation};
 use super::words::named;
-use crate::{Action, GroupInfo, span};
+use crate::{Action, GroupInfo, Reason, span};
 
 /// Nodes that were lost within so many seconds have the same cause.
 pub(super) const TOGETHER_S: u64 = 4;
@@ -248,7 +248,7 @@ pub(super) fn complete(situation: &Situation<'_>, waits: &mut Vec<String>) -> Op
     let is_short = |group: &&GroupInfo| {
         group.members.len() < policy.replicas.into()
             && takers.iter().any(|node| !group.members.contains(node))
-            && !policy.is_fixed(group.id)
+            && (!policy.is_fixed(group.id) || is_left_by_recovery(situation, group.id))
             && situation.usage.contains_key(&group.id)
     };
     for group in situation.groups().filter(is_short) {
@@ -264,11 +264,26 @@ pub(super) fn complete(situation: &Situation<'_>, waits: &mut Vec<String>) -> Op
             "{groups} cannot get {wanted} replicas: no other node has room; let one join"
         ));
     }
-    let why = format!("replicas are missing: put {}", batch.text());
     // Without repair the cluster may not have noted which members an operator has removed.
-    let has_any = !batch.groups.is_empty() && policy.replace_after_s > 0;
+    batch.groups.retain(|it| policy.replace_after_s > 0 || is_left_by_recovery(situation, it.0));
+    let why = format!("replicas are missing: put {}", batch.text());
+    let has_any = !batch.groups.is_empty();
+    let is_free = batch.groups.iter().all(|it| is_left_by_recovery(situation, it.0));
+    let patience = if is_free { Micros(0) } else { PATIENCE };
     let action = Action::Place { groups: batch.groups, lost: Vec::new() };
-    has_any.then_some(Proposal { why, action, patience: PATIENCE })
+    has_any.then_some(Proposal { why, action, patience })
+}
+
+/// Whether an idle group got its members from `recover-quorum`. The map notes them like an operator's choice, but without
+/// an author.
+fn is_left_by_recovery(situation: &Situation<'_>, group: GroupId) -> bool {
+    let history = || situation.seat.master.history();
+    !situation.slots.contains_key(&group)
+        && !situation.policy.pinned.contains(&group)
+        && history().any(|it| matches!(it.reason, Reason::Recover(_)))
+        && history()
+            .rfind(|it| it.reason == Reason::SetMembers(group))
+            .is_some_and(|it| it.author.is_none())
 }
 
 /// Fills a node that was replaced, once it has returned for good.

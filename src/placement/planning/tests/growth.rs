@@ -416,6 +416,21 @@ fn lost_spares_count_as_replaced_once_their_stranded_groups_are_forgotten() {
     assert_eq!(world.master.policy().lost, [4, 5].map(NodeId).into());
 }
 
+#[test]
+fn idle_groups_get_their_replicas_back_after_a_recovery_unless_an_operator_chose_them() {
+    let mut world = World::gathered(&[4_096; 3], 0);
+    let map = world.master.latest().clone();
+    let target = (map.clone(), map.epoch + 1);
+    world.master.reconcile(target, &[], crate::Losses::default(), WallTime(0)).unwrap();
+    for (group, author) in [(1, None), (2, None), (3, Some("admin"))] {
+        let alone =
+            Command::SetMembers { group: GroupId(group), members: vec![NodeId(1)], since: 1 };
+        world.master.apply_by(&alone, WallTime(0), author).unwrap();
+    }
+    world.run(6);
+    assert_eq!([1, 2, 3].map(|group| world.members(group).len()), [1, 3, 1]);
+}
+
 /// What an operator or fate does next. Returns the objection to it, if any.
 fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Objection> {
     let map = world.master.latest().clone();
