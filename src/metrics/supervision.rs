@@ -116,14 +116,15 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
     let is_alone = |node: &NodeId| report.refused.iter().filter(|it| it.node == *node).count() == 1;
     let (maxmemory, evicts) =
         report.cores.first().map(|it| it.status.data_limit).unwrap_or_default();
-    let replicas = report.replicas().filter(|it| it.group.lane() == 0);
+    let replicas = || report.replicas().filter(|it| it.group.lane() == 0);
     NodeState {
         program: report.version.to_owned(),
         uptime_s: report.uptime_s,
         memory: report.sum(|core| core.status.memory_max),
         maxmemory: maxmemory.unwrap_or(0),
         evicts,
-        replicas: replicas.map(|it| (it.group, it.state_bytes)).collect(),
+        replicas: replicas().map(|it| (it.group, it.state_bytes)).collect(),
+        kept: replicas().filter(|_| evicts).map(|it| (it.group, it.kept_bytes)).collect(),
         busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
         down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
         refused: refused.filter(is_alone).collect(),

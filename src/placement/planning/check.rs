@@ -23,7 +23,7 @@ pub enum Objection {
         node: NodeId,
         /// What it would hold.
         bytes: u64,
-        /// Its `--memory`, or a lower `maxmemory` without eviction.
+        /// Its `--memory`, or a lower `maxmemory` plus what the policy may evict.
         bytes_max: u64,
     },
     /// The change fits only without the replicas that nodes hold beside the map.

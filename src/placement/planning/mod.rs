@@ -16,6 +16,7 @@ mod bytes;
 mod check;
 mod chores;
 mod evacuation;
+mod evictable;
 mod flags;
 mod load;
 mod members;

@@ -23,10 +23,12 @@ pub struct NodeState {
     pub memory: u64,
     /// The cluster's `maxmemory`; 0: none.
     pub maxmemory: u64,
-    /// Keys are evicted at that limit, so it refuses no write.
+    /// Whether the policy evicts any keys at that limit.
     pub evicts: bool,
     /// The memory that each of its replicas takes. Nodes of release 0.1.3 do not say.
     pub replicas: Vec<(GroupId, u64)>,
+    /// If the policy evicts keys: the bytes of each replica that it may not evict. Nodes of release 0.1.4 do not say.
+    pub kept: Vec<(GroupId, u64)>,
     /// That of its busiest core.
     pub busy_percent: u64,
     /// The nodes that it cannot reach, and for how many seconds.

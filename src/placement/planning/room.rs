@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
+use super::evictable::Evictable;
 use super::report::NodeState;
 use super::sizes::Weights;
 use crate::{Policy, ShardMap};
@@ -14,7 +15,7 @@ pub(super) const FULL_PERCENT: u64 = 90;
 /// A node's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Capacity {
-    /// From here on it refuses writes.
+    /// From here on it may refuse writes, even after evicting all that the policy allows.
     pub(super) bytes_max: u64,
     /// From here on it refuses writes or evicts keys. Nodes are compared by their share of this.
     pub(super) whole: u64,
@@ -38,9 +39,11 @@ pub(super) struct Facts {
 }
 
 impl Capacity {
-    pub(super) fn of(state: &NodeState) -> Self {
+    pub(super) fn of(state: &NodeState, evictable: &Evictable) -> Self {
         let whole = state.memory.min(if state.maxmemory == 0 { u64::MAX } else { state.maxmemory });
-        Self { bytes_max: if state.evicts { state.memory } else { whole }, whole: whole.max(1) }
+        let beside = if state.evicts { evictable.beside(whole / 100 * FULL_PERCENT) } else { 0 };
+        let bytes_max = whole.saturating_add((beside / FULL_PERCENT).saturating_mul(100));
+        Self { bytes_max: bytes_max.min(state.memory), whole: whole.max(1) }
     }
 }
 

@@ -6,6 +6,7 @@ use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
 use super::admission::{Fitted, Seat, admit, fit};
 use super::check::{Author, Objection, gives_slots, members};
+use super::evictable::Evictable;
 use super::plan::{Next, Plan};
 use super::repair::TOGETHER_S;
 use super::report::{GroupUsage, NodeState, Outlook};
@@ -311,10 +312,19 @@ impl Supervisor {
         let fresh = self.fresh(now);
         // The limits of the cluster are the same for a node that has not heard of them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
+        let outdated = self.heard.values().filter(|it| !it.is_fresh(now)).map(|it| &it.state);
+        let evictable = &Evictable::of(&outdated.chain(fresh.iter().copied()).collect::<Vec<_>>());
         let declared = self.declared.iter().map(|(&node, &memory)| {
-            (node, Capacity::of(&NodeState { memory, maxmemory, evicts, ..NodeState::default() }))
+            (
+                node,
+                Capacity::of(
+                    &NodeState { memory, maxmemory, evicts, ..NodeState::default() },
+                    evictable,
+                ),
+            )
         });
-        let reported = self.heard.iter().map(|(&node, it)| (node, Capacity::of(&it.state)));
+        let reported =
+            self.heard.iter().map(|(&node, it)| (node, Capacity::of(&it.state, evictable)));
         let unmapped = self.heard.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
             let others = it.state.replicas.iter().filter(|it| !members(map, it.0).contains(node));
             (*node, others.copied().collect())

@@ -28,6 +28,8 @@ struct World {
     slot: fn(u16) -> (u64, u64),
     /// The slots have so many percent of those bytes.
     fill_percent: u64,
+    /// So many percent of each group's bytes may not be evicted; `None`: the nodes do not say.
+    kept_percent: Option<u64>,
     /// Groups whose leaders say nothing of them.
     silent: BTreeSet<GroupId>,
     /// Replicas that nodes hold although the map does not name them, with their bytes, and until which second.
@@ -64,6 +66,7 @@ impl World {
             refused,
             slot,
             fill_percent,
+            kept_percent: Some(0),
             silent,
             leftovers: (Vec::new(), 0),
             version,
@@ -155,10 +158,18 @@ impl World {
                 let held = held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0)));
                 let (leftovers, until) = &self.leftovers;
                 let leftovers = leftovers.iter().filter(|it| it.0 == node && self.second < *until);
-                let replicas = held.chain(leftovers.map(|it| (it.1, it.2))).collect();
+                let replicas: Vec<_> = held.chain(leftovers.map(|it| (it.1, it.2))).collect();
+                let kept = |it: &(GroupId, u64)| Some((it.0, it.1 * self.kept_percent? / 100));
+                let kept = replicas.iter().filter_map(kept).collect();
                 let (down, refused) = (down.clone(), self.refused.clone());
-                let state =
-                    NodeState { replicas, down, refused, groups, ..self.states[&node].clone() };
+                let state = NodeState {
+                    replicas,
+                    kept,
+                    down,
+                    refused,
+                    groups,
+                    ..self.states[&node].clone()
+                };
                 self.supervisor.report(now, map, node, state);
             }
             let settled = &map.all_groups().map(|it| it.id).collect();

@@ -138,6 +138,10 @@ pub struct GroupStatus {
     /// Bytes of the replica's data and working memory.
     #[serde(skip)]
     pub state_bytes: u64,
+    /// Bytes of the replica's data that the eviction policy may not evict; `state_bytes` if it
+    /// evicts nothing.
+    #[serde(skip)]
+    pub kept_bytes: u64,
     /// The group was recovered by force, and serves nothing until all groups are reconciled.
     pub recovering: bool,
     /// The replica's state is not that of the majority: it serves nothing, and waits for the

@@ -1,5 +1,6 @@
 //! What a replica says of itself.
 
+use sunstar_kv::Evictable;
 use sunstar_raft::RoleKind;
 
 use super::{DifferenceStatus, GroupStatus, ReplicaView};
@@ -7,7 +8,7 @@ use crate::recovery::losses;
 use crate::replica::Replica;
 
 impl Replica {
-    pub(crate) fn status(&self, with_hash: bool) -> GroupStatus {
+    pub(crate) fn status(&self, with_hash: bool, evictable: Evictable) -> GroupStatus {
         GroupStatus {
             group: self.group,
             role: match self.raft.role() {
@@ -17,6 +18,11 @@ impl Replica {
                 RoleKind::Leader => "leader",
             },
             state_bytes: self.counted.state,
+            kept_bytes: match evictable {
+                // Telling data from working memory takes time for each slot that moves.
+                Evictable::None => self.counted.state,
+                _ => self.machine.data().kept(evictable),
+            },
             term: self.raft.term(),
             leader: self.raft.leader(),
             doubt: self.raft.doubt().map(losses::name_of),

@@ -192,7 +192,9 @@ impl Reactor {
 
     fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_here());
-        let mut statuses: Vec<_> = here.map(|replica| replica.status(with_hash)).collect();
+        let evictable = self.host.core.memory.pressure.evictable();
+        let mut statuses: Vec<_> =
+            here.map(|replica| replica.status(with_hash, evictable)).collect();
         for lane in statuses.iter_mut().flat_map(|status| &mut status.lanes) {
             lane.leader = self.host.leader_of(lane.lane);
         }

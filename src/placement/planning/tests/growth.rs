@@ -431,6 +431,27 @@ fn idle_groups_get_their_replicas_back_after_a_recovery_unless_an_operator_chose
     assert_eq!([1, 2, 3].map(|group| world.members(group).len()), [1, 3, 1]);
 }
 
+#[test]
+fn only_what_the_policy_may_evict_is_room_for_a_drain_or_a_repair() {
+    // Three nodes would each hold 1,024 MiB, and may be given 810 MiB that they cannot evict.
+    for (kept_percent, fits) in
+        [(Some(0), true), (Some(78), true), (Some(81), false), (None, false)]
+    {
+        for is_dead in [false, true] {
+            let mut world = World::settled(4, 0);
+            world.states.values_mut().for_each(|it| (it.maxmemory, it.evicts) = (900 << 20, true));
+            world.kept_percent = kept_percent;
+            if is_dead {
+                world.kill([4]);
+                world.run(340);
+            } else {
+                assert_eq!(world.ask(Command::Drain(NodeId(4))).is_ok(), fits, "{kept_percent:?}");
+            }
+            assert_eq!(world.bytes(NodeId(4)) == 0, fits, "{kept_percent:?}");
+        }
+    }
+}
+
 /// What an operator or fate does next. Returns the objection to it, if any.
 fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Objection> {
     let map = world.master.latest().clone();
