@@ -117,7 +117,11 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
     let (maxmemory, evicts) =
         report.cores.first().map(|it| it.status.data_limit).unwrap_or_default();
     let replicas = || report.replicas().filter(|it| it.group.lane() == 0);
+    let is_partial = |it: &&GroupStatus| {
+        it.catching_up > 0 || it.doubt.is_some() || it.epoch == 0 && it.group != META
+    };
     NodeState {
+        partial: replicas().filter(is_partial).map(|it| it.group).collect(),
         program: report.version.to_owned(),
         uptime_s: report.uptime_s,
         memory: report.sum(|core| core.status.memory_max),

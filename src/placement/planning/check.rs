@@ -37,8 +37,8 @@ pub enum Objection {
         /// Their size on that node.
         bytes: u64,
     },
-    /// Nodes would get slots that may be of any size.
-    #[error("the size of {0} is unknown: none of its members has reported")]
+    /// Nodes would get slots that may be of any size, or get more beside such slots.
+    #[error("the size of {0} is unknown: none of its members has loaded and reported it")]
     UnknownSize(GroupId),
     /// An idle group would get slots that it cannot serve.
     #[error("{0} would get slots, and has no majority")]
@@ -96,7 +96,7 @@ impl Objection {
             Self::Leftovers { .. } => {
                 "try again when the last change has ended (`sunstar ctl health`), or remove the node's learners"
             }
-            Self::UnknownSize(_) => "start one of its members",
+            Self::UnknownSize(_) => "start its members",
             Self::Stranded(_) => "start its members, or decommission those that are lost",
             Self::Away { .. } => {
                 "end its maintenance with `sunstar ctl back`, or let another node join"
@@ -119,6 +119,7 @@ pub(super) fn check(
         // Nodes without an admin port never report, and must not keep an operator from changing anything.
         let is_down = group.members.iter().all(|node| facts.down.contains(node));
         facts.weights.unknown.contains(&group.id) && (is_down || author == Author::Cluster)
+            || facts.weights.loading.contains(&group.id)
     };
     let handovers = handovers(before, &after.map);
     if let Some((old, _)) = handovers.iter().find(|it| reaches_others(it) && is_silent(it.0)) {
@@ -186,6 +187,11 @@ fn check_room(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<(), 
             let bytes = was.max(is);
             held.entry(node).or_default().1 += bytes - facts.has_already(node, group.id, bytes);
         }
+    }
+    let grows = |node: &NodeId| held.get(node).is_some_and(|(now, peak)| peak > now);
+    let mut loading = facts.weights.loading.iter();
+    if let Some(&group) = loading.find(|&&it| members(before, it).iter().any(grows)) {
+        return Err(Objection::UnknownSize(group));
     }
     let is_overfull =
         |&(node, (now, peak)): &(NodeId, (u64, u64))| peak > now && !facts.fits(node, peak);

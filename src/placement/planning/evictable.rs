@@ -26,7 +26,7 @@ impl Evictable {
         let (mut presumed, mut said) = (BTreeMap::new(), BTreeMap::new());
         for state in states.iter().filter(|it| it.evicts) {
             let kept: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
-            for &(group, bytes) in &state.replicas {
+            for &(group, bytes) in state.whole_replicas() {
                 match kept.get(&group) {
                     Some(&kept) => {
                         said.insert(group, Mix { kept, evictable: bytes.saturating_sub(kept) })

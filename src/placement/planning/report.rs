@@ -29,6 +29,8 @@ pub struct NodeState {
     pub replicas: Vec<(GroupId, u64)>,
     /// If the policy evicts keys: the bytes of each replica that it may not evict. Nodes of release 0.1.4 do not say.
     pub kept: Vec<(GroupId, u64)>,
+    /// The replicas that are still being loaded or copied, so that their groups may be of any size.
+    pub partial: Vec<GroupId>,
     /// That of its busiest core.
     pub busy_percent: u64,
     /// The nodes that it cannot reach, and for how many seconds.
@@ -120,6 +122,13 @@ pub struct Outlook {
     /// What the node that is answered is to do.
     #[serde(skip_serializing_if = "Chores::is_empty")]
     pub chores: Chores,
+}
+
+impl NodeState {
+    /// The replicas whose sizes are those of their groups.
+    pub(super) fn whole_replicas(&self) -> impl Iterator<Item = &(GroupId, u64)> {
+        self.replicas.iter().filter(|it| !self.partial.contains(&it.0))
+    }
 }
 
 impl GroupUsage {

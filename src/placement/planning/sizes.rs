@@ -33,6 +33,8 @@ pub(super) struct Weights {
     excess: BTreeMap<GroupId, u64>,
     /// Groups with slots of which nothing was ever heard.
     pub(super) unknown: BTreeSet<GroupId>,
+    /// The `unknown` groups of which some node reports a partial replica.
+    pub(super) loading: BTreeSet<GroupId>,
 }
 
 impl Default for Sizes {
@@ -52,7 +54,7 @@ impl Sizes {
             self.ranges = (map.epoch, map.ranges());
             self.groups.retain(|group, _| map.group(*group).is_some());
         }
-        for usage in &state.groups {
+        for usage in measured(state) {
             self.groups.insert(usage.group, size_at_leader(state, usage));
             // While slots move, the map does not say which ones a group has, so its parts only fill gaps.
             let rests = usage.epoch == map.epoch;
@@ -78,13 +80,13 @@ impl Sizes {
     /// The sizes in `map`. `fresh`: the reports that still count, the latest last.
     pub(super) fn weights(&self, map: &ShardMap, fresh: &[&NodeState]) -> Weights {
         let mut of_members = BTreeMap::<GroupId, u64>::new();
-        for &(group, bytes) in fresh.iter().flat_map(|state| &state.replicas) {
+        for &(group, bytes) in fresh.iter().flat_map(|state| state.whole_replicas()) {
             of_members.entry(group).and_modify(|it| *it = bytes.max(*it)).or_insert(bytes);
         }
         let mut sizes = self.groups.clone();
         sizes.extend(of_members);
         for state in fresh {
-            sizes.extend(state.groups.iter().map(|it| (it.group, size_at_leader(state, it))));
+            sizes.extend(measured(state).map(|it| (it.group, size_at_leader(state, it))));
         }
         let mut owned = BTreeMap::<GroupId, (u64, Vec<usize>)>::new();
         for (first, last, group) in map.ranges() {
@@ -108,7 +110,10 @@ impl Sizes {
             Some(*sum)
         });
         let unknown = owned.into_iter().filter(|(_, (_, gaps))| !gaps.is_empty()).map(|it| it.0);
-        Weights { below: [0].into_iter().chain(sums).collect(), excess, unknown: unknown.collect() }
+        let unknown: BTreeSet<_> = unknown.collect();
+        let partial = fresh.iter().flat_map(|state| &state.partial);
+        let loading = partial.filter(|it| unknown.contains(it)).copied().collect();
+        Weights { below: [0].into_iter().chain(sums).collect(), excess, unknown, loading }
     }
 }
 
@@ -126,6 +131,11 @@ impl Weights {
         }
         groups
     }
+}
+
+/// The groups that a node leads and has loaded.
+fn measured(state: &NodeState) -> impl Iterator<Item = &GroupUsage> {
+    state.groups.iter().filter(|it| !state.partial.contains(&it.group))
 }
 
 fn size_at_leader(state: &NodeState, usage: &GroupUsage) -> u64 {

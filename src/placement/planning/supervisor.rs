@@ -208,7 +208,16 @@ impl Supervisor {
         if goes_by_sizes && !self.has_heard_since(now, request.at, map, down) {
             return Verdict::Waits;
         }
+        let will_load = |group| {
+            let all = members(map, group);
+            facts.weights.loading.contains(&group)
+                && 2 * all.iter().filter(|it| !down.contains(it)).count() > all.len()
+        };
         match verdict {
+            Err(Objection::UnknownSize(group)) if !request.is_forced && will_load(group) => {
+                self.admit_at = now + REVIEW_INTERVAL;
+                Verdict::Waits
+            }
             Err(objection) if !request.is_forced => {
                 let Some(leftovers) = hindering_leftovers(facts, seat, &request.command) else {
                     return Verdict::Refused(objection);

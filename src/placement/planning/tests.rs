@@ -156,6 +156,8 @@ impl World {
                     usages.iter().filter(|it| it.0 == node).map(|it| it.1.clone()).collect();
                 let held = map.all_groups().filter(|it| it.members.contains(&node));
                 let held = held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0)));
+                let partial = &self.states[&node].partial;
+                let held = held.map(|it| if partial.contains(&it.0) { (it.0, 0) } else { it });
                 let (leftovers, until) = &self.leftovers;
                 let leftovers = leftovers.iter().filter(|it| it.0 == node && self.second < *until);
                 let replicas: Vec<_> = held.chain(leftovers.map(|it| (it.1, it.2))).collect();

@@ -452,6 +452,22 @@ fn only_what_the_policy_may_evict_is_room_for_a_drain_or_a_repair() {
     }
 }
 
+#[test]
+fn a_group_whose_replicas_are_still_loading_does_not_weigh_zero() {
+    let mut world = World::gathered(&[4_096, 4_096, 4_096, 512], 0);
+    world.silent.insert(GroupId(1));
+    world.states.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
+    world.run(10);
+    let command = Command::Drain(NodeId(1));
+    let request = Request { command, at: Time(0), is_forced: false, memory: None };
+    let (master, settled) = (&world.master, &BTreeSet::new());
+    let seat = Seat { master, version: world.version, own: NodeId(1), settled };
+    let now = Time(world.second * 1_000_000);
+    assert_eq!(world.supervisor.admit(now, seat, &BTreeSet::new(), &request), Verdict::Waits);
+    world.states.values_mut().for_each(|state| state.partial.clear());
+    assert!(matches!(world.ask_for(&request), Err(Objection::NoRoom { .. })));
+}
+
 /// What an operator or fate does next. Returns the objection to it, if any.
 fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Objection> {
     let map = world.master.latest().clone();
