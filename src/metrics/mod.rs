@@ -8,11 +8,12 @@
 //!                              other nodes' digests ─▶ Survey ─▶ Overview ─▶ the page, ctl health
 //! ```
 //!
-//! Only [`Requests`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
+//! Only [`Requests`], [`Dials`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
 //! from the tables in `families` and `rules`.
 
 pub mod causes;
 mod commands;
+mod dials;
 mod digest;
 mod exposition;
 mod families;
@@ -29,6 +30,7 @@ mod tests;
 mod unserved;
 mod usage;
 
+pub use dials::Dials;
 pub use digest::{Digest, Problem, RedisListener};
 pub use exposition::Scrape;
 pub use keys::KeysReport;

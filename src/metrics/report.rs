@@ -125,6 +125,8 @@ pub struct CoreMeters {
     pub cross: sunstar_resp::CrossTotals,
     /// Connected Redis clients.
     pub redis_clients: usize,
+    /// The nodes that are up, and do not answer its gateway at their client addresses.
+    pub unanswering: Vec<NodeId>,
     /// The groups that it leads.
     pub led: Vec<GroupMembers>,
     /// The slots that these are still to receive or to give up.

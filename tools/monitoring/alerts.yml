@@ -84,6 +84,14 @@ groups:
         annotations:
           summary: "A node's clock is over 500 ms from the median"
           description: "Check its time synchronisation. The status page of {{ $labels.instance }} has the details."
+      - alert: SunstarClientPortUnreachable
+        expr: sunstar_health_problems{rule="client_port_unreachable"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Another node is up, but commands cannot be forwarded to its client address"
+          description: "Check its `--client-addr` and `--join-as`, its limit on clients, and the network to that port. The status page of {{ $labels.instance }} has the details."
       - alert: SunstarRedisAddressMissing
         expr: sunstar_health_problems{rule="redis_address_missing"} > 0
         for: 15m

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use rustix::time::{ClockId, clock_gettime};
 use sunstar_acl::Reason;
 use sunstar_base::{ConnectionId, Micros};
-use sunstar_metrics::{CoreMeters, CoreReport, Requests, SecurityReport};
+use sunstar_metrics::{CoreMeters, CoreReport, Dials, Requests, SecurityReport};
 use sunstar_peering::Ending;
 use sunstar_resp::Gateway;
 
@@ -17,6 +17,7 @@ use crate::system::cpus;
 #[derive(Default)]
 pub(super) struct Meters {
     pub(super) requests: Requests,
+    pub(super) dials: Dials,
     /// Time spent spinning for work.
     pub(super) polled: Micros,
     /// The busy time reported last. It is the difference of two clocks, and a counter must not fall.
@@ -60,6 +61,14 @@ impl Meters {
 }
 
 impl Core {
+    /// Notes that the gateway calls a client `address`, if that belongs to a node that is up.
+    pub(super) fn count_dial(&mut self, connection: ConnectionId, address: &str) {
+        let node = self.peering.map().nodes.iter().find(|node| node.client_address == address);
+        if let Some(up) = node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?))) {
+            self.meters.dials.dialled(self.now, connection, up);
+        }
+    }
+
     pub(super) fn read_meters(&self) -> CoreMeters {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         CoreMeters {
@@ -77,6 +86,7 @@ impl Core {
             redis: gateway.map(Gateway::totals).unwrap_or_default(),
             cross: gateway.map(Gateway::cross_totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::clients),
+            unanswering: self.meters.dials.failing(self.now, |node| self.reactor.up_since(node)),
             led: self.reactor.groups_led().collect(),
             in_transit: self.reactor.slots_in_transit().collect(),
             ..CoreMeters::default()

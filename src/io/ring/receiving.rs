@@ -164,6 +164,7 @@ impl Core {
             }
             Role::Forward(connection) => {
                 let listener = self.resp.as_mut().expect("it made the connection");
+                self.meters.dials.answered(self.now, connection);
                 listener.transport.received(connection, frame.bytes, self.now);
             }
             Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),

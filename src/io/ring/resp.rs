@@ -69,6 +69,7 @@ impl Core {
                     self.step(Input::ClientClosed { connection });
                 }
                 TransportOutput::Dial(connection, name) => {
+                    self.count_dial(connection, &name);
                     self.dialler.look_up(Caller::Gateway(connection), name);
                 }
                 TransportOutput::Forward(token, bytes) => self.send(token, bytes),

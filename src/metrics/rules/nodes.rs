@@ -52,6 +52,21 @@ pub(super) const RULES: &[Rule] = &[
         check: Check::Cluster(skewed_clocks),
     },
     Rule {
+        name: "client_port_unreachable",
+        severity: Critical,
+        grace_s: 0,
+        alert_after: Some("1m"),
+        condition: "Another node is up, but commands cannot be forwarded to its client address",
+        remedy: "Check its `--client-addr` and `--join-as`, its limit on clients, and the network to that port.",
+        check: Check::Peer(|Facts { report, .. }, &PeerReport { node, up, watched, .. }| {
+            let fails = report.cores.iter().any(|core| core.meters.unanswering.contains(&node));
+            let address = &report.map.node(node)?.client_address;
+            (up && watched && fails).then(|| {
+                format!("{node} is up, but does not answer at its client address {address}")
+            })
+        }),
+    },
+    Rule {
         name: "redis_address_missing",
         severity: Warning,
         grace_s: 0,

@@ -20,7 +20,10 @@ fn rules_apply_from_their_thresholds_on() {
     type Change = fn(&mut Sample, u64, u64);
     let expires: Change =
         |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
-    let cases: [(&str, u64, u64, Change); 20] = [
+    let cases: [(&str, u64, u64, Change); 21] = [
+        ("client_port_unreachable", 9, 2, |it, _, node| {
+            it.report.cores[0].meters.unanswering.push(NodeId(node));
+        }),
         ("catching_up", 0, 1, |it, _, entries| replica(it).catching_up = entries),
         ("redis_address_missing", 0, 1, |it, _, flag| it.report.redirects_redis = flag == 1),
         ("majority_down", 299, 300, |it, _, uptime_s| {

@@ -142,6 +142,11 @@ impl Reactor {
         self.search.read(&mut self.host)
     }
 
+    /// Since when another node is up, if it is.
+    pub fn up_since(&self, node: NodeId) -> Option<Time> {
+        self.host.core.peers.up_since(node)
+    }
+
     /// The newest cluster version that another node supports, if it is up and has said so.
     pub fn version_known_by(&self, node: NodeId) -> Option<ClusterVersion> {
         self.host.core.peers.said_by(node)
