@@ -29,7 +29,10 @@ fn a_fourth_node_joins_starts_again_and_another_of_its_name_is_refused() {
     let elsewhere = cluster.config_to_join(5);
     let mut in_its_place = elsewhere.clone();
     in_its_place.set("join-as", format!("{}/{}", config.peer, config.client));
+    let mut mistyped = elsewhere.clone();
+    mistyped.set("join-as", format!("{}/{}", elsewhere.peer, free_address()));
     for (config, causes) in [
+        (mistyped, ["nothing answers at the client address", "--join-as"]),
         (NodeConfig { id: 4, ..elsewhere }, ["n4 is in the cluster already", "--node-id"]),
         (NodeConfig { id: 4, ..in_its_place.clone() }, ["n4 is in the cluster already", "up"]),
         (in_its_place, ["n4 has one of the addresses", "--node-id"]),

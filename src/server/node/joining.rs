@@ -14,6 +14,7 @@
 //! added again by being restarted, not even once an empty directory has joined under its ID.
 
 use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
@@ -33,6 +34,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_mins(2);
 const ANSWER_TIME: Duration = Duration::from_secs(12);
 /// How long a newer map is waited for by a node that can do without.
 const NEWS_TIME: Duration = Duration::from_secs(1);
+/// How long a call to one of this node's own addresses may take.
+const PROBE_TIME: Duration = Duration::from_secs(1);
 /// Pauses between two lines about what is waited for.
 const PAUSES_BETWEEN_LINES: u128 = 50;
 
@@ -54,6 +57,7 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
         kept => {
             let cluster = kept.as_ref().map(|kept| kept.cluster);
             io::preflight(&before_joining(config, joining, cluster)?).map_err(Failure::failed)?;
+            check_client_address(&config.settings.node, &joining.node)?;
             let may_move = kept.is_some();
             Asking { joining, memory: config.settings.node.memory, may_move, is_added: false }
                 .carry_out()?
@@ -62,6 +66,37 @@ pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Fai
     let node = config.node_in(home(told))?;
     io::preflight(&node).map_err(Failure::failed)?;
     Ok(node)
+}
+
+/// Refuses a client address that certainly does not lead here. The node would come to lead groups, and no other node
+/// could forward commands to them.
+///
+/// A name may not resolve yet, and a node behind NAT may not reach itself. So the address counts as wrong only if its
+/// host refuses the connection, and accepts one at the peer address.
+fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failure> {
+    let (client, peer) = (&me.client_address, &me.peer_address);
+    if *client == config.client_addr.to_string() {
+        return Ok(());
+    }
+    let listeners = [config.client_addr, config.peer_addr].map(TcpListener::bind);
+    let resolve = |name: &String| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
+    let (clients, peers) = (resolve(client), resolve(peer));
+    let call = |address: &SocketAddr| TcpStream::connect_timeout(address, PROBE_TIME);
+    let is_wrong = listeners.iter().all(Result::is_ok)
+        && peers
+            .iter()
+            .any(|it| clients.iter().any(|other| other.ip() == it.ip()) && call(it).is_ok())
+        && clients
+            .iter()
+            .all(|it| call(it).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused));
+    if is_wrong {
+        return Err(Failure::failed(format!(
+            "nothing answers at the client address {client} while this node listens on {}: \
+             correct the second half of --join-as, or --client-addr",
+            config.client_addr
+        )));
+    }
+    Ok(())
 }
 
 /// What is kept, or something newer that the other node knows at once.
