@@ -97,6 +97,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) has_used_other_slots: Cell<bool>,
     /// Random numbers drawn by this call.
     draws: Cell<u64>,
+    /// Within a transaction's context: its answer to [`Self::separates_draws`], which holds even if the version is raised meanwhile.
+    pub(crate) context_separates_draws: Option<bool>,
 }
 
 /// Executes a command whose arity and keys are checked. One that fails has changed nothing.
@@ -181,6 +183,7 @@ impl<'a> Keyspace<'a> {
             has_met_lock: false,
             has_used_other_slots: Cell::new(false),
             draws: Cell::new(0),
+            context_separates_draws: None,
         }
     }
 
@@ -349,10 +352,18 @@ impl<'a> Keyspace<'a> {
         let draws = if let Access::Read(state) = self.access { &state.draws } else { &self.draws };
         let Place { index, position } = self.origin.place;
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
-        usize::try_from(
-            content_hash::of_words(self.tables().now_ms(self.slot), &words) % end as u64,
-        )
-        .expect("below `end`")
+        let mut seed = self.tables().now_ms(self.slot);
+        if self.separates_draws() {
+            // A plain time would cancel with the index, and two groups may reach one index at one time.
+            seed = content_hash::of_words(0, &[seed, self.slot.number().into()]);
+        }
+        usize::try_from(content_hash::of_words(seed, &words) % end as u64).expect("below `end`")
+    }
+
+    /// Whether random numbers follow [`Rules::separates_draws`]. Those of a read always do, because no replica repeats it.
+    pub(crate) fn separates_draws(&self) -> bool {
+        self.context_separates_draws
+            .unwrap_or_else(|| self.rules().separates_draws() || !self.is_in_entry())
     }
 
     /// Makes the next random number the one of this ordinal.

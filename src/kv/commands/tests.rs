@@ -6,6 +6,7 @@ mod commits;
 mod consumer_groups;
 mod cross;
 mod direct;
+mod draws;
 mod fields;
 mod grouped;
 mod locks;

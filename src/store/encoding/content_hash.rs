@@ -27,6 +27,8 @@ pub fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
 }
 
 /// The hash of `words` after `seed`.
+///
+/// Only the XOR of `seed` and the first word counts. So one of the two must be a constant or a hash: two counters cancel.
 #[inline]
 pub fn of_words(seed: u64, words: &[u64]) -> u64 {
     let state = words.iter().fold(seed ^ LENGTH, |state, &word| fold(state ^ word, WORD));

@@ -153,3 +153,14 @@ fn a_slot_that_moves_keeps_its_dates_unless_it_is_slow_and_then_they_are_later_b
         assert_eq!(shifts.iter().any(|&shift| shift > 0), delay_max > 0, "{shifts:?}");
     }
 }
+
+#[test]
+fn equal_sets_in_different_groups_give_different_members() {
+    const DEAL: &str = "local hands = {} for i, key in ipairs(KEYS) do \
+        redis.call('del', key) for card = 1, 52 do redis.call('sadd', key, card) end \
+        hands[i] = table.concat(redis.call('spop', key, 9), ',') end return hands[1] ~= hands[2]";
+    for mut door in doors(3) {
+        let client = door.connect_to(1);
+        assert_eq!(door.call(client, &format!("EVAL \"{DEAL}\" 2 f c")), ":1");
+    }
+}

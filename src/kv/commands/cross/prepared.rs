@@ -19,6 +19,9 @@ use crate::state::transactions::transaction_of;
 /// Each request has its own 2 to this power of random numbers.
 pub(crate) const DRAWS_APART: u32 = 40;
 
+/// The bit of a context's encoded position that stands for `separates_draws`. No entry has that many commands.
+const SEPARATES_DRAWS: u32 = 1 << 31;
+
 /// Everything besides its keys that a command's effect depends on. It stays the same from the prepare to the commit.
 #[derive(Clone, Copy)]
 pub(crate) struct ExecutionContext {
@@ -27,6 +30,8 @@ pub(crate) struct ExecutionContext {
     date_ahead_ms: i64,
     /// The seed of the commands' random numbers.
     place: Place,
+    /// How random numbers follow from that seed: see [`Keyspace::separates_draws`].
+    separates_draws: bool,
     string_max: u64,
 }
 
@@ -100,15 +105,23 @@ impl ExecutionContext {
             now_ms: space.tables().now_ms(space.slot),
             date_ahead_ms: space.date_ahead(),
             place,
+            separates_draws: space.separates_draws(),
             string_max,
         }
     }
 
-    /// The context of a rehearsal in a slot whose time is `date_ahead_ms` behind the date.
+    /// The context of a rehearsal in a slot whose time is `date_ahead_ms` behind the date. `seed` must be
+    /// random and the slot's own. Groups of any cluster version then draw well from it.
     pub(crate) const fn at(date: u64, date_ahead_ms: i64, (seed, string_max): (u64, u64)) -> Self {
         // The index 0 is reserved for a record that has no context yet.
         let place = Place { index: Index(seed | 1), position: 0 };
-        Self { now_ms: date.saturating_sub_signed(date_ahead_ms), date_ahead_ms, place, string_max }
+        Self {
+            now_ms: date.saturating_sub_signed(date_ahead_ms),
+            date_ahead_ms,
+            place,
+            separates_draws: false,
+            string_max,
+        }
     }
 
     pub(crate) const fn now_ms(self) -> u64 {
@@ -116,17 +129,20 @@ impl ExecutionContext {
     }
 
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        let Self { now_ms, date_ahead_ms, place, string_max } = self;
+        let Self { now_ms, date_ahead_ms, place, separates_draws, string_max } = self;
         let words = [now_ms, date_ahead_ms.cast_unsigned(), place.index.0, string_max];
         out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
-        out.extend(place.position.to_le_bytes());
+        let flag = if separates_draws { SEPARATES_DRAWS } else { 0 };
+        out.extend((place.position | flag).to_le_bytes());
     }
 
     pub(crate) fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (now_ms, date_ahead_ms) = (take_word(bytes)?, take_word(bytes)?.cast_signed());
         let (index, string_max) = (Index(take_word(bytes)?), take_word(bytes)?);
-        let place = Place { index, position: u32::from_le_bytes(take(bytes)?) };
-        Some(Self { now_ms, date_ahead_ms, place, string_max })
+        let position = u32::from_le_bytes(take(bytes)?);
+        let place = Place { index, position: position & !SEPARATES_DRAWS };
+        let separates_draws = position & SEPARATES_DRAWS != 0;
+        Some(Self { now_ms, date_ahead_ms, place, separates_draws, string_max })
     }
 
     pub(crate) const fn date(self) -> u64 {
@@ -158,10 +174,12 @@ impl ExecutionContext {
         space.string_max = usize::try_from(self.string_max).unwrap_or(usize::MAX);
         space.origin.place = self.place;
         space.draw_from(0);
+        let separated_draws = space.context_separates_draws.replace(self.separates_draws);
         // The commands run again later, and must do the same with any room.
         let is_last_chance = std::mem::take(&mut space.room.is_last_chance);
         let result = work(space);
         space.room.is_last_chance = is_last_chance;
+        space.context_separates_draws = separated_draws;
         space.tables_mut().set_moment(before.0);
         (space.origin, space.string_max) = (before.1, before.2);
         result

@@ -144,7 +144,9 @@ impl Groups {
         let (date, ahead) = own.zip(self.date).map_or((0, 0), |(own, (date, first))| {
             (if own.agrees_with(first) { date } else { own.date }, own.date_ahead_ms - offset)
         });
-        ExecutionContext::at(date, ahead, (self.setting.nonce, self.setting.string_max as u64))
+        // Each slot numbers its writes from 0, so with one seed all slots would draw the same numbers.
+        let seed = content_hash::of_words(0, &[self.setting.nonce, slot.number().into()]);
+        ExecutionContext::at(date, ahead, (seed, self.setting.string_max as u64))
     }
 
     /// Adds a write with its reply. `is_replayed`: the slot's scratch copy has it already.

@@ -213,3 +213,15 @@ fn a_copy_that_a_recovery_keeps_writes_to_no_other_slot() {
     host.end(Step::Run, "o");
     assert_eq!(host.at("GET p"), "$1 1");
 }
+
+#[test]
+fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
+    let mut host = Host::of_version(ClusterVersion::SIXTH);
+    host.at("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
+    let source = "redis.call('set', 'o', table.concat(redis.call('spop', 'p', 3), '_'))";
+    host.hold_grouped("o", &script_on_o(source)).unwrap();
+    host.machine.raise(ClusterVersion::NEWEST);
+    host.end(Step::Run, "o");
+    let taken = host.at("GET o").split(' ').nth(1).unwrap().replace('_', " ");
+    assert_eq!(host.at(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
+}
