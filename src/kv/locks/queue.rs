@@ -124,7 +124,7 @@ pub(crate) fn enter(
     let Some(is_overdue) = obstacles(tables, place).map(|it| it.1).max() else {
         return FREE.to_vec();
     };
-    let notice = Notice { token: token_of(place), pause_ms: RENEWAL_MS };
+    let notice = Notice { token: token_of(tables, place), pause_ms: RENEWAL_MS };
     notice.encode_after(if is_overdue { OVERDUE } else { WAITING })
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn take_woken(tables: &mut SlotTables) -> Vec<u64> {
     }
     let is_due =
         |place: &&Lock| !tables.owns(place.keeper) || obstacles(tables, place).next().is_none();
-    tables.queue().filter(is_due).map(token_of).collect()
+    tables.queue().filter(is_due).map(|place| token_of(tables, place)).collect()
 }
 
 /// Keeps new locks off a slot that cannot leave yet. Locks that overlap for ever would never let it go.
@@ -170,8 +170,8 @@ fn place_of(tables: &SlotTables, keeper: Slot, ticket: u64) -> Option<&Lock> {
     tables.has_queue().then(|| kinds.into_iter().find_map(of_kind))?
 }
 
-fn token_of(place: &Lock) -> u64 {
-    content_hash::of_words(place.owner, &[place.keeper.number().into()])
+fn token_of(tables: &SlotTables, place: &Lock) -> u64 {
+    content_hash::of_counters(tables.moment().rules, [place.owner, place.keeper.number().into()])
 }
 
 /// The keys that a place still waits for, each with whether its lock is overdue.

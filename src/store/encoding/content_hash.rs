@@ -4,6 +4,8 @@
 //! Not for use against an adversary. Each word is multiplied into the state and the two halves of the
 //! 128-bit product are folded together, as in wyhash and foldhash.
 
+use sunstar_base::Rules;
+
 const LENGTH: u64 = 0x9e37_79b9_7f4a_7c15;
 const WORD: u64 = 0xd6e8_feb8_6659_fd93;
 const FINISH: u64 = 0xa076_1d64_78bd_642f;
@@ -33,6 +35,16 @@ pub fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
 pub fn of_words(seed: u64, words: &[u64]) -> u64 {
     let state = words.iter().fold(seed ^ LENGTH, |state, &word| fold(state ^ word, WORD));
     fold(state ^ FINISH, LENGTH)
+}
+
+/// The hash of two numbers of which neither is random. Before cluster version 7, pairs with the same XOR collide.
+#[inline]
+pub fn of_counters(rules: Rules, [first, second]: [u64; 2]) -> u64 {
+    if rules.hashes_counters_apart() {
+        of_words(0, &[first, second])
+    } else {
+        of_words(first, &[second])
+    }
 }
 
 /// The hash of `value` under a key of hash `key`: a sum over its words and its length.
@@ -122,6 +134,12 @@ fn fold(a: u64, b: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_counters_cancel_only_under_earlier_rules() {
+        let cancel = |rules| of_counters(rules, [8, 9]) == of_counters(rules, [10, 11]);
+        assert!(cancel(sunstar_base::ClusterVersion::SIXTH.rules()) && !cancel(Rules::NEWEST));
+    }
 
     #[test]
     fn values_are_fixed_for_ever() {

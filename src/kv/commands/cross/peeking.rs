@@ -40,8 +40,10 @@ pub(crate) fn peek(
     call.scope.is_across = true;
     let mut validity = Validity::default();
     let stamp = space.within(space.slot, call.scope, |space| {
-        let first =
-            content_hash::of_words(space.origin.group.0.into(), &[space.tables().upheaval()]);
+        let first = content_hash::of_counters(
+            space.rules(),
+            [space.origin.group.0.into(), space.tables().upheaval()],
+        );
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
             return Ok(stamp_of_slots(space, first));
         }

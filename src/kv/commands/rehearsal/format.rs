@@ -167,7 +167,10 @@ impl Description {
         let (slot, offsets) = (Slot::of_key(key), tables.offsets());
         let mut all = Self {
             sign: sign_of(tables, key),
-            removals: content_hash::of_words(tables.upheaval(), &[tables.last_removal(slot)]),
+            removals: content_hash::of_counters(
+                tables.moment().rules,
+                [tables.upheaval(), tables.last_removal(slot)],
+            ),
             window: [0, u64::MAX],
             cost: 0,
             offset: offsets.of(slot) - offsets.of(asked),
